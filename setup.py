@@ -15,7 +15,7 @@ from setuptools.command.sdist import sdist
 ROOT = Path(__file__).resolve().parent
 sys.path.insert(0, str(ROOT))
 
-from daemon.source import ARCHIVE, archive, find_stamp, is_complete, package_version  # noqa: E402
+from daemon.source import ARCHIVE, build_archive, find_stamp, is_complete, package_version  # noqa: E402
 from daemon.version import STAMP  # noqa: E402
 
 
@@ -32,7 +32,7 @@ class BuildPy(build_py):
         if not self.editable_mode:
             write_stamp(Path(self.build_lib))
             if is_complete():
-                (self.build_lib / ARCHIVE).write_bytes(archive())
+                (self.build_lib / ARCHIVE).write_bytes(build_archive())
 
 
 class Sdist(sdist):

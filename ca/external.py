@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
 from api.errors import Unavailable
-from api.rules.logins import origin
+from api.rules.logins import origin_of
 from api.types.swarm import ExternalCA
 from base.tlsclient import system_context
 from ca.certificates import ROLE_PREFIX
@@ -63,7 +63,7 @@ async def sign(
             return pem
         except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError, ValueError) as error:
             # The text goes to the node that asked, and to its log. The URL can hold a login or a token.
-            last = f"{origin(authority.url)}: {_reason(error)}"
+            last = f"{origin_of(authority.url)}: {_reason(error)}"
             log.warning("external CA failed %s", last)
     raise Unavailable(f"no external CA signed the node's certificate: {last}")
 

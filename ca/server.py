@@ -52,7 +52,7 @@ class CaServer:
         self._clock = clock
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
-        """For `api.rpc.server.service`."""
+        """For `api.rpc.server.make_service_handler`."""
         return {CA_GET_ROOT: (ANYONE, self._get_root), CA_ISSUE: (ANYONE, self._issue)}
 
     async def _get_root(self, message: GetRootCARequest, peer: Peer) -> GetRootCAResponse:

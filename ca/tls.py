@@ -22,9 +22,9 @@ MANAGER_NAME = "swarm-manager"
 
 
 class ServerTls:
-    """A manager's side. `credentials` for `add_secure_port`, `verify` for `api.rpc.server.service`; `update` after each
-    change of identity or cluster: new handshakes see the change at once, and every call of old connections is verified
-    again."""
+    """A manager's side. `credentials` for `add_secure_port`, `verify` for `api.rpc.server.make_service_handler`;
+    `update` after each change of identity or cluster: new handshakes see the change at once, and every call of old
+    connections is verified again."""
 
     def __init__(self, identity: Identity, authorities: Authorities, clock: Clock) -> None:
         self._clock = clock

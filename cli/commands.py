@@ -39,11 +39,11 @@ class Command(NamedTuple):
 GROUPS: Final = {
     "Stacks and services": {
         "deploy": Command("build a Compose file's images, deploy it, and wait", "swarm.deploy.command:main"),
-        "ls": Command("list the stacks", "swarm.stacks.lists:stacks"),
-        "ps": Command("list the tasks of a stack or service", "swarm.stacks.lists:tasks"),
+        "ls": Command("list the stacks", "swarm.stacks.lists:list_stacks"),
+        "ps": Command("list the tasks of a stack or service", "swarm.stacks.lists:list_tasks"),
         "scale": Command("set the number of replicas of services", "swarm.stacks.updates:scale"),
         "restart": Command("replace the tasks of a stack or service", "swarm.stacks.updates:restart"),
-        "rm": Command("remove a stack, and with --volumes its data", "swarm.stacks.remove:stack"),
+        "rm": Command("remove a stack, and with --volumes its data", "swarm.stacks.remove:remove_stack"),
         "history": Command("list a stack's deployments, and show what they changed", "swarm.deploy.history:main"),
         "rollback": Command("return a whole stack to an earlier deployment", "swarm.deploy.rollback:main"),
         "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),

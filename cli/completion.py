@@ -49,13 +49,13 @@ def complete(words: Sequence[str]) -> list[str]:
     return sorted(
         {
             candidate
-            for candidate in _candidates(before, typed)
+            for candidate in _iter_candidates(before, typed)
             if candidate.startswith(typed) and _SAFE.fullmatch(candidate)
         }
     )
 
 
-def _candidates(before: Sequence[str], typed: str) -> Iterator[str]:
+def _iter_candidates(before: Sequence[str], typed: str) -> Iterator[str]:
     if not before or before == ["help"]:
         yield from COMMANDS
         return
@@ -88,10 +88,10 @@ def _candidates(before: Sequence[str], typed: str) -> Iterator[str]:
         yield from map(str, action.choices or ())
         if kinds := {SERVICE, STACK, NODE} & set(str(action.metavar).split("|")):
             with contextlib.suppress(ShoalError):
-                yield from _names(kinds, values.get("host"), values.get("context"))
+                yield from _fetch_names(kinds, values.get("host"), values.get("context"))
 
 
-def _names(kinds: set[str], host: str | None, context: str | None) -> Iterator[str]:
+def _fetch_names(kinds: set[str], host: str | None, context: str | None) -> Iterator[str]:
     from api.client.client import Client  # late: most completions need no swarm
     from api.client.target import resolve
     from api.types.swarm_views import NodeView, SpecView

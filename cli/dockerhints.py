@@ -25,7 +25,7 @@ _DOCKER: Final = """
 """
 
 
-def hint(name: str) -> str:
+def hint_for_command(name: str) -> str:
     """A sentence to append to an error, or ""."""
     if name in _ADVICE:
         return f". Use {_ADVICE[name]}"

@@ -27,7 +27,7 @@ def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
     try:
         return _dispatch(words)
     except ShoalError as error:
-        output.error(error.message)
+        output.print_error(error.message)
         return 1
     except KeyboardInterrupt:
         return INTERRUPTED_STATUS
@@ -49,21 +49,21 @@ def _dispatch(words: list[str]) -> int:
     if words[:1] == ["help"] and words[1:]:
         words = [*words[1:], "--help"]
     if not words or words[0] in (*HELP, "help"):
-        output.write(sys.stdout, _help())
+        output.write(sys.stdout, _format_help())
         return 0
     name, *arguments = words
     if name in ("-v", "--version"):
         from daemon.version import with_commit
 
-        output.say(f"{output.program} {with_commit()}")
+        output.print_line(f"{output.program} {with_commit()}")
         return 0
     if name not in COMMANDS:
         from cli import dockerhints
-        from cli.parser import suggestion
+        from cli.parser import suggest_similar
 
         kind = "option" if name.startswith("-") else "command"
-        hint = dockerhints.hint(name) or suggestion(name, COMMANDS)
-        output.error(f"unknown {kind} {name}{hint}\nRun '{output.program} help' for a list.")
+        hint = dockerhints.hint_for_command(name) or suggest_similar(name, COMMANDS)
+        output.print_error(f"unknown {kind} {name}{hint}\nRun '{output.program} help' for a list.")
         return USAGE_STATUS
     command = COMMANDS[name]
     if command.is_for_this_host:
@@ -100,11 +100,11 @@ def _check_host_command(name: str, arguments: Sequence[str]) -> None:
                 output.note(f"note: {name} acts on this host ({os.uname().nodename}), not on {target.name}")
 
 
-def _help() -> str:
+def _format_help() -> str:
     name = output.program
     lines = [f"Usage: {name} COMMAND [OPTIONS]"]
     for title, commands in GROUPS.items():
-        lines += ["", output.styled(f"{title}:", output.BOLD, sys.stdout)]
+        lines += ["", output.apply_style(f"{title}:", output.BOLD, sys.stdout)]
         lines += [f"  {command:<15}{entry.help}" for command, entry in commands.items()]
     lines += [
         "",
@@ -118,7 +118,7 @@ def _daemon_help() -> int:
     """`shoald --help`: the commands, and then the long list of the daemon's flags."""
     from daemon.config import settings
 
-    output.write(sys.stdout, f"{_help()}\nWithout a command, shoald runs the daemon.\n\n")
+    output.write(sys.stdout, f"{_format_help()}\nWithout a command, shoald runs the daemon.\n\n")
     with contextlib.suppress(SystemExit):
         settings.load(["--help"])
     output.write(sys.stdout, "")  # flushes the flags, which argparse has only buffered

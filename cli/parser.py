@@ -54,7 +54,7 @@ class Parser(argparse.ArgumentParser):
         given, rest = self.parse_known_args(list(words))
         if rest:
             flags = [flag for parser in (self, *self.subcommands.values()) for flag in parser._option_string_actions]
-            self.error(f"unrecognized arguments: {' '.join(rest)}{suggestion(rest[0].partition('=')[0], flags)}")
+            self.error(f"unrecognized arguments: {' '.join(rest)}{suggest_similar(rest[0].partition('=')[0], flags)}")
         return given
 
     @property
@@ -65,19 +65,19 @@ class Parser(argparse.ArgumentParser):
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if action.choices is not None and value not in action.choices:
             names = list(map(str, action.choices))
-            hint = suggestion(str(value), names) or f". Choose from {', '.join(names)}"
+            hint = suggest_similar(str(value), names) or f". Choose from {', '.join(names)}"
             raise argparse.ArgumentError(action, f"invalid choice: {value!r}{hint}")
 
     def error(self, message: str) -> NoReturn:
         lines = [
-            f"{self.prog}: error: {output.printable(message)}",
+            f"{self.prog}: error: {output.make_printable(message)}",
             self.advice,
             f"Run '{self.prog} --help' for usage.",
         ]
         self.exit(2, "".join(f"{line}\n" for line in lines if line))
 
 
-def suggestion(word: str, names: Iterable[str]) -> str:
+def suggest_similar(word: str, names: Iterable[str]) -> str:
     """A sentence to append to an error, or ""."""
     found = difflib.get_close_matches(word, [name for name in names if name != word], 1, 0.65)
     return f". Did you mean {found[0]}?" if found else ""

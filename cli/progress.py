@@ -43,7 +43,7 @@ class Progress:
 
     def show(self, line: str, key: str = "", *, done: bool = False) -> None:
         """Replace the line of `key`."""
-        line = output.printable(line)
+        line = output.make_printable(line)
         with self._lock:
             changed = _ELAPSED.sub("", line) != _ELAPSED.sub("", self._lines.get(key, ("",))[0])
             self._lines[key] = (line, done)
@@ -67,7 +67,7 @@ class Progress:
             if len(entries) >= rows:
                 entries = sorted(entries, key=lambda entry: entry[1])[: rows - 1]
             lines = [
-                output.styled(f"  {line[: columns - 3]}", output.GREEN, self._stream)
+                output.apply_style(f"  {line[: columns - 3]}", output.GREEN, self._stream)
                 if done
                 else f"{spinner} {line[: max(columns - 3 - len(tail), 0)]}{tail}"
                 for line, done in entries
@@ -78,7 +78,7 @@ class Progress:
 
 
 @contextlib.contextmanager
-def waiting(line: str) -> Iterator[None]:
+def show_elapsed_time(line: str) -> Iterator[None]:
     """For one long request: on a terminal, a line with the elapsed time."""
     with Progress(sys.stderr) as progress:
         progress.show(line if output.is_terminal(sys.stderr) else "")

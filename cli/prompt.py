@@ -14,5 +14,5 @@ def is_interactive() -> bool:
 
 def confirm(statement: str = "") -> bool:
     """Only a clear yes counts, so the end of the input is a no."""
-    output.write(sys.stderr, f"{output.printable(statement)} Continue? [y/N] ".lstrip())
+    output.write(sys.stderr, f"{output.make_printable(statement)} Continue? [y/N] ".lstrip())
     return sys.stdin.readline().strip().lower() in ("y", "yes")

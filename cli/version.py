@@ -16,11 +16,11 @@ def main(words: Sequence[str]) -> str:
     parser = Parser("version", "Print the version of this program, and that of the daemon that it uses.", [""])
     parser.add_target()
     given = parser.parse(words)
-    output.say(f"client: {with_commit()}")
+    output.print_line(f"client: {with_commit()}")
     try:
         with connect(given, changes=False) as client:
             found = client.get("/version", dict[str, Any])
-            return output.printable(f"daemon: {_own_version(found)} at {client.target.name}")
+            return output.make_printable(f"daemon: {_own_version(found)} at {client.target.name}")
     except ShoalError as error:  # a laptop may have no swarm yet
         output.warn(error.message)
         return ""

@@ -60,7 +60,7 @@ class LazyBuildKit:
         self._buildkit: BuildKit | None = None
         self._loading = asyncio.Lock()
 
-    def limited(self, limits: BuildScope) -> LazyBuildKit:
+    def with_limits(self, limits: BuildScope) -> LazyBuildKit:
         """A stack's certificate has its own, so that it finds no session, build or history of another client."""
         if limits not in self._limited:
             images, registries, builder, files, run, clock = self._parts

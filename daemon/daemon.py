@@ -153,7 +153,7 @@ class Daemon:
         self._swarm = Swarm(
             config,
             tasks,
-            self._after_leaving,
+            self._clean_up_after_leaving,
             self._system.description,
             clock,
             partial(self._engine.events.publish, scope="swarm"),
@@ -175,7 +175,7 @@ class Daemon:
         self._engine.networks.share_ports(self._swarm.release_port)
         self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
-        self._gc = GarbageCollection(config, self._engine, self._images.needed)
+        self._gc = GarbageCollection(config, self._engine, self._images.needed_images)
         self._self_test = SelfTest(self._engine)
         networks = Networks(self._engine.networks, self._swarm, self._engine.events)
         self.routes = routes = [
@@ -187,7 +187,7 @@ class Daemon:
             *image.routes(self._engine.images),
             *build.routes(self._engine.builder, self._engine.buildkit, self._engine.images),
             *buildkit.routes(
-                self._engine.buildkit, lambda client: self._engine.buildkit.limited(self._gate.images(client))
+                self._engine.buildkit, lambda client: self._engine.buildkit.with_limits(self._gate.images(client))
             ),
             *disk.routes(self._engine.usage),
             *network.routes(networks, self._engine.containers),
@@ -298,7 +298,7 @@ class Daemon:
     def _access_problems(self) -> list[str]:
         return [*self._tls_files.problems(), *self._access.warnings, *self._access_port.problems()]
 
-    async def _after_leaving(self) -> None:
+    async def _clean_up_after_leaving(self) -> None:
         await remove_task_containers(self._engine)
         await self._engine.task_logs.clear()
         await self._history.clear()

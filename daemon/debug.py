@@ -46,7 +46,7 @@ class Debug:
                 for each in self._host_checks.findings
                 if not each.service_id
             ],
-            peers=self._peers(),
+            peers=self._check_peers(),
             wireguard_error=(self._networks.wireguard.report or WireGuardReport()).error,
             wireguard_peers=self._networks.wireguard.peer_results(),
         )
@@ -64,7 +64,7 @@ class Debug:
             pass  # a worker, or a manager on its way back
         return found
 
-    def _peers(self) -> list[PeerCheck]:
+    def _check_peers(self) -> list[PeerCheck]:
         """With WireGuard, a firewall sees neither the tunnel's addresses nor the port of VXLAN."""
         plan = self._networks.wireguard.plan
         endpoints = {peer.addresses[0]: peer.endpoint for peer in plan.peers}

@@ -91,7 +91,7 @@ class Engine:
         self.runtime = Runtimes(
             run,
             config.runtime,
-            _installed(config.runtime) | config.runtimes,
+            _find_installed_runtimes(config.runtime) | config.runtimes,
             clock,
             always_scope=config.cgroup_driver == "systemd",
         )
@@ -197,6 +197,6 @@ def _uses_system_slice(config: Config) -> bool:
     return scopes.systemd_runs() and config.cgroup_driver == "systemd"
 
 
-def _installed(default: str) -> dict[str, tuple[str, ...]]:
+def _find_installed_runtimes(default: str) -> dict[str, tuple[str, ...]]:
     """Whichever of crun and runc is installed beside the default. If it is not, its name means the default."""
     return {name: (path,) for name in ("crun", "runc") if name != Path(default).name and (path := shutil.which(name))}

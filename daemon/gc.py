@@ -40,18 +40,24 @@ class GarbageCollection:
 
     def start(self) -> None:
         self._owner.supervise(
-            partial(_repeat, self._pressure.collect, PRESSURE_PERIOD_S), name="disk", on_failure=OnFailure.RESTART
+            partial(_collect_periodically, self._pressure.collect, PRESSURE_PERIOD_S),
+            name="disk",
+            on_failure=OnFailure.RESTART,
         )
         self._owner.supervise(_release_memory, name="memory", on_failure=OnFailure.RESTART)
         policy = self._config.image_policy
         if policy.enabled:
             period_s = min(max(policy.max_age_ns / NS, 1.0), PERIOD_S)
             self._owner.supervise(
-                partial(_repeat, self._images.collect, period_s), name="images", on_failure=OnFailure.RESTART
+                partial(_collect_periodically, self._images.collect, period_s),
+                name="images",
+                on_failure=OnFailure.RESTART,
             )
         if self._cache_rules:
             self._owner.supervise(
-                partial(_repeat, self._cache.collect, CACHE_PERIOD_S), name="build-cache", on_failure=OnFailure.RESTART
+                partial(_collect_periodically, self._cache.collect, CACHE_PERIOD_S),
+                name="build-cache",
+                on_failure=OnFailure.RESTART,
             )
 
     async def close(self) -> None:
@@ -73,7 +79,7 @@ async def _release_memory() -> None:
         libc.trim_heaps()
 
 
-async def _repeat(collect: Callable[[], Awaitable[None]], period_s: float) -> None:
+async def _collect_periodically(collect: Callable[[], Awaitable[None]], period_s: float) -> None:
     while True:
         try:
             await collect()

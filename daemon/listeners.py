@@ -68,13 +68,13 @@ async def listen(
     loop = asyncio.get_running_loop()
     assert (security is not None) == (config.tls or config.tlsverify)
     if security is not None:
-        from daemon.servernames import certified  # late: most daemons do without
+        from daemon.servernames import names_in_certificate  # late: most daemons do without
 
-        app.know(certified(pem.read(config.tlscert, pem.CERTIFICATE)))
+        app.add_host_names(names_in_certificate(pem.read(config.tlscert, pem.CERTIFICATE)))
     for sock in given:
         factory: tls.Factory = app.protocol_factory()
         if sock.family != socket.AF_UNIX and security is not None:
-            factory = security.secured(factory)
+            factory = security.wrap_protocol(factory)
         app.add_listener(await loop.create_server(factory, sock=sock, backlog=BACKLOG))
         log.info("listening socket=%s", sock.getsockname())
     for host in sorted(config.hosts, key=lambda host: host.startswith("tcp://")):  # nobody else has to wait
@@ -99,7 +99,7 @@ async def listen(
                     )
                     await asyncio.sleep(SECOND_THOUGHTS_S)
             if security is not None:
-                factory = security.secured(factory)
+                factory = security.wrap_protocol(factory)
             if reserved is not None:
                 reserved.release(host)
             await listen_on(app, factory, address, port)

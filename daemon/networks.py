@@ -14,7 +14,7 @@ from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotInSwar
 from api.rules import addressusage
 from api.rules.esp import is_requested
 from api.server.backends import ClusterBackend, ControlBackend
-from api.server.convert.network import members, peers, services
+from api.server.convert.network import list_members, list_peers, list_services
 from api.server.convert.overlay import network_spec, node_network_view, overlay_view, unused_subnets
 from api.types.network import Network, NetworkCreate, NetworkCreated, PruneReport
 from api.types.objects import SwarmNetwork
@@ -43,7 +43,7 @@ class Networks:
         if body.driver == OVERLAY or body.scope == "swarm":
             unused = ", ".join(unused_subnets(body))
             warning = f"IPv6 is not enabled for this network, so it does not use {unused}" if unused else ""
-            return NetworkCreated(id=await self._create_in_swarm(body, self._manager(body)), warning=warning)
+            return NetworkCreated(id=await self._create_in_swarm(body, self._require_manager(body)), warning=warning)
         await self._check_no_namesake(body)
         return await self._local.create(body)
 
@@ -71,12 +71,12 @@ class Networks:
     async def _swarm_networks(self) -> Sequence[SwarmNetwork] | None:
         """None on a node that is no manager, and without a leader."""
         try:
-            control = self._control()  # also raises while this manager waits for its disk
-            return await _all(control) if control is not None else None
+            control = self._control_if_manager()  # also raises while this manager waits for its disk
+            return await _list_swarm_networks(control) if control is not None else None
         except Unavailable:
             return None
 
-    def _manager(self, body: NetworkCreate) -> ControlBackend:
+    def _require_manager(self, body: NetworkCreate) -> ControlBackend:
         try:
             return self._cluster.control()
         except NotInSwarm as error:
@@ -89,22 +89,22 @@ class Networks:
     async def inspect(self, ref: str, *, scope: str = "", verbose: bool = False) -> Network:
         """Raises NotFound. Managers know the members of a swarm's network on other nodes. They also have the networks
         `host` and `bridge` of scope swarm, for services."""
-        control = self._control()
+        control = self._control_if_manager()
         if control is not None and scope == "swarm" and ref in NODE_NETWORKS:
             return node_network_view(ref)
-        own = self._own(ref, alone=control is None) if control is None or scope != "swarm" else None
+        own = self._find_local_network(ref, alone=control is None) if control is None or scope != "swarm" else None
         if own is not None or control is None:
             return own or self._local.inspect(ref)
         try:
             network = await control.get_network(ref)
             here = {known.id: known for known in self._local.list({})}
-            shown = _merged(overlay_view(network), here.get(network.id))
+            shown = _merge_views(overlay_view(network), here.get(network.id))
             await _add_members(shown, control, verbose=verbose)
         except Unavailable:  # no leader now: this host's own knowledge counts
             return self._local.inspect(ref)
         return shown
 
-    async def joinable(self, ref: str) -> str:
+    async def resolve_joinable(self, ref: str) -> str:
         """Raises NotFound, Forbidden. A worker knows a network of the swarm once any of its containers is on the
         network; its managers know all networks."""
         try:
@@ -120,7 +120,7 @@ class Networks:
             )
         return network.name
 
-    def _own(self, ref: str, *, alone: bool = False) -> Network | None:
+    def _find_local_network(self, ref: str, *, alone: bool = False) -> Network | None:
         """The host's own network of this name or id. Only the managers answer for overlays: the node's copy may be of
         an overlay that was removed or replaced meanwhile. Raises InvalidArgument (ambiguous)."""
         try:
@@ -140,16 +140,16 @@ class Networks:
             return self._local.list(filters)
         passes = accepts(filters)
         here = {network.id: network for network in self._local.list({})}
-        swarm = {network.id: _merged(overlay_view(network), here.get(network.id)) for network in swarm_networks}
+        swarm = {network.id: _merge_views(overlay_view(network), here.get(network.id)) for network in swarm_networks}
         own = [network for network in self._local.list(filters) if network.scope != SWARM]
         return [*own, *(network for network in swarm.values() if passes(network))]
 
     async def remove(self, ref: str) -> None:
         """Raises NotFound, Forbidden (predefined, or in use)."""
-        if self._own(ref) is not None:
+        if self._find_local_network(ref) is not None:
             await self._local.remove(ref)
             return
-        control = self._control()
+        control = self._control_if_manager()
         if control is None:
             self._local.inspect(ref)  # raises NotFound for an unknown network
             control = self._cluster.control()
@@ -180,28 +180,28 @@ class Networks:
         self._events.publish("network", "prune", "", {"reclaimed": "0"})
         return PruneReport(networks_deleted=[network.name for network in unused if network.id in gone] or None)
 
-    def _control(self) -> ControlBackend | None:
+    def _control_if_manager(self) -> ControlBackend | None:
         try:
             return self._cluster.control()
         except NotInSwarm:
             return None
 
 
-async def _all(control: ControlBackend) -> Sequence[SwarmNetwork]:
+async def _list_swarm_networks(control: ControlBackend) -> Sequence[SwarmNetwork]:
     return sorted(await control.list_networks(), key=lambda network: network.spec.name)
 
 
 async def _add_members(shown: Network, control: ControlBackend, *, verbose: bool) -> None:
-    on = members(shown.id, await control.list_tasks({"desired-state": ["running"]}))
+    on = list_members(shown.id, await control.list_tasks({"desired-state": ["running"]}))
     nodes = await control.list_nodes({})
-    shown.peers = peers(shown.id, on, nodes, control.attachments_on(shown.id)) or UNSET
+    shown.peers = list_peers(shown.id, on, nodes, control.attachments_on(shown.id)) or UNSET
     if shown.driver == OVERLAY:
-        shown.status = addressusage.status(shown, control.addresses_on(shown.id))
+        shown.status = addressusage.compute_status(shown, control.addresses_on(shown.id))
     if verbose:
-        shown.services = services(shown, on, await control.list_services({}), nodes) or UNSET
+        shown.services = list_services(shown, on, await control.list_services({}), nodes) or UNSET
 
 
-def _merged(swarm: Network, here: Network | None) -> Network:
+def _merge_views(swarm: Network, here: Network | None) -> Network:
     """The swarm's view, with the containers of this host."""
     if here is not None:
         swarm.containers = here.containers

@@ -25,14 +25,14 @@ from typing import TYPE_CHECKING, NoReturn, TextIO
 import uvloop
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
-from api.rules.architectures import unsupported
+from api.rules.architectures import why_unsupported
 from base import diskerrors, faultpoint, libc, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import OnFailure, TaskOwner, exit_handlers
 from daemon import codesnapshot, stackdump
 from daemon.config import settings as daemon_config
-from daemon.systemd import ServiceManager, host_ends
-from daemon.userns import remapped
+from daemon.systemd import ServiceManager, is_host_shutting_down
+from daemon.userns import apply_remapping
 from daemon.version import ROOT
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
@@ -51,22 +51,22 @@ def run(words: Sequence[str]) -> int:
     """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads its configuration. Returns the process's exit status."""
     try:
         config = daemon_config.load(words)
-        if daemon_config.only_validate(words) and config.userns_remap != "default":  # its user may have to be made
-            remapped(config)
-        if daemon_config.only_validate(words):
+        if daemon_config.is_validate_only(words) and config.userns_remap != "default":  # its user may have to be made
+            apply_remapping(config)
+        if daemon_config.is_validate_only(words):
             from daemon import validation  # late: a start makes these checks as it goes
 
             validation.check(config)
-            for warning in validation.warnings(config):
+            for warning in validation.find_warnings(config):
                 print(f"WARNING: {warning}")
     except ShoalError as error:
         for line in error.message.splitlines():
             print(f"shoald: {line}", file=sys.stderr)
         return 2
-    if daemon_config.only_validate(words):
+    if daemon_config.is_validate_only(words):
         print("\n".join([*(f"no effect here: {setting}" for setting in config.without_effect), "configuration OK"]))
         return 0
-    if reason := unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
+    if reason := why_unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
         print(f"shoald: {reason}", file=sys.stderr)
         return 1
     if os.geteuid() != 0:
@@ -82,7 +82,7 @@ def run(words: Sequence[str]) -> int:
     openfiles.raise_limit()
     libc.limit_arenas(ARENAS)
     try:
-        config = remapped(config)
+        config = apply_remapping(config)
         with _sole_owner(config):
             enter_private_mount_namespace(config.exec_root)
             privileges.keep(USED, for_good=False)
@@ -154,7 +154,7 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
     if manager.watchdog_s:
         watchdog.supervise(partial(manager.feed_watchdog, threads_file), name="watchdog", on_failure=OnFailure.RESTART)
     try:
-        loop.add_signal_handler(signal.SIGHUP, _nothing)  # an early SIGHUP does not end the daemon
+        loop.add_signal_handler(signal.SIGHUP, _do_nothing)  # an early SIGHUP does not end the daemon
         await daemon.start_up()
         loop.add_signal_handler(signal.SIGHUP, daemon.reload)
         faultpoint.arm(crash_at)
@@ -173,7 +173,7 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
 
 
 async def _end(daemon: Daemon, manager: ServiceManager) -> None:
-    daemon.host_ends = await host_ends()
+    daemon.host_ends = await is_host_shutting_down()
     asking = TaskOwner("end")
     if daemon.host_ends:
         asking.supervise(manager.ask_for_time, name="extend-timeout", on_failure=OnFailure.RESTART)
@@ -195,7 +195,7 @@ def _crash_at() -> str:
     return text
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     return None
 
 

@@ -23,7 +23,7 @@ class Recovery:
         self._engine = engine
 
     async def losses(self) -> Losses:
-        rebuilt = await asyncio.to_thread(lambda: list(_rebuilt(self._data_root)))
+        rebuilt = await asyncio.to_thread(lambda: list(_find_rebuilt_databases(self._data_root)))
         found = await self._engine.containers.unknown.list()
         unknown = [
             UnknownContainer(id=each.id, path=str(each.path), running=each.running, bytes=each.bytes) for each in found
@@ -41,7 +41,7 @@ class Recovery:
         return before
 
 
-def _rebuilt(data_root: Path) -> Iterator[Rebuilt]:
+def _find_rebuilt_databases(data_root: Path) -> Iterator[Rebuilt]:
     for directory in DATABASE_DIRECTORIES:
         recovery = last_recovery(Mirror(data_root / directory / "records"))
         if recovery is not None:

@@ -6,8 +6,8 @@ import logging
 from collections.abc import Callable
 
 from api.errors import ShoalError
-from daemon.config.settings import RELOADED, Config, differences, reloaded
-from daemon.userns import remapped
+from daemon.config.settings import RELOADED, Config, changed_field_names, merge_reloaded
+from daemon.userns import apply_remapping
 
 log = logging.getLogger(__name__)
 
@@ -23,7 +23,7 @@ class LiveSettings:
     def reload(self) -> bool:
         """Take over the settings that can change without a restart. Returns False if the file is invalid."""
         try:
-            self.config, waiting = reloaded(self.config, self._read_again())
+            self.config, waiting = merge_reloaded(self.config, self._read_again())
         except ShoalError as error:
             why = error.message.replace("\n", "; ")
             log.error("failed to reload the configuration, keeping the old one error=%s", why)
@@ -32,22 +32,22 @@ class LiveSettings:
         log.info("configuration reloaded")
         if waiting:
             log.warning("changed settings need a restart to take effect settings=%s", ",".join(waiting))
-        self.pending = [_waits(name) for name in waiting]
+        self.pending = [_describe_pending_restart(name) for name in waiting]
         return True
 
     def compare(self) -> list[str]:
         """As `pending`, but for the file as it is now, reloaded or not."""
         try:
-            return [_waits(name) for name in differences(self.config, self._read_again())]
+            return [_describe_pending_restart(name) for name in changed_field_names(self.config, self._read_again())]
         except ShoalError as error:
             return [f"the changed settings are invalid, and not in force: {'; '.join(error.message.splitlines())}"]
 
     def _read_again(self) -> Config:
         """A changed `userns-remap` is not resolved, because that may create a user."""
         read = self._read()
-        return remapped(read) if read.userns_remap == self.config.userns_remap else read
+        return apply_remapping(read) if read.userns_remap == self.config.userns_remap else read
 
 
-def _waits(name: str) -> str:
+def _describe_pending_restart(name: str) -> str:
     action = "a reload (SIGHUP)" if name in RELOADED else "a restart"
     return f"the changed setting {name.replace('_', '-')} waits for {action} of shoald"

@@ -37,13 +37,13 @@ class SelfTest:
 
     async def run(self) -> SelfTestResult:
         if self._running is None or self._running.done():
-            self._running = self._owner.spawn(self._test(), name="test")
+            self._running = self._owner.spawn(self._run_test(), name="test")
         return await asyncio.shield(self._running)
 
     async def close(self) -> None:
         await self._owner.close()
 
-    async def _test(self) -> SelfTestResult:
+    async def _run_test(self) -> SelfTestResult:
         if not BUSYBOX.exists():
             return SelfTestResult(step="image", error=f"{BUSYBOX} is missing")
         engine, name = self._engine, f"shoal-selftest-{secrets.token_hex(4)}"

@@ -11,7 +11,7 @@ ALL = ("0.0.0.0", "::")
 """Wildcard addresses: they stand for every address of this host."""
 
 
-def certified(certificate_pem: bytes) -> list[str]:
+def names_in_certificate(certificate_pem: bytes) -> list[str]:
     """Names and addresses that a certificate is valid for, in its order. Empty for a certificate that can't be parsed:
     the web UI can be served with it all the same."""
     try:
@@ -22,7 +22,7 @@ def certified(certificate_pem: bytes) -> list[str]:
     return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 
 
-def found_at(listening: str, own: str, names: Sequence[str]) -> str:
+def choose_link_host(listening: str, own: str, names: Sequence[str]) -> str:
     """The host for a link to the web UI: reachable from other machines, and covered by the certificate where possible.
 
     Args:

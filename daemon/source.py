@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from daemon import VERSION
-from daemon.version import ROOT, SHORT_DIGITS, STAMP, Stamp, git, read_stamp
+from daemon.version import ROOT, SHORT_DIGITS, STAMP, Stamp, read_stamp, run_git
 
 ARCHIVE = Path("daemon/source.tar.gz")
 CODE = ("api", "base", "ca", "cli", "daemon", "manager", "raft", "worker", "pyproject.toml", "setup.py", "README.md")
@@ -34,13 +34,13 @@ def find_stamp(root: Path = ROOT) -> Stamp | None:
     """None for a copy of the files that has neither .git nor a recorded commit."""
     if (recorded := read_stamp(root)) or not (root / ".git").exists():
         return recorded
-    history = [line.split() for line in git(root, "rev-list", "--timestamp", "HEAD").splitlines()]
+    history = [line.split() for line in run_git(root, "rev-list", "--timestamp", "HEAD").splitlines()]
     if not history:
         sys.stderr.write("warning: git cannot read this clone, so the package version has no commit\n")
         return None
     # The newest time of all ancestors never decreases, even if a committer's clock was wrong.
     newest_s = max(int(time_s) for time_s, _ in history)
-    dirty = bool(git(root, "status", "--porcelain", "--untracked-files=no"))
+    dirty = bool(run_git(root, "status", "--porcelain", "--untracked-files=no"))
     return Stamp(history[0][1], newest_s, len(history), dirty)
 
 
@@ -54,18 +54,18 @@ def package_version(root: Path = ROOT) -> str:
 
 
 def is_complete(root: Path = ROOT) -> bool:
-    """Whether `archive` has everything that it needs."""
+    """Whether `build_archive` has everything that it needs."""
     return (root / ARCHIVE).exists() or all((root / name).exists() for name in (*CODE, *PACKAGING))
 
 
-def archive(root: Path = ROOT) -> bytes:
+def build_archive(root: Path = ROOT) -> bytes:
     """A compressed tar file. It has no .git, so it records the commit. Raises OSError."""
     if (root / ARCHIVE).exists():
         return (root / ARCHIVE).read_bytes()
     stamp = find_stamp(root)
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=6) as tar:
-        for path in _files(root):
+        for path in _list_source_files(root):
             content = stamp.text().encode() if stamp and path == STAMP else (root / path).read_bytes()
             # The owners and modes of the user's machine must not reach a host.
             entry = tarfile.TarInfo(path.as_posix())
@@ -76,9 +76,9 @@ def archive(root: Path = ROOT) -> bytes:
     return packed.getvalue()
 
 
-def _files(root: Path) -> Iterator[Path]:
+def _list_source_files(root: Path) -> Iterator[Path]:
     """Of a clone, only what git tracks: a key or a link that the user has left in it must not reach the hosts."""
-    tracked = set(git(root, "ls-files", "-z").split("\0")) - {""} if (root / ".git").exists() else set()
+    tracked = set(run_git(root, "ls-files", "-z").split("\0")) - {""} if (root / ".git").exists() else set()
     for name in (*CODE, *PACKAGING):
         if not (root / name).is_dir():
             yield Path(name)
@@ -92,4 +92,4 @@ def _files(root: Path) -> Iterator[Path]:
 
 
 if __name__ == "__main__":
-    sys.stdout.buffer.write(archive())
+    sys.stdout.buffer.write(build_archive())

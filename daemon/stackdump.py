@@ -30,23 +30,26 @@ def write(directory: Path) -> Path:
     """Write the traces to a new file there, readable by root alone, and return its path. On the event loop."""
     path = directory / f"stacks-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}.txt"
     path.touch(mode=0o600)
-    path.write_text("\n".join((*_tasks(), *_threads())) + "\n")
+    path.write_text("\n".join((*_format_tasks(), *_format_threads())) + "\n")
     return path
 
 
-def _tasks() -> Iterator[str]:
+def _format_tasks() -> Iterator[str]:
     """Equal traces once, with their number, the most frequent first."""
-    waiting = Counter((_plain(task.get_name()), " > ".join(_awaited(task.get_coro()))) for task in asyncio.all_tasks())
+    waiting = Counter(
+        (_shorten_task_name(task.get_name()), " > ".join(_iter_await_chain(task.get_coro())))
+        for task in asyncio.all_tasks()
+    )
     yield f"{waiting.total()} tasks"
     for (name, where), count in waiting.most_common():
         yield f"{count:>6} {name}: {where}"
 
 
-def _plain(name: str) -> str:
+def _shorten_task_name(name: str) -> str:
     return "-" if name.startswith("Task-") else name
 
 
-def _awaited(work: Any) -> Iterator[str]:
+def _iter_await_chain(work: Any) -> Iterator[str]:
     """From a coroutine to its innermost await."""
     while work is not None:
         frame = next((found for kind in ("cr", "ag", "gi") if (found := getattr(work, f"{kind}_frame", None))), None)
@@ -58,7 +61,7 @@ def _source_line(frame: FrameType) -> str:
     return f"{frame.f_code.co_name} ({Path(frame.f_code.co_filename).name}:{frame.f_lineno})"
 
 
-def _threads() -> Iterator[str]:
+def _format_threads() -> Iterator[str]:
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     for ident, frame in sys._current_frames().items():
         yield f"\nthread {names.get(ident, ident)}"

@@ -75,15 +75,15 @@ class System:
         self._host = read_host()
         self._memory = memory_bytes(MEMINFO.read_text())
         self._id = _engine_id(config.data_root)
-        self._filesystem = _filesystem(config.data_root)
+        self._filesystem = _filesystem_type_of(config.data_root)
         self._runtime_version = _program_version(config.runtime)
         self._commit = commit()
 
     def version(self) -> VersionInfo:
         found = VersionInfo(
             version=versions.DOCKER_RELEASE,
-            api_version=versions.text(versions.NEWEST),
-            min_api_version=versions.text(versions.OLDEST),
+            api_version=versions.format_version(versions.NEWEST),
+            min_api_version=versions.format_version(versions.OLDEST),
             git_commit=self._commit,
             go_version=f"none (Python {platform.python_version()})",
             arch=architecture_of(platform.machine()),
@@ -159,7 +159,7 @@ class System:
             kernel_version=platform.release(),
             operating_system=_release().get("PRETTY_NAME", "Linux"),
             architecture=platform.machine(),
-            registry_config=_registries(self._config),
+            registry_config=_describe_registries(self._config),
             ncpu=len(cpus.for_containers()),
             mem_total=self._memory,
             http_proxy=os.environ.get("HTTP_PROXY", ""),
@@ -186,7 +186,7 @@ class System:
             cgroup_version=str(self._host.cgroup_version),
             os_version=_release().get("VERSION_ID", ""),
             warnings=[
-                *_warnings(self._config, self._host),
+                *_find_warnings(self._config, self._host),
                 *(swarm.warnings or ()),
                 *(
                     f"WARNING: {text}"
@@ -205,7 +205,7 @@ class System:
     def setting_problems(self) -> list[str]:
         """A sentence for each setting of the start that fails or is not in force."""
         return [
-            *validation.warnings(self._config, self._engine.finder),
+            *validation.find_warnings(self._config, self._engine.finder),
             *self._reserve_problems(),
             *(
                 f"the default bridge does not match the setting {name}, which waits for a start of shoald with no "
@@ -278,7 +278,7 @@ def _reload_attributes(config: Config) -> dict[str, str]:
     }
 
 
-def _registries(config: Config) -> RegistryConfig:
+def _describe_registries(config: Config) -> RegistryConfig:
     hub = IndexConfig(name="docker.io", mirrors=list(config.registry_mirrors), official=True)
     others = {name: IndexConfig(name=name, secure=False) for name in config.insecure_registries if "/" not in name}
     networks = ["127.0.0.0/8", *(name for name in config.insecure_registries if "/" in name)]
@@ -316,7 +316,7 @@ def _program_version(program: str) -> str:
     return text.partition("\n")[0].rpartition(" ")[2]
 
 
-def _warnings(config: Config, host: Host) -> list[str]:
+def _find_warnings(config: Config, host: Host) -> list[str]:
     """Gaps of this host, and risky settings: `docker info` prints them."""
     found = []
     for listener in config.hosts:
@@ -346,7 +346,7 @@ def _warnings(config: Config, host: Host) -> list[str]:
     return found
 
 
-def _filesystem(path: Path) -> str:
+def _filesystem_type_of(path: Path) -> str:
     best, kind = "", "unknown"
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, mountpoint, filesystem, *_ = line.split(" ")

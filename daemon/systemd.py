@@ -29,7 +29,7 @@ class ServiceManager:
         self._address = os.environ.pop("NOTIFY_SOCKET", "")
         self.watchdog_s = _watchdog_s()
         """The manager kills the daemon after this time without `WATCHDOG=1`; 0 without a watchdog."""
-        self.sockets = _passed()
+        self.sockets = _passed_sockets()
         """Sockets held by the manager, also while no daemon runs."""
 
     def notify(self, message: str) -> None:
@@ -63,7 +63,7 @@ class ServiceManager:
             await asyncio.sleep(ASK_S)
 
 
-async def host_ends() -> bool:
+async def is_host_shutting_down() -> bool:
     """Whether systemd is shutting this machine down or restarting it."""
     if not SYSTEMD.is_dir():
         return False
@@ -90,7 +90,7 @@ def _watchdog_s() -> float:
     return int(limit) / 1e6 if limit.isdecimal() and mine in ("", str(os.getpid())) else 0.0
 
 
-def _passed() -> list[socket.socket]:
+def _passed_sockets() -> list[socket.socket]:
     mine, count = os.environ.pop("LISTEN_PID", ""), os.environ.pop("LISTEN_FDS", "")
     os.environ.pop("LISTEN_FDNAMES", None)
     if mine != str(os.getpid()) or not count.isdecimal():

@@ -26,12 +26,12 @@ FIRST, SIZE = 100_000, 65_536
 """For ranges made here."""
 
 
-def remapped(config: Config) -> Config:
+def apply_remapping(config: Config) -> Config:
     """The configuration with its ids, and with a data root of their own, so nothing mixes. Raises InvalidArgument for
     an unknown user, and for a user without subordinate ids."""
     if not config.userns_remap:
         return config
-    name, number = _user(config.userns_remap)
+    name, number = _resolve_user(config.userns_remap)
     if number == 0:
         log.warning("userns-remap: root cannot be mapped to itself; containers use the host's user namespace")
         return config
@@ -46,19 +46,19 @@ def remapped(config: Config) -> Config:
 def ranges_of(text: str, name: str, number: int) -> list[tuple[int, int]]:
     """(first id, size) of a user's ranges in /etc/subuid or /etc/subgid, by name or number; the lowest come first.
     Pure."""
-    return sorted((first, size) for owner, first, size in _ranges(text) if owner in (name, str(number)))
+    return sorted((first, size) for owner, first, size in _parse_ranges(text) if owner in (name, str(number)))
 
 
 def free_range(*texts: str) -> int:
     """The first of SIZE ids outside of all ranges in these files. Pure."""
     free = FIRST
-    for first, size in sorted((first, size) for text in texts for _, first, size in _ranges(text)):
+    for first, size in sorted((first, size) for text in texts for _, first, size in _parse_ranges(text)):
         if first < free + SIZE:
             free = max(free, first + size)
     return free
 
 
-def _ranges(text: str) -> list[tuple[str, int, int]]:
+def _parse_ranges(text: str) -> list[tuple[str, int, int]]:
     found = []
     for line in text.splitlines():
         owner, *numbers = line.strip().split(":")
@@ -74,7 +74,7 @@ def _read(path: Path) -> str:
         return ""
 
 
-def _user(setting: str) -> tuple[str, int]:
+def _resolve_user(setting: str) -> tuple[str, int]:
     """Name and number. The group only has to exist: its members' ids are the user's own."""
     user, colon, group = setting.partition(":")
     if setting == "default":

@@ -1,5 +1,5 @@
 """The checks of `shoald --validate` that depend on this host. A start fails on the settings that `check` refuses. It
-succeeds with those that `warnings` names, which fail only when they are used."""
+succeeds with those that `find_warnings` names, which fail only when they are used."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from api.server import tls
 from api.types.container import LogConfig
 from api.types.network import NetworkCreate
 from api.wire.hosts import split_host
-from daemon.config.networking import named
+from daemon.config.networking import name_keys_in_errors
 from daemon.config.settings import Config, network_config
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.logs.drivers.options import DRIVERS, check_files, log_config
@@ -32,20 +32,33 @@ from worker.engine.runtime.runtime import check_exec_root
 
 def check(config: Config) -> None:
     """Raises InvalidArgument with a line for each setting that cannot work here."""
-    checks = (_group, _roots, _pidfile, _cgroup_parent, _bridge, _gateway, _runtime, _log_options, _tls, _listeners)
-    if problems := _failures(config, checks):
+    checks = (
+        _check_group,
+        _check_roots,
+        _check_pidfile,
+        _cgroup_parent,
+        _check_bridge,
+        _check_gateway,
+        _check_runtime,
+        _log_options,
+        _check_tls,
+        _check_listeners,
+    )
+    if problems := _collect_failures(config, checks):
         raise InvalidArgument("\n".join(problems))
 
 
-def warnings(config: Config, plugins: Finder | None = None) -> list[str]:
+def find_warnings(config: Config, plugins: Finder | None = None) -> list[str]:
     """A sentence for each setting that will fail when it is used. `plugins`: those of the running daemon."""
-    found = _failures(config, (partial(_log_driver, plugins), _network_options, _binding_address, _swarm_root_ca))
+    found = _collect_failures(
+        config, (partial(_log_driver, plugins), _network_options, _binding_address, _swarm_root_ca)
+    )
     if plugins is None and _has_gateway_without_subnet(config):
         found.append("default-gateway: the start fails if the default bridge gets another subnet; set bip as well")
     return found
 
 
-def _failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> list[str]:
+def _collect_failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> list[str]:
     found = []
     for step in checks:
         try:
@@ -55,7 +68,7 @@ def _failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> lis
     return found
 
 
-def _group(config: Config) -> None:
+def _check_group(config: Config) -> None:
     for key, group in (("group", config.group), ("reader-group", config.reader_group)):
         try:
             if group and not group.isdecimal():
@@ -64,13 +77,13 @@ def _group(config: Config) -> None:
             raise InvalidArgument(f"{key}: {group} does not exist") from None
 
 
-def _roots(config: Config) -> None:
+def _check_roots(config: Config) -> None:
     _check_directory("data-root", config.data_root)
     _check_directory("exec-root", config.exec_root)
     check_exec_root(config.exec_root)
 
 
-def _pidfile(config: Config) -> None:
+def _check_pidfile(config: Config) -> None:
     if config.pidfile is not None:
         _check_directory("pidfile", config.pidfile.parent)
         if os.path.isdir(config.pidfile):
@@ -87,7 +100,7 @@ def _check_directory(key: str, path: Path) -> None:
 
 
 def _cgroup_parent(config: Config) -> None:
-    with named("cgroup-parent"):
+    with name_keys_in_errors("cgroup-parent"):
         check_cgroup_parent(config.cgroup_parent)
 
 
@@ -95,18 +108,18 @@ def _has_gateway_without_subnet(config: Config) -> bool:
     return bool(config.default_gateway) and not (config.bip or config.fixed_cidr or config.bridge)
 
 
-def _gateway(config: Config) -> None:
-    if _has_gateway_without_subnet(config) and not _of_default_bridge(config, config.default_gateway):
+def _check_gateway(config: Config) -> None:
+    if _has_gateway_without_subnet(config) and not _is_default_bridge_address(config, config.default_gateway):
         raise InvalidArgument(f"default-gateway: {config.default_gateway} is in no default address pool; set bip")
 
 
-def _bridge(config: Config) -> None:
+def _check_bridge(config: Config) -> None:
     link = f"/sys/class/net/{config.bridge}"
     if config.bridge not in ("", "none") and Path(link).exists() and not Path(f"{link}/bridge").exists():
         raise InvalidArgument(f"bridge: {config.bridge} is not a bridge")
 
 
-def _runtime(config: Config) -> None:
+def _check_runtime(config: Config) -> None:
     if shutil.which(config.runtime) is None:
         raise InvalidArgument(f"default-runtime: {config.runtime} is not installed")
 
@@ -121,12 +134,12 @@ def _log_options(config: Config) -> None:
         raise InvalidArgument(f"log-opts: {error.message}") from None
 
 
-def _tls(config: Config) -> None:
+def _check_tls(config: Config) -> None:
     if config.tls or config.tlsverify:
         tls.from_files(config.tlscert, config.tlskey, config.tlscacert if config.tlsverify else None)
 
 
-def _listeners(config: Config) -> None:
+def _check_listeners(config: Config) -> None:
     """A port that is in use says nothing: the running daemon may have it."""
     others = (("metrics-addr", config.metrics_addr), ("ui", config.ui))
     texts = [*(("hosts", host) for host in config.hosts), *((key, f"tcp://{text}") for key, text in others if text)]
@@ -151,7 +164,7 @@ def _log_driver(plugins: Finder | None, config: Config) -> None:
 def _network_options(config: Config) -> None:
     for driver, options in config.default_network_opts.items():
         body = NetworkCreate(name="validation", driver=driver, options=options)
-        with named(f"default-network-opts: new {driver} networks fail"):
+        with name_keys_in_errors(f"default-network-opts: new {driver} networks fail"):
             NetworkStore().plan(body, "0" * 64, 0, AddressPools(), (), macvlan.candidates(options))
 
 
@@ -164,7 +177,7 @@ def _swarm_root_ca(config: Config) -> None:
     if config.swarm_root_ca is not None:
         from ca.certificates import read_root  # late: a host without a swarm does not load `ca`
 
-        with named("swarm-root-ca: docker swarm init fails"):
+        with name_keys_in_errors("swarm-root-ca: docker swarm init fails"):
             read_root(config.swarm_root_ca)
 
 
@@ -173,11 +186,11 @@ def _is_foreign(config: Config, host: str) -> bool:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.bind((host, 0))
     except OSError as error:
-        return error.errno == errno.EADDRNOTAVAIL and not _of_default_bridge(config, host)
+        return error.errno == errno.EADDRNOTAVAIL and not _is_default_bridge_address(config, host)
     return False
 
 
-def _of_default_bridge(config: Config, host: str) -> bool:
+def _is_default_bridge_address(config: Config, host: str) -> bool:
     """Whether the daemon itself may add the address at its start."""
     texts = filter(None, (config.bip, config.fixed_cidr, config.bip6, config.fixed_cidr_v6))
     subnets = [

@@ -49,7 +49,7 @@ def commit(root: Path = ROOT) -> str:
         return stamp.commit[:SHORT_DIGITS] + ("-dirty" if stamp.dirty else "")
     if not (root / ".git").exists():
         return ""
-    return (_head_from_files(root) or git(root, "rev-parse", "--verify", "HEAD"))[:SHORT_DIGITS]
+    return (_head_from_files(root) or run_git(root, "rev-parse", "--verify", "HEAD"))[:SHORT_DIGITS]
 
 
 def with_commit(root: Path = ROOT) -> str:
@@ -57,12 +57,12 @@ def with_commit(root: Path = ROOT) -> str:
     return f"{VERSION}+{commit(root)}" if commit(root) else VERSION
 
 
-def banner(root: Path = ROOT) -> str:
+def format_banner(root: Path = ROOT) -> str:
     """The output of `shoald --version`, in the form of dockerd's."""
     return f"Shoal version {VERSION}, build {commit(root) or 'unknown'}"
 
 
-def git(root: Path, *arguments: str) -> str:
+def run_git(root: Path, *arguments: str) -> str:
     """The output of a git command in the clone `root`; "" if git is missing or fails."""
     command = ["git", "--no-optional-locks", *arguments]
     try:
@@ -80,11 +80,11 @@ def _head_from_files(root: Path) -> str:
     head = _read(directory / "HEAD")
     if head.startswith("ref: "):
         name, shared = head.removeprefix("ref: "), directory / _read(directory / "commondir")
-        head = _read(shared / name) or _packed(_read(shared / "packed-refs"), name)
+        head = _read(shared / name) or _find_packed_ref(_read(shared / "packed-refs"), name)
     return head if re.fullmatch(_HASH, head) else ""
 
 
-def _packed(references: str, name: str) -> str:
+def _find_packed_ref(references: str, name: str) -> str:
     return next((line.partition(" ")[0] for line in references.splitlines() if line.endswith(f" {name}")), "")
 
 

@@ -16,7 +16,7 @@ from api.types.labels import CANARY, VOLUMES
 from api.types.labelstate import CanaryStatus
 from api.types.objects import Service, Task
 from api.types.swarm import ServiceSpec, UpdateConfig
-from manager.labels.canary import PROMOTE, applies, count_of
+from manager.labels.canary import PROMOTE, can_have_canary, count_of
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
 
@@ -54,12 +54,12 @@ def has_template(task: Task, service: Service) -> bool:
     return task.spec_version == service.spec_version or specs_equal(task.spec, service.spec.task_template)
 
 
-def rules(config: UpdateConfig) -> UpdateConfig:
+def canary_update_config(config: UpdateConfig) -> UpdateConfig:
     """Before the promotion, any failure of a canary task rolls the service back, however late."""
     return replace(config, failure_action="rollback", max_failure_ratio=0, monitor=_FOR_EVER_NS)
 
 
-def waiting(done: int, of: int) -> str:
+def format_waiting_message(done: int, of: int) -> str:
     """The message of `UpdateStatus` while the update waits."""
     return f"canary: {done} of {of} tasks are new; change the label {PROMOTE} to update the others"
 
@@ -67,20 +67,20 @@ def waiting(done: int, of: int) -> str:
 # --- changes of the state ---------------------------------------------------------------------------------------------
 
 
-def initial(spec: ServiceSpec) -> CanaryStatus | None:
+def initial_status(spec: ServiceSpec) -> CanaryStatus | None:
     """The state of a service whose spec counts as promoted."""
-    return CanaryStatus(tokens=remembered([], spec)) if count_of(spec) else None
+    return CanaryStatus(tokens=add_promotion_token([], spec)) if count_of(spec) else None
 
 
-def after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
+def status_after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
     """The state once the service has `spec`. Raises InvalidArgument if a schedule would bypass a pending promotion."""
-    status = service.canary or initial(service.spec)
+    status = service.canary or initial_status(service.spec)
     if status is None and not count_of(spec):
         return None
-    status = status or CanaryStatus(tokens=remembered([], service.spec))
-    tokens = remembered(status.tokens, spec)
+    status = status or CanaryStatus(tokens=add_promotion_token([], service.spec))
+    tokens = add_promotion_token(status.tokens, spec)
     promoted = status.promoted_spec or service.spec
-    if _promotes(status, service.spec, spec) or specs_equal(spec.task_template, promoted.task_template):
+    if _is_promotion(status, service.spec, spec) or specs_equal(spec.task_template, promoted.task_template):
         return CanaryStatus(tokens=tokens)
     if not specs_equal(spec.task_template, service.spec.task_template):
         if not count_of(spec) or _abandons_update(service, spec):
@@ -93,7 +93,7 @@ def after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
             first_token=spec.labels.get(PROMOTE),
             tokens=tokens,
         )
-    if not applies(spec):
+    if not can_have_canary(spec):
         raise InvalidArgument(
             f"service {spec.name} cannot get a schedule while its canary waits: run shoal promote {spec.name} or "
             f"docker service rollback {spec.name} first"
@@ -114,12 +114,12 @@ def _abandons_update(service: Service, spec: ServiceSpec) -> bool:
     return unfinished and specs_equal(spec.task_template, previous.task_template)
 
 
-def ended(service: Service) -> CanaryStatus | None:
+def status_after_end(service: Service) -> CanaryStatus | None:
     """The state after a promotion or a rollback."""
     return None if service.canary is None else CanaryStatus(tokens=service.canary.tokens)
 
 
-def _promotes(status: CanaryStatus, before: ServiceSpec, after: ServiceSpec) -> bool:
+def _is_promotion(status: CanaryStatus, before: ServiceSpec, after: ServiceSpec) -> bool:
     """A value that the service had before promotes only by itself: a stack file brings its old value back with each
     deployment after a promotion by hand."""
     token = after.labels.get(PROMOTE)
@@ -134,7 +134,7 @@ def _differs_only_in(label: str, before: ServiceSpec, after: ServiceSpec) -> boo
     return changed == {label} and before.mode == after.mode and specs_equal(before.task_template, after.task_template)
 
 
-def remembered(tokens: list[str], spec: ServiceSpec) -> list[str]:
+def add_promotion_token(tokens: list[str], spec: ServiceSpec) -> list[str]:
     token = spec.labels.get(PROMOTE)
     return tokens if token is None else [*(each for each in tokens if each != token), token][-TOKENS_MAX:]
 

@@ -38,30 +38,32 @@ class ConfigRollout:
         """Until cancelled."""
         async with self._store.watch([f"{kind}s" for kind in TYPES]) as watch:
             while True:
-                while moved := await self._store.update(Component.MANAGER, _step):
+                while moved := await self._store.update(Component.MANAGER, _advance_rollout):
                     log.info("switched a service to a new config or secret version %s", moved)
                 await watch.next()
 
 
-def _step(batch: Batch) -> str:
+def _advance_rollout(batch: Batch) -> str:
     """Move a service, or mark finished secrets and configs. Returns the text of this step, "" if nothing is left."""
     for kind in TYPES:
-        for dependency in batch.view.dependencies(kind):
+        for dependency in batch.view.list_dependencies(kind):
             if FOLLOW not in dependency.spec.labels or dependency.followed:
                 continue
             if follow.names_nothing(batch.view, kind, dependency):
                 continue  # not done: it stays a problem, and a corrected label takes effect
             older = {
-                each.id: each.spec.name for each in batch.view.dependencies(kind) if follow.replaces(dependency, each)
+                each.id: each.spec.name
+                for each in batch.view.list_dependencies(kind)
+                if follow.is_successor_of(dependency, each)
             }
             skipped = False
             for service in batch.view.all(Service):
-                with batch.isolated(service.id) as outcome:
-                    spec = moved(service, kind, older, dependency)
+                with batch.isolate_errors(service.id) as outcome:
+                    spec = with_new_version(service, kind, older, dependency)
                     if kind == "secret" and backup_secret(batch.view, service) in older.values():
                         spec = msgspec.structs.replace(spec, labels=spec.labels | {BACKUP_SECRET: dependency.spec.name})
                     if spec is not service.spec:
-                        updated = revisions.updated(batch.view, service, spec, batch.now)
+                        updated = revisions.apply_update(batch.view, service, spec, batch.now)
                         batch.put(msgspec.structs.replace(updated, job=service.job))  # a job does not run again for it
                         return f"service={service.id} {kind}={dependency.spec.name}"
                 skipped |= outcome.failed
@@ -71,7 +73,9 @@ def _step(batch: Batch) -> str:
     return ""
 
 
-def moved(service: Service, kind: Kind, older: Mapping[str, str], dependency: Secret | Config) -> ServiceSpec:
+def with_new_version(
+    service: Service, kind: Kind, older: Mapping[str, str], dependency: Secret | Config
+) -> ServiceSpec:
     """The service's spec with the new version in place of older versions, as the same files; unchanged without any.
 
     `older`: their names by id.

@@ -29,28 +29,28 @@ SETTLE_S = 3.0
 """The limit: enough for several commits, also on a slow link."""
 
 
-def service_settled(view: View, service: Service, before: Service | None = None) -> bool:
+def is_service_settled(view: View, service: Service, before: Service | None = None) -> bool:
     """Whether the service has its ports and addresses, and the update of its tasks has begun. `before`: the service
     before its last change."""
-    wanted = wanted_networks(service, _ingress(view), of_nodes(view.all(SwarmNetwork)))
+    wanted = wanted_networks(service, _ingress_network_id(view), of_nodes(view.all(SwarmNetwork)))
     if not is_allocated(service) or not has_virtual_ips(service, wanted):
         return False
     if service.job is not None or has_runs(service):  # their tasks keep their spec
         return True
-    if before is not None and _only_scaled(before, service):
+    if before is not None and _was_only_scaled(before, service):
         return True
     return service.update_status is not None or not any(
         is_dirty(task, service) for task in view.tasks_of_service(service.id) if task.wanted
     )
 
 
-def _only_scaled(before: Service, after: Service) -> bool:
+def _was_only_scaled(before: Service, after: Service) -> bool:
     """Another number of replicas starts no update, unless an earlier update has left old tasks behind."""
     same = replace(before.spec, mode=after.spec.mode) == after.spec and before.endpoint == after.endpoint
     return same and before.id == after.id and before.update_status is None
 
 
-def node_settled(view: View, node: Node) -> bool:
+def is_node_settled(view: View, node: Node) -> bool:
     """Whether the node is ready and has its ingress endpoint."""
     return node.status.state is NodeState.READY and _has_ingress_endpoint(view, node)
 
@@ -58,10 +58,10 @@ def node_settled(view: View, node: Node) -> bool:
 def _has_ingress_endpoint(view: View, node: Node) -> bool:
     """Whether the node's ingress endpoint is on the present ingress network, or removed if there is no such network."""
     ingress_endpoints = [attachment.network_id for attachment in node.attachments]
-    return ingress_endpoints == [_ingress(view)] or (view.without_mesh and not ingress_endpoints)
+    return ingress_endpoints == [_ingress_network_id(view)] or (view.without_mesh and not ingress_endpoints)
 
 
-def _ingress(view: View) -> str:
+def _ingress_network_id(view: View) -> str:
     network = view.ingress()
     return network.id if network is not None else ""
 
@@ -77,7 +77,7 @@ class Convergence:
 
         async def create_service(operation: ops.CreateService) -> Any:
             service_id = await inner[ops.CreateService](operation)
-            await self._until(lambda view: self._service(view, service_id))
+            await self._wait_until(lambda view: self._is_service_settled_or_gone(view, service_id))
             return service_id
 
         async def update_service(operation: ops.UpdateService) -> None:
@@ -87,23 +87,25 @@ class Convergence:
             await inner[ops.UpdateService](operation)
             with suppress(NotFound):  # removed since
                 service_id = find_service(self._store.view(), operation.ref).id
-                await self._until(lambda view: self._service(view, service_id, before))
+                await self._wait_until(lambda view: self._is_service_settled_or_gone(view, service_id, before))
 
         async def create_network(operation: ops.CreateNetwork) -> Any:
             network_id = await inner[ops.CreateNetwork](operation)
 
-            def allocated(view: View) -> bool:
+            def has_all_endpoints(view: View) -> bool:
                 network = view.get(SwarmNetwork, network_id)
                 if network is None or not network.spec.ingress:
                     return network is None or network.allocated
                 return all(_has_ingress_endpoint(view, node) for node in view.all(Node))
 
-            await self._until(allocated)
+            await self._wait_until(has_all_endpoints)
             return network_id
 
         async def remove_network(operation: ops.RemoveNetwork) -> None:
             await inner[ops.RemoveNetwork](operation)
-            await self._until(lambda view: not (view.without_mesh and any(node.attachments for node in view.all(Node))))
+            await self._wait_until(
+                lambda view: not (view.without_mesh and any(node.attachments for node in view.all(Node)))
+            )
 
         return {
             **inner,
@@ -116,18 +118,18 @@ class Convergence:
     async def node(self, node_id: str) -> None:
         """Wait for a new node."""
 
-        def settled(view: View) -> bool:
+        def is_settled(view: View) -> bool:
             node = view.get(Node, node_id)
-            return node is None or node_settled(view, node)
+            return node is None or is_node_settled(view, node)
 
-        await self._until(settled)
+        await self._wait_until(is_settled)
 
     @staticmethod
-    def _service(view: View, service_id: str, before: Service | None = None) -> bool:
+    def _is_service_settled_or_gone(view: View, service_id: str, before: Service | None = None) -> bool:
         service = view.get(Service, service_id)
-        return service is None or service_settled(view, service, before)
+        return service is None or is_service_settled(view, service, before)
 
-    async def _until(self, settled: Callable[[View], bool]) -> None:
+    async def _wait_until(self, settled: Callable[[View], bool]) -> None:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + SETTLE_S
         async with self._store.watch(("services", "networks", "nodes", "tasks")) as watch:

@@ -9,7 +9,7 @@ from manager.access.stack.transactions import with_scoped
 from manager.allocator.loop import Allocator
 from manager.controlapi.mutations import Mutations
 from manager.controlapi.secrets import DependencyMutations
-from manager.forward import in_scope
+from manager.forward import execute_in_scope
 from manager.store.store import Store
 
 
@@ -22,7 +22,7 @@ class DryRun:
         self._handlers = with_scoped(self.store, mutations.handlers() | DependencyMutations(self.store).handlers())
 
     async def execute(self, operation: ops.Operation) -> Any:
-        result = await in_scope(lambda sent: self._handlers[type(sent)](sent), operation)
+        result = await execute_in_scope(lambda sent: self._handlers[type(sent)](sent), operation)
         if isinstance(operation, ops.CreateNetwork):  # the next network may conflict with its subnet
             await Allocator(self.store).allocate()
         return result
@@ -30,7 +30,7 @@ class DryRun:
     async def read_barrier(self) -> None:
         """The copy is always current."""
 
-    def safe_to_remove(self, raft_id: int) -> bool:
+    def is_safe_to_remove(self, raft_id: int) -> bool:
         """The copy has no Raft members to remove."""
         return False
 

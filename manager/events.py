@@ -28,7 +28,7 @@ async def emit_changes(store: Store, emit: Emit) -> None:
             batch = await watch.next()
             changes: Iterable[Change] = batch.changes
             if batch.rescan:
-                changes = missed(known, objects_of(store.view()), store.view().index)
+                changes = find_missed_changes(known, objects_of(store.view()), store.view().index)
             for change in changes:
                 if change.new is None:
                     known.pop((change.table, change.id), None)
@@ -51,7 +51,7 @@ async def emit_leader_changes(leaderships: AsyncIterator[LeadershipChange], stor
         for raft_id, leads in ((before, False), (leader, True)):
             if (node := by_raft_id.get(raft_id)) is not None:
                 attributes = {
-                    "name": _name(node),
+                    "name": _name_of(node),
                     "leader.old": str(not leads).lower(),
                     "leader.new": str(leads).lower(),
                 }
@@ -67,7 +67,7 @@ async def emit_reachability(silences: AsyncIterator[Silent], store: Store, emit:
             for node_id in sorted(before ^ now):
                 if (node := store.view().get(Node, node_id)) is not None:
                     words = ("unreachable", "reachable") if node_id in before else ("reachable", "unreachable")
-                    attributes = {"name": _name(node), "reachability.old": words[0], "reachability.new": words[1]}
+                    attributes = {"name": _name_of(node), "reachability.old": words[0], "reachability.new": words[1]}
                     emit("node", "update", node_id, attributes)
         before = now
 
@@ -78,13 +78,15 @@ def objects_of(view: View) -> dict[tuple[str, str], Any]:
         "services": view.all(Service),
         "nodes": view.all(Node),
         "networks": view.all(SwarmNetwork),
-        "secrets": view.dependencies("secret"),
-        "configs": view.dependencies("config"),
+        "secrets": view.list_dependencies("secret"),
+        "configs": view.list_dependencies("config"),
     }
     return {(table, item.id): item for table, items in tables.items() for item in items}
 
 
-def missed(known: Mapping[tuple[str, str], Any], now: Mapping[tuple[str, str], Any], index: int) -> list[Change]:
+def find_missed_changes(
+    known: Mapping[tuple[str, str], Any], now: Mapping[tuple[str, str], Any], index: int
+) -> list[Change]:
     """The changes in between; several changes of the same object are a single change. Pure."""
     gone = [Change(index, *key, old, None) for key, old in known.items() if key not in now]
     return gone + [
@@ -126,10 +128,10 @@ def action_of(change: Change) -> str:
 def attributes_of(change: Change) -> dict[str, str]:
     """The object's name, and for an update the fields of interest, before and after."""
     now = change.new if change.new is not None else change.old
-    found = {"name": _name(now)}
+    found = {"name": _name_of(now)}
     if change.old is None or change.new is None:
         return found
-    before, after = _watched(change.old), _watched(change.new)
+    before, after = _watched_attributes(change.old), _watched_attributes(change.new)
     for key in after:
         if before[key] != after[key]:
             found |= {f"{key}.{when}": text for when, text in (("old", before[key]), ("new", after[key])) if text}
@@ -138,14 +140,14 @@ def attributes_of(change: Change) -> dict[str, str]:
     return found
 
 
-def _name(item: Any) -> str:
+def _name_of(item: Any) -> str:
     if isinstance(item, Node):
         return item.description.hostname if item.description is not None else ""
     name: str = item.spec.name
     return name
 
 
-def _watched(item: Any) -> dict[str, str]:
+def _watched_attributes(item: Any) -> dict[str, str]:
     if isinstance(item, Service):
         replicated = item.spec.mode.replicated
         status = item.update_status

@@ -13,7 +13,7 @@ from api.types.objects import Node, NodeState, Task, TaskState
 from manager.store.view import View
 
 
-def fenced_at(task: Task, node: Node | None) -> int | None:
+def fence_time_of(task: Task, node: Node | None) -> int | None:
     """From when an exclusive task is certain not to run, in ns. None: only its node can tell.
 
     A down node's record has not changed since it was marked down, or was changed later. A removed node leaves no
@@ -27,11 +27,11 @@ def fenced_at(task: Task, node: Node | None) -> int | None:
 
 
 def is_fenced(task: Task, node: Node | None, now: int) -> bool:
-    when = fenced_at(task, node)
+    when = fence_time_of(task, node)
     return when is not None and when <= now
 
 
-def hindrance(view: View, task: Task, nodes: Mapping[str, Node], now: int) -> str:
+def why_blocked(view: View, task: Task, nodes: Mapping[str, Node], now: int) -> str:
     """Why a pending task waits for a task of a removed service or slot, which the orchestrator does not see."""
     if is_exclusive(task.labels):
         for state in TaskState:

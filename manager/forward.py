@@ -43,7 +43,7 @@ _scoper: ContextVar[Scoper | None] = ContextVar("scoper", default=None)
 
 
 @contextmanager
-def scoping(scoper: Scoper) -> Iterator[None]:
+def use_scoper(scoper: Scoper) -> Iterator[None]:
     """The operations of this block, and of tasks that it starts, are those of a stack's certificate. No handler has to
     pass that on, so none can forget it."""
     token = _scoper.set(scoper)
@@ -53,7 +53,7 @@ def scoping(scoper: Scoper) -> Iterator[None]:
         _scoper.reset(token)
 
 
-async def in_scope(execute: ops.Execute, operation: ops.Operation) -> Any:
+async def execute_in_scope(execute: ops.Execute, operation: ops.Operation) -> Any:
     scoper = _scoper.get()
     if scoper is None or isinstance(operation, _UNSCOPED):
         return await execute(operation)
@@ -118,9 +118,9 @@ class LeaderLink:
         try:
             await self._raft.read_barrier(LEADER_WAIT_S)
         except errors.Unavailable:
-            raise self._unavailable() from None
+            raise self._no_leader_error() from None
 
-    def _unavailable(self) -> errors.Unavailable:
+    def _no_leader_error(self) -> errors.Unavailable:
         if stall_s := self._raft.disk_stall_s():
             return errors.Unavailable(
                 f"this manager cannot serve the swarm's state: a write of its Raft log has been waiting for the disk "
@@ -135,7 +135,7 @@ class LeaderLink:
             Unavailable: no leader was found in time, or the leader was lost on the way and the outcome is unknown.
             ShoalError: the operation's own error, of the same kind on every manager.
         """
-        return await in_scope(self._execute, operation)
+        return await execute_in_scope(self._execute, operation)
 
     async def _execute(self, operation: ops.Operation) -> Any:
         loop = asyncio.get_running_loop()
@@ -150,10 +150,10 @@ class LeaderLink:
                     await self._admit(operation)
                     return await self._forward(status.leader_addr, operation)
             except errors.Unavailable as error:
-                if not _nothing_done(error):
+                if not _was_nothing_done(error):
                     raise
             if loop.time() >= deadline:
-                raise self._unavailable()
+                raise self._no_leader_error()
             await asyncio.sleep(POLL_S)
 
     async def execute_anywhere(self, operation: ops.Operation, addrs: Sequence[str]) -> bool:
@@ -191,7 +191,7 @@ class LeaderLink:
         await self._admit(operation)
         return ForwardResponse(result=msgspec.msgpack.encode(await self._handlers[kind](operation)))
 
-    def renewed(self) -> None:
+    def on_certificate_renewed(self) -> None:
         """This node has another certificate. Connections with the old certificate get no new calls, for it will expire.
         Their present calls come to their end."""
         self._retire()
@@ -223,6 +223,6 @@ def _request(operation: ops.Operation) -> ForwardRequest:
     return ForwardRequest(method=ops.WIRE_NAMES[type(operation)], arguments=msgspec.msgpack.encode(operation))
 
 
-def _nothing_done(error: errors.Unavailable) -> bool:
+def _was_nothing_done(error: errors.Unavailable) -> bool:
     """Whether the error means that the asked manager did not lead, or was about to stop, and so did nothing."""
     return error.message.startswith(_NOTHING_DONE)

@@ -57,17 +57,19 @@ class Leadership:
                     await cancel_and_wait(term)
                     term = None
                 if change.is_leader:
-                    term = owner.supervise(partial(self._lead, change), name="term", on_failure=OnFailure.RESTART)
+                    term = owner.supervise(
+                        partial(self._run_leader_loops, change), name="term", on_failure=OnFailure.RESTART
+                    )
         finally:
             await owner.close()
 
-    async def _lead(self, change: LeadershipChange) -> None:
+    async def _run_leader_loops(self, change: LeadershipChange) -> None:
         log.info("this manager is the leader term=%d", change.term)
         async with asyncio.TaskGroup() as group:
-            group.create_task(_supervised("progress", self._watch_progress))
-            await _supervised("prepare", self._prepare)
+            group.create_task(_run_supervised("progress", self._watch_progress))
+            await _run_supervised("prepare", self._prepare)
             for name, run in self._loops.items():
-                group.create_task(_supervised(name, run))
+                group.create_task(_run_supervised(name, run))
 
     async def _watch_progress(self) -> None:
         while True:
@@ -114,6 +116,6 @@ def _makes_no_progress(problem: Problem) -> bool:
     return problem.seconds > taskhealth.STALL_S and (problem.state is State.STALLED or problem.failures >= FAILURES_MAX)
 
 
-async def _supervised(name: str, run: Work[None]) -> None:
+async def _run_supervised(name: str, run: Work[None]) -> None:
     # Raft refuses proposals during a handover and under back-pressure, and fails them at the end of a term.
     await supervised(run, name=PREFIX + name, on_failure=OnFailure.RESTART, expected=(Unavailable, OutOfSequence))

@@ -48,7 +48,7 @@ from manager.convergence import Convergence
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.leadership import Leadership, Loops
 from manager.migrations.store import migrate
-from manager.orchestrator.rebalancer import Preview, preview
+from manager.orchestrator.rebalancer import Preview, preview_moves
 from manager.parts import Parts
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.problemlist import ProblemList
@@ -114,7 +114,7 @@ class Manager:
         self.repository_read = asyncio.Event()
         """See `rehearsal.guarded`."""
         self._transport = GrpcTransport(
-            channel_factory=self._channel, own_addr=config.advertise_addr, allow=partial(speaks_for, self.store)
+            channel_factory=self._open_channel, own_addr=config.advertise_addr, allow=partial(speaks_for, self.store)
         )
         self._keys: RaftKeys | None = None
         self._parts: Parts | None = None
@@ -122,60 +122,60 @@ class Manager:
     @property
     def control(self) -> Control:
         """The control API. Raises Unavailable until `run` has come so far."""
-        return self._running().control
+        return self._running_parts().control
 
     @property
     def stacks(self) -> StackApi:
         """Raises Unavailable until `run` has come so far."""
-        return StackApi(self.store, self._running().link)
+        return StackApi(self.store, self._running_parts().link)
 
     @property
     def access(self) -> AccessApi:
         """Raises Unavailable until `run` has come so far."""
-        return AccessApi(self.store, self._running().link)
+        return AccessApi(self.store, self._running_parts().link)
 
     @property
     def alerts(self) -> AlertsApi:
         """Raises Unavailable until `run` has come so far."""
-        parts, has_leader = self._running(), bool(self.raft.status().leader_id)
+        parts, has_leader = self._running_parts(), bool(self.raft.status().leader_id)
         return AlertsApi(self.store, parts.link, self._identity.node_id, has_leader, parts.quorum_mailboxes)
 
     @property
     def raft(self) -> RaftNode:
         """Raises Unavailable until `run` has come so far."""
-        return self._running().raft
+        return self._running_parts().raft
 
     @property
     def dispatcher(self) -> Dispatcher:
         """Raises Unavailable until `run` has come so far."""
-        return self._running().dispatcher
+        return self._running_parts().dispatcher
 
     @property
     def node_health(self) -> NodeHealth:
         """Raises Unavailable until `run` has come so far."""
-        return self._running().node_health
+        return self._running_parts().node_health
 
     @property
     def problem_list(self) -> ProblemList:
         """Raises Unavailable until `run` has come so far."""
-        return self._running().problem_list
+        return self._running_parts().problem_list
 
     @property
     def quorum_mailboxes(self) -> QuorumMailboxes:
         """Raises Unavailable until `run` has come so far."""
-        return self._running().quorum_mailboxes
+        return self._running_parts().quorum_mailboxes
 
     async def execute(self, operation: ops.Operation) -> Any:
         """Run an operation on the leader. Raises its error, or Unavailable."""
-        return await self._running().link.execute(operation)
+        return await self._running_parts().link.execute(operation)
 
     async def current_view(self) -> View:
         """The store with everything that was acknowledged before the call. Raises Unavailable."""
-        return await self._running().current_view()
+        return await self._running_parts().current_view()
 
     def problems(self) -> list[Problem]:
         """On the leader: all that is wrong now. Raises Unavailable until `run` has come so far."""
-        parts = self._running()
+        parts = self._running_parts()
         return parts.problem_list.problems(parts.usages())
 
     def counts(self) -> tuple[int, int]:
@@ -212,7 +212,7 @@ class Manager:
         """As `Parts.rival_addr`; "" while the manager starts or stops."""
         return self._parts.rival_addr() if self._parts is not None else ""
 
-    async def settled(self) -> None:
+    async def wait_until_settled(self) -> None:
         """Wait (not for long) until this node's own record has come to rest, and Raft counts on its vote."""
         await Convergence(self.store).node(self._identity.node_id)
         with suppress(TimeoutError):
@@ -225,14 +225,14 @@ class Manager:
         a barrier."""
         view = self.store.view()
         names = {node.id: node.description.hostname if node.description else "" for node in view.all(Node)}
-        return preview(view, self._clock.now_ns()), names
+        return preview_moves(view, self._clock.now_ns()), names
 
     def set_identity(self, identity: Identity) -> None:
         """The node's certificate was renewed."""
         self._identity = identity
         self._tls.update(identity=identity)
         if self._parts is not None:
-            self._parts.link.renewed()
+            self._parts.link.on_certificate_renewed()
         if self._keys is not None and self._keys.rotate_if_old():
             log.info("rotated the raft log's encryption key")
 
@@ -268,9 +268,9 @@ class Manager:
             raft_id = storage.raft_id() or (
                 new_raft_id()
                 if self._founding is not None
-                else await joining.ask_to_join(self._config.advertise_addr, self._join_addrs, self._channel)
+                else await joining.ask_to_join(self._config.advertise_addr, self._join_addrs, self._open_channel)
             )
-            parts = self._parts = self._compose(raft_id, storage)
+            parts = self._parts = self._build_parts(raft_id, storage)
             server.open(self._handlers(parts))
             await self._serve(parts, ready, new)
         except LogRolledBack:
@@ -301,11 +301,11 @@ class Manager:
 
     async def leave(self) -> None:
         """Take this manager out of Raft, so the others don't wait for it. Raises Conflict, Unavailable."""
-        await self._running().link.execute(ops.LeaveMember(node_id=self._identity.node_id))
+        await self._running_parts().link.execute(ops.LeaveMember(node_id=self._identity.node_id))
 
     # --- composition --------------------------------------------------------------------------------------------
 
-    def _compose(self, raft_id: int, storage: SqliteStorage) -> Parts:
+    def _build_parts(self, raft_id: int, storage: SqliteStorage) -> Parts:
         raft = RaftNode(
             raft_id=raft_id,
             storage=storage,
@@ -323,7 +323,7 @@ class Manager:
             node_id=self._identity.node_id,
             advertise_addr=self._config.advertise_addr,
             state_dir=self._config.state_dir,
-            channel=self._channel,
+            channel=self._open_channel,
             local_usage=self._local_usage,
         )
 
@@ -334,7 +334,7 @@ class Manager:
     async def _serve(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
         leader_loops = rehearsal.guarded(self.store, parts.leader_loops(), self.repository_read)
-        leader_loops = releasegate.guarded(self.store, leader_loops)
+        leader_loops = releasegate.gate_loops(self.store, leader_loops)
         leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,
@@ -364,7 +364,7 @@ class Manager:
                     await asyncio.to_thread(self._keys.prune)
                 for name, run in rehearsal.guarded(self.store, loops, self.repository_read).items():
                     group.create_task(supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
-                removal = partial(_until_removed, parts.raft, self.store, self._identity.node_id)
+                removal = partial(_wait_until_removed, parts.raft, self.store, self._identity.node_id)
                 await supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)
                 raise _Removed
         except BaseExceptionGroup as group_error:
@@ -410,10 +410,10 @@ class Manager:
 
     # --- small things -------------------------------------------------------------------------------------------
 
-    def _channel(self, addr: str) -> grpc.aio.Channel:
+    def _open_channel(self, addr: str) -> grpc.aio.Channel:
         return channel(addr, self._identity, self._identity.root_pem)
 
-    def _running(self) -> Parts:
+    def _running_parts(self) -> Parts:
         if self._parts is None:
             raise errors.Unavailable("this manager is starting or stopping")
         return self._parts
@@ -423,7 +423,7 @@ class _Removed(Exception):
     """This member is out of Raft."""
 
 
-async def _until_removed(raft: RaftNode, store: Store, node_id: str) -> None:
+async def _wait_until_removed(raft: RaftNode, store: Store, node_id: str) -> None:
     """Ends after Raft's own word, or once the log has taken back this node's Raft id.
 
     Raft alone is not enough: a member removed while unreachable or slow never hears of its removal from Raft.

@@ -31,7 +31,7 @@ from manager.access import mutations as access_mutations
 from manager.access.stack.transactions import with_scoped
 from manager.alerts import mutations as alert_mutations
 from manager.alerts import relay
-from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, QuorumMailboxes, heartbeats
+from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, QuorumMailboxes, send_heartbeats
 from manager.allocator.loop import Allocator
 from manager.attachments import Attachments
 from manager.autoscaler.loop import Scaler
@@ -100,7 +100,7 @@ class Parts:
             raft, channel, partial(joining.learn_address, store, transport), partial(releasegate.admit, store)
         )
         self.dispatcher = dispatcher = Dispatcher(
-            store, lambda: _not_leader(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
+            store, lambda: _not_leader_error(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
         )
         self.volumes = VolumeController(store, dispatcher.notify)
         dispatcher.volume_orders = self.volumes.orders
@@ -114,7 +114,7 @@ class Parts:
             partial(ask_managers, store, node_id, channel),
             local_usage,
         )
-        link.bind(with_scoped(store, self._operations()))
+        link.bind(with_scoped(store, self._operation_handlers()))
         logs = ServiceLogs(store, raft, channel, dispatcher.logs.subscribe)
         self.overview_watch = OverviewWatch(store, self.problem_list, self.node_health)
         self.tunnels = Tunnels(advertise_addr, link.execute, store.view)
@@ -142,7 +142,7 @@ class Parts:
         await self.link.read_barrier()
         return self._store.view()
 
-    def _operations(self) -> ops.Handlers:
+    def _operation_handlers(self) -> ops.Handlers:
         """What the leader executes for any manager."""
         store = self._store
         writes = Mutations(store, self.membership, new_token)
@@ -203,12 +203,12 @@ class Parts:
                 LeaderMailboxes(self._store),
                 relay.Relay(self._store, self._node_id, self._channel),
             ).run(),
-            "alert-heartbeats": lambda: heartbeats(self._store, self.link.read_barrier),
+            "alert-heartbeats": lambda: send_heartbeats(self._store, self.link.read_barrier),
             "wireguard": lambda: WireGuardLoop(self._store).run(),
             "root": lambda: RootKeeper(self._store).run(),
         }
 
 
-def _not_leader(raft: RaftNode) -> errors.Unavailable:
+def _not_leader_error(raft: RaftNode) -> errors.Unavailable:
     status = raft.status()
     return NotLeader(status.leader_id, status.leader_addr)

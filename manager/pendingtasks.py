@@ -11,7 +11,7 @@ from manager.data import homes
 from manager.spec.logins import login_for
 
 
-def following(task: Task, service: Service) -> Task:
+def sync_with_service(task: Task, service: Service) -> Task:
     """The task with the service's current labels, login and home node.
 
     It gets the current template too, once the orchestrator has started the update: its turn in a rolling update may be
@@ -28,7 +28,7 @@ def following(task: Task, service: Service) -> Task:
             task = replace(task, spec=template, spec_version=service.spec_version)
     labels = service.spec.labels
     # Container options give privileges, which are meant for the present template's program.
-    if runoptions.wanted(task.labels) != runoptions.wanted(labels) and not canary.has_template(task, service):
+    if runoptions.options_in(task.labels) != runoptions.options_in(labels) and not canary.has_template(task, service):
         labels = {name: value for name, value in labels.items() if not name.startswith(runoptions.PREFIX)}
         labels |= {name: value for name, value in task.labels.items() if name.startswith(runoptions.PREFIX)}
     home = homes.home_of(service, task.slot, task.home)

@@ -16,7 +16,7 @@ from api.types.objects import Node
 from base.supervise import Work
 from manager import operations as ops
 from manager.leadership import Loops
-from manager.spec.releases import blockers, refusal
+from manager.spec.releases import describe_refusal, find_blocking_nodes
 from manager.store.store import Store
 
 REPORT_S = 10.0
@@ -32,26 +32,26 @@ UNGATED_OPERATIONS: Final = (
 
 async def admit(store: Store, operation: ops.Operation) -> None:
     """Raises Unavailable. Clients would take NotSupported for a missing feature, and go on without it."""
-    if isinstance(operation, UNGATED_OPERATIONS) or not blockers(store.view().all(Node)):
+    if isinstance(operation, UNGATED_OPERATIONS) or not find_blocking_nodes(store.view().all(Node)):
         return
     with suppress(TimeoutError):
         async with asyncio.timeout(REPORT_S):
-            await _until_open(store)
-    if found := blockers(store.view().all(Node)):
-        raise Unavailable(f"the swarm accepts no changes: {refusal(found)}")
+            await _wait_until_open(store)
+    if found := find_blocking_nodes(store.view().all(Node)):
+        raise Unavailable(f"the swarm accepts no changes: {describe_refusal(found)}")
 
 
-def guarded(store: Store, loops: Loops) -> Loops:
+def gate_loops(store: Store, loops: Loops) -> Loops:
     return {name: run if name in UNGATED_LOOPS else partial(_when_open, store, run) for name, run in loops.items()}
 
 
 async def _when_open(store: Store, run: Work[None]) -> None:
     """The gate does not close again under this leader, because of `check_arrival`."""
-    await _until_open(store)
+    await _wait_until_open(store)
     await run()
 
 
-async def _until_open(store: Store) -> None:
+async def _wait_until_open(store: Store) -> None:
     async with store.watch(("nodes",)) as watch:
-        while blockers(store.view().all(Node)):
+        while find_blocking_nodes(store.view().all(Node)):
             await watch.next()

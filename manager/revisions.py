@@ -23,19 +23,21 @@ from manager.cron.jobiteration import next_iteration
 from manager.data import homes
 from manager.data.locations import location_of, with_present_constraints
 from manager.labels import validate
-from manager.labels.canary import PROMOTE, applies
+from manager.labels.canary import PROMOTE, can_have_canary
 from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
 
-def created(view: View, service: Service, now: int) -> Service:
-    service = replace(service, job=next_iteration(view, service.spec, None, now), canary=canary.initial(service.spec))
-    return replace(service, schedule=runs.initial(view, service, now))
+def prepare_new_service(view: View, service: Service, now: int) -> Service:
+    service = replace(
+        service, job=next_iteration(view, service.spec, None, now), canary=canary.initial_status(service.spec)
+    )
+    return replace(service, schedule=runs.initial_status(view, service, now))
 
 
-def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Service:
-    """Raises InvalidArgument as `canary.after_update`."""
+def apply_update(view: View, service: Service, spec: ServiceSpec, now: int) -> Service:
+    """Raises InvalidArgument as `canary.status_after_update`."""
     tasks = view.tasks_of_service(service.id)
     spec = runs.with_run_number(service, spec)
     if spec == service.spec and _keeps_state(service):
@@ -46,16 +48,16 @@ def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Servic
         spec=spec,
         previous_spec=service.spec,
         update_status=None,
-        canary=canary.after_update(service, spec),
+        canary=canary.status_after_update(service, spec),
         job=next_iteration(view, spec, service, now),
     )
-    after = replace(after, schedule=runs.after_update(view, service, after, now))
+    after = replace(after, schedule=runs.status_after_update(view, service, after, now))
     after = replace(after, newest_build=newest_build(service, spec))
     after = _with_rollback_target(service, after, tasks)
     if after.previous_spec is not None:
         after = replace(after, previous_spec=with_present_constraints(view, after.previous_spec, spec))
     after = homes.with_dropped_volumes(after, tasks, now, view.all(Node), location_of(view, spec.labels))
-    return protection.recorded(service, after, tasks)
+    return protection.record_relabelings(service, after, tasks)
 
 
 def newest_build(service: Service, *later: ServiceSpec) -> PinnedImage | None:
@@ -69,7 +71,7 @@ def newest_build(service: Service, *later: ServiceSpec) -> PinnedImage | None:
 def _keeps_state(service: Service) -> bool:
     """Whether the same spec again changes nothing. Otherwise it does what it does in Docker: it replaces the previous
     spec, and runs a job again."""
-    if service.schedule is not None or updatestatus.under_way(service):
+    if service.schedule is not None or updatestatus.is_under_way(service):
         return True
     labelled = service.canary is not None or any(name.partition(".")[0] == "shoal" for name in service.spec.labels)
     return labelled and not service.spec.mode.is_job
@@ -81,31 +83,31 @@ def _with_rollback_target(before: Service, after: Service, tasks: Sequence[Task]
     same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
     was, now = canary.promoted_spec(before), canary.promoted_spec(after)
     if now is not None:
-        goes_on = same_tasks and updatestatus.under_way(before)
+        goes_on = same_tasks and updatestatus.is_under_way(before)
         # A leader of 0.1.0 takes a difference in this label for a promotion.
         token = {name: value for name, value in after.spec.labels.items() if name == PROMOTE}
         previous = replace(now, labels=_without_token(now).labels | token)
         return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
     if was is not None:
-        return replace(after, previous_spec=was, update_status=_resumed(before) if same_tasks else None)
+        return replace(after, previous_spec=was, update_status=_resume_update_status(before) if same_tasks else None)
     if same_tasks and before.previous_spec is not None and _is_unfinished(before, tasks):
         # The present template may still fail, so it must not become the target of a rollback.
         previous = _with_same_change(before.previous_spec, before.spec, after.spec)
-        goes_on = updatestatus.under_way(before) and applies(after.spec)
+        goes_on = updatestatus.is_under_way(before) and can_have_canary(after.spec)
         return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
     if after.canary is not None and same_tasks:
-        if updatestatus.under_way(before):
+        if updatestatus.is_under_way(before):
             return replace(after, previous_spec=before.previous_spec, update_status=before.update_status)
         if _without_token(before.spec) == _without_token(after.spec):
             return replace(after, previous_spec=before.previous_spec)
-    if same_tasks and updatestatus.under_way(before) and applies(after.spec):
+    if same_tasks and updatestatus.is_under_way(before) and can_have_canary(after.spec):
         return replace(after, update_status=before.update_status)  # a rollback goes on under its own rules
     return after
 
 
 def _is_unfinished(service: Service, tasks: Sequence[Task]) -> bool:
     """Whether a rolling update is under way, is paused, or is about to be begun by the orchestrator."""
-    if not applies(service.spec):
+    if not can_have_canary(service.spec):
         return False
     if service.update_status is not None:
         return service.update_status.state in (updatestatus.UPDATING, updatestatus.PAUSED)
@@ -137,12 +139,12 @@ def _fits_tasks(spec: ServiceSpec, previous: ServiceSpec) -> bool:
         validate.check_labels(spec)
     except InvalidArgument:
         return False
-    if any(not loss.is_other_file for loss in accesscontrol.losses(previous.labels, spec.labels)):
+    if any(not loss.is_other_file for loss in accesscontrol.find_losses(previous.labels, spec.labels)):
         return False  # that program may rely on the protection
-    return applies(spec) and not httplabels.replaces_task(previous.labels, spec)
+    return can_have_canary(spec) and not httplabels.replaces_task(previous.labels, spec)
 
 
-def _resumed(service: Service) -> UpdateStatus | None:
+def _resume_update_status(service: Service) -> UpdateStatus | None:
     """After a promotion the same update goes on, and still monitors the tasks that it has started."""
     status = service.update_status
     if status is None or status.state != updatestatus.UPDATING:
@@ -154,7 +156,7 @@ def _without_token(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, labels={name: value for name, value in spec.labels.items() if name != PROMOTE})
 
 
-def effect(view: View, before: Service, after: Service) -> str:
+def describe_update_effect(view: View, before: Service, after: Service) -> str:
     """What an update does to the service's tasks, for `shoal plan`; empty if nothing."""
     same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
     was, now = canary.promoted_spec(before), canary.promoted_spec(after)
@@ -168,7 +170,7 @@ def effect(view: View, before: Service, after: Service) -> str:
         return "its canary would be promoted"
     if was is not None and specs_equal(was.task_template, after.spec.task_template):
         return "its canary would go back to the promoted spec"
-    same_tasks = same_tasks or _only_placement_differs(view, before, after)
+    same_tasks = same_tasks or _differs_only_in_placement(view, before, after)
     same_tasks &= not httplabels.replaces_task(before.spec.labels, after.spec)
     same_tasks = same_tasks and not _gets_ingress(view, before, after)
     same_tasks = same_tasks and is_exclusive(before.spec.labels) == is_exclusive(after.spec.labels)
@@ -185,7 +187,7 @@ def _gets_ingress(view: View, before: Service, after: Service) -> bool:
     return any(all(attachment.network_id != ingress.id for attachment in task.networks) for task in tasks)
 
 
-def _only_placement_differs(view: View, before: Service, after: Service) -> bool:
+def _differs_only_in_placement(view: View, before: Service, after: Service) -> bool:
     """And only in constraints that the nodes of all tasks meet. The orchestrator then keeps the tasks."""
     old, new = before.spec.task_template, after.spec.task_template
     placement = replace(old.placement or Placement(), constraints=(new.placement or Placement()).constraints)
@@ -194,18 +196,18 @@ def _only_placement_differs(view: View, before: Service, after: Service) -> bool
     wanted = constraints.parse(placement.constraints)
     tasks = (task for task in view.tasks_of_service(before.id) if task.desired_state <= TaskState.RUNNING)
     nodes = [view.get(Node, task.node_id) for task in tasks]
-    return all(node is not None and constraints.satisfied(wanted, node) for node in nodes)
+    return all(node is not None and constraints.are_satisfied(wanted, node) for node in nodes)
 
 
-def promoted(view: View, service: Service) -> Service:
+def promote_canary(view: View, service: Service) -> Service:
     """Raises Conflict if no canary waits."""
     if canary.promoted_spec(service) is None:
         raise Conflict(
             f"cannot promote service {service.spec.name}: it has no canary that waits. "
             f"shoal status {service.spec.name} shows its last update"
         )
-    after = replace(service, canary=canary.ended(service), update_status=_resumed(service))
-    return protection.recorded(service, after, view.tasks_of_service(service.id))
+    after = replace(service, canary=canary.status_after_end(service), update_status=_resume_update_status(service))
+    return protection.record_relabelings(service, after, view.tasks_of_service(service.id))
 
 
 def rolled_back(view: View, service: Service, now: int) -> Service:
@@ -219,7 +221,7 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
     if spec is None:
         raise InvalidArgument(f"service {service.id} does not have a previous spec")
     # A user who was removed from an htpasswd file must not regain access.
-    sources = {secret.spec.name: secret.spec.labels.get(VERSION_OF, "") for secret in view.dependencies("secret")}
+    sources = {secret.spec.name: secret.spec.labels.get(VERSION_OF, "") for secret in view.list_dependencies("secret")}
     in_use = [reference.name for reference in accesscontrol.password_files(service.spec)]
     spec = accesscontrol.with_versions(spec, in_use, sources)
     if service.schedule is not None and cron.is_labelled(spec.labels):
@@ -228,14 +230,14 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
         service,
         spec=spec,
         previous_spec=service.spec if promoted_spec is None else None,  # a second rollback must not promote
-        canary=canary.ended(service) or canary.initial(spec),
+        canary=canary.status_after_end(service) or canary.initial_status(spec),
         newest_build=newest_build(service),
         job=next_iteration(view, spec, service, now),
     )
-    after = replace(after, schedule=runs.after_update(view, service, after, now))
+    after = replace(after, schedule=runs.status_after_update(view, service, after, now))
     tasks = view.tasks_of_service(service.id)
     after = homes.with_dropped_volumes(after, tasks, now, view.all(Node), location_of(view, spec.labels))
-    after = protection.recorded(service, after, tasks)
+    after = protection.record_relabelings(service, after, tasks)
     status = UpdateStatus(state=updatestatus.ROLLING_BACK, started_at=now, message="manually requested rollback")
     return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)
 

@@ -9,7 +9,7 @@ from cryptography import x509
 
 from api import errors
 from api.rpc.methods import Method
-from api.rpc.server import Handler, Peer, new_server, service, subject_of
+from api.rpc.server import Handler, Peer, make_service_handler, new_server, subject_of
 from api.rpc.swarm_methods import (
     MANAGERS,
 )
@@ -43,9 +43,9 @@ class Server:
 
     def open(self, handlers: dict[Method[Any, Any], tuple[frozenset[str], Handler]]) -> None:
         for_managers = {method: entry for method, entry in handlers.items() if entry[0] == MANAGERS}
-        self._handler.open(service(for_managers, verify=self._verify_manager))
+        self._handler.open(make_service_handler(for_managers, verify=self._verify_manager))
         for_others = {method: entry for method, entry in handlers.items() if method not in for_managers}
-        self._handler.open(service(for_others, verify=self._tls.verify))
+        self._handler.open(make_service_handler(for_others, verify=self._tls.verify))
 
     async def stop(self) -> None:
         await self._server.stop(STOP_GRACE_S)

@@ -56,13 +56,13 @@ class Tunnel:
     async def give(self, data: bytes) -> None:
         """Bytes from the node. Returns once the buffer can take more."""
         if not self._closed.is_set():
-            await self._until_closed(self._given.put(data))
+            await self._run_until_closed(self._given.put(data))
 
     async def take(self) -> TunnelReceived:
         """For the node, which always waits here: so its end is noticed."""
         self.called.set()
         try:
-            taken = await self._until_closed(self._wanted.get())
+            taken = await self._run_until_closed(self._wanted.get())
         except asyncio.CancelledError:
             while not self._given.empty():
                 self._given.get_nowait()
@@ -70,17 +70,17 @@ class Tunnel:
             raise
         return taken or TunnelReceived(closed=True)
 
-    async def _until_closed(self, work: Awaitable[Any]) -> Any:
+    async def _run_until_closed(self, work: Awaitable[Any]) -> Any:
         """None when the client has left."""
         async with asyncio.TaskGroup() as group:
-            doing, closing = group.create_task(_awaited(work)), group.create_task(self._closed.wait())
+            doing, closing = group.create_task(_await_work(work)), group.create_task(self._closed.wait())
             await asyncio.wait((doing, closing), return_when=asyncio.FIRST_COMPLETED)
             for each in (doing, closing):
                 each.cancel()
         return None if doing.cancelled() else doing.result()
 
 
-async def _awaited(work: Awaitable[Any]) -> Any:
+async def _await_work(work: Awaitable[Any]) -> Any:
     return await work
 
 
@@ -101,7 +101,7 @@ class Tunnels:
         self._tunnels: dict[str, Tunnel] = {}
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
-        """For `api.rpc.server.service`."""
+        """For `api.rpc.server.make_service_handler`."""
         return {
             TUNNEL_SEND: (NODES, self._give),
             TUNNEL_RECEIVE: (NODES, self._take),
@@ -123,7 +123,7 @@ class Tunnels:
         name = node.shown_name
         if node.status.state is not NodeState.READY:
             raise errors.Unavailable(f"node {name} is {node.status.state.value}")
-        with self._registered(node.id) as (tunnel_id, tunnel):
+        with self._register_tunnel(node.id) as (tunnel_id, tunnel):
             order = TunnelRequest(id=tunnel_id, addr=self._addr, container_id=container_id)
             await self._execute(ops.RequestTunnel(node_id=node.id, order=order))
             try:
@@ -134,7 +134,7 @@ class Tunnels:
             yield tunnel
 
     @contextmanager
-    def _registered(self, node_id: str) -> Iterator[tuple[str, Tunnel]]:
+    def _register_tunnel(self, node_id: str) -> Iterator[tuple[str, Tunnel]]:
         tunnel_id, tunnel = secrets.token_hex(16), Tunnel(node_id)
         self._tunnels[tunnel_id] = tunnel
         try:
@@ -149,19 +149,19 @@ class Tunnels:
         if node is None:
             raise errors.NotFound(f"node {request.node_id} is not in the swarm")
         async with self._to_node(node, "") as far:
-            with self._registered(peer.node_id) as (tunnel_id, near):
+            with self._register_tunnel(peer.node_id) as (tunnel_id, near):
                 yield RelayResponse(tunnel_id=tunnel_id)
                 async with alongside(_copy(near, far)) as up, alongside(_copy(far, near)) as down:
                     await asyncio.wait((up, down), return_when=asyncio.FIRST_COMPLETED)
 
     async def _give(self, message: TunnelSend, peer: Peer) -> TunnelSent:
-        await self._of(message.id, peer).give(message.data)
+        await self._get_tunnel(message.id, peer).give(message.data)
         return TunnelSent()
 
     async def _take(self, message: TunnelReceive, peer: Peer) -> TunnelReceived:
-        return await self._of(message.id, peer).take()
+        return await self._get_tunnel(message.id, peer).take()
 
-    def _of(self, tunnel_id: str, peer: Peer) -> Tunnel:
+    def _get_tunnel(self, tunnel_id: str, peer: Peer) -> Tunnel:
         tunnel = self._tunnels.get(tunnel_id)
         if tunnel is None or tunnel.node_id != peer.node_id:
             raise errors.NotFound("the tunnel is closed")

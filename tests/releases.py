@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from daemon.version import git
+from daemon.version import run_git
 from lab.lab import Lab
 from lab.paths import ROOT
 
@@ -50,7 +50,7 @@ def require_clone() -> None:
 
 def require(release: Release) -> None:
     """Skips the test if this checkout lacks the release, as a shallow clone and a source archive do."""
-    if not git(ROOT, "rev-parse", "--verify", "--quiet", f"{release.commit}^{{commit}}"):
+    if not run_git(ROOT, "rev-parse", "--verify", "--quiet", f"{release.commit}^{{commit}}"):
         pytest.skip(f"needs release {release.version} (commit {release.commit}), which git fetch --unshallow gets")
 
 

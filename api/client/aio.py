@@ -22,7 +22,7 @@ VERSION = "v1.44"
 T = TypeVar("T")
 
 
-async def pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+async def iter_body(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
     """Yield the parts of a response's body as they arrive. Raises Unavailable when the connection breaks."""
     try:
         async for piece in response.content.iter_any():
@@ -50,7 +50,7 @@ class AsyncClient:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """`path` without a version. Raises Unavailable when no daemon answers."""
         url = f"http://shoald/{VERSION}/{path}" + (f"?{query}" if query else "")
-        headers = uiuser.headers() | ({"Content-Type": "application/json"} if body else {})
+        headers = uiuser.user_headers() | ({"Content-Type": "application/json"} if body else {})
         try:
             # The browser has encoded the query already.
             response = await self._client.request(method, URL(url, encoded=True), data=body or None, headers=headers)
@@ -63,14 +63,18 @@ class AsyncClient:
         """`body` is sent as JSON. Raises the daemon's error as its kind."""
         data = b"" if body is None else msgspec.json.encode(body)
         async with self.request(method, path, query=query, body=data) as response:
-            content = b"".join([piece async for piece in pieces(response)])
+            content = b"".join([piece async for piece in iter_body(response)])
         if response.status >= 300:
             raise error_of(response.status, response.headers.get(KIND_HEADER), content)
         return decode(content, kind)
 
     async def take_over(self, path: str, value: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """POST a JSON value and turn the connection into a byte stream. Raises Upstream if the daemon refuses."""
-        headers = uiuser.headers() | {"Connection": "Upgrade", "Upgrade": "tcp", "Content-Type": "application/json"}
+        headers = uiuser.user_headers() | {
+            "Connection": "Upgrade",
+            "Upgrade": "tcp",
+            "Content-Type": "application/json",
+        }
         reader, writer = await asyncio.open_unix_connection(self._socket, limit=HEAD_BYTES_MAX)
         try:
             exchange = Exchange(_HeadOnly(reader, writer))

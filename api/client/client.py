@@ -93,9 +93,9 @@ class Client:
     ) -> bytes:
         """The body of the response. `body` is sent as JSON."""
         try:
-            with self._reaching():
+            with self._translate_connection_errors():
                 connection = self._idle_connection()
-                connection.request(method, self._url(path, query), *_encoded(body, headers))
+                connection.request(method, self._build_url(path, query), *_encode_body(body, headers))
                 response = connection.getresponse()
                 content = response.read()
         except BaseException:
@@ -107,8 +107,8 @@ class Client:
 
     def stream(self, path: str, /, **query: object) -> Iterator[bytes]:
         """The body of a GET as it arrives, without a time limit."""
-        with self._reaching(), contextlib.closing(self.connect(None)) as connection:
-            connection.request("GET", self._url(path, query))
+        with self._translate_connection_errors(), contextlib.closing(self.connect(None)) as connection:
+            connection.request("GET", self._build_url(path, query))
             with connection.getresponse() as response:
                 if response.status >= 300:
                     raise error_of(response.status, response.getheader(KIND_HEADER), response.read())
@@ -125,9 +125,9 @@ class Client:
     def upload(self, path: str, pieces: Iterable[bytes], content_type: str, /, **query: object) -> bytes:
         """POST a body while it is being made. Also raises the errors of `pieces`."""
         headers = {"Content-Type": content_type, "Transfer-Encoding": "chunked"}
-        with self._reaching(), contextlib.closing(self.connect(self.timeout_s)) as connection:
+        with self._translate_connection_errors(), contextlib.closing(self.connect(self.timeout_s)) as connection:
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # the response says why
-                connection.request("POST", self._url(path, query), pieces, headers, encode_chunked=True)
+                connection.request("POST", self._build_url(path, query), pieces, headers, encode_chunked=True)
             response = connection.getresponse()
             content = response.read()
         if response.status >= 300:
@@ -136,10 +136,10 @@ class Client:
 
     def hijack(self, path: str, body: object = None, /, **query: object) -> socket.socket:
         """A connection that a POST has turned into a byte stream; the caller closes it."""
-        data, headers = _encoded(body, {"Connection": "Upgrade", "Upgrade": "tcp"})
-        with self._reaching(), contextlib.ExitStack() as on_failure:
+        data, headers = _encode_body(body, {"Connection": "Upgrade", "Upgrade": "tcp"})
+        with self._translate_connection_errors(), contextlib.ExitStack() as on_failure:
             connection = on_failure.enter_context(contextlib.closing(self.connect(self.timeout_s)))
-            connection.request("POST", self._url(path, query), data, headers)
+            connection.request("POST", self._build_url(path, query), data, headers)
             stream: socket.socket = connection.sock
             with stream.makefile("rb", buffering=0) as file:  # unbuffered: what follows the head is the caller's
                 status_line = file.readline(CHUNK_BYTES).split()
@@ -147,7 +147,7 @@ class Client:
             if len(status_line) < 2 or not status_line[1].isdigit():
                 raise http.client.RemoteDisconnected("the connection ended without a response")
             if (status := int(status_line[1])) not in (101, 200):
-                raise error_of(status, found.get(KIND_HEADER), _body(stream, found))
+                raise error_of(status, found.get(KIND_HEADER), _read_error_body(stream, found))
             on_failure.pop_all()
         stream.settimeout(None)
         return stream
@@ -167,7 +167,7 @@ class Client:
         self._connection.sock.settimeout(self.timeout_s)
         return self._connection
 
-    def _url(self, path: str, query: Mapping[str, object]) -> str:
+    def _build_url(self, path: str, query: Mapping[str, object]) -> str:
         texts = {
             name: value if isinstance(value, str) else json.dumps(value)
             for name, value in query.items()
@@ -177,7 +177,7 @@ class Client:
         return prefix + path + (f"?{urlencode(texts, errors='replace')}" if texts else "")
 
     @contextlib.contextmanager
-    def _reaching(self) -> Iterator[None]:
+    def _translate_connection_errors(self) -> Iterator[None]:
         try:
             yield
         except (OSError, http.client.HTTPException) as error:
@@ -198,14 +198,14 @@ class Unreachable(Unavailable):
         self.reason = reason
 
 
-def _encoded(body: object, headers: Headers | None) -> tuple[bytes | None, dict[str, str]]:
-    sent = {**uiuser.headers(), **(headers or {})}
+def _encode_body(body: object, headers: Headers | None) -> tuple[bytes | None, dict[str, str]]:
+    sent = {**uiuser.user_headers(), **(headers or {})}
     if body is None:
         return None, sent
     return msgspec.json.encode(body), sent | {"Content-Type": "application/json"}
 
 
-def _body(stream: socket.socket, headers: http.client.HTTPMessage) -> bytes:
+def _read_error_body(stream: socket.socket, headers: http.client.HTTPMessage) -> bytes:
     """Of an error."""
     with stream.makefile("rb") as file:
         if headers.get("Transfer-Encoding") == "chunked":

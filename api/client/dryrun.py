@@ -96,7 +96,7 @@ class DryRun:
             return
         match = _PATH.match(handler.path)
         if response.status == HTTPStatus.OK and match and match[2] in _MADE and not match[3]:
-            body = json.dumps([*json.loads(body), *self._made(match[2])]).encode()
+            body = json.dumps([*json.loads(body), *self._list_created(match[2])]).encode()
         handler.send_response(response.status)
         for name, value in response.getheaders():
             if name.lower() not in ("content-length", "transfer-encoding", "connection", "date", "server"):
@@ -127,7 +127,7 @@ class DryRun:
         else:
             _reply(handler, HTTPStatus.OK, {"Warnings": None})
 
-    def _made(self, kind: str) -> list[dict[str, Any]]:
+    def _list_created(self, kind: str) -> list[dict[str, Any]]:
         """ "Made" objects in the form of a list's items."""
         stamp = "1970-01-01T00:00:00Z"
         return [

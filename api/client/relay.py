@@ -17,7 +17,7 @@ READ_BYTES: Final = 64 * 1024
 
 
 @asynccontextmanager
-async def relayed(transport: Transport) -> AsyncIterator[str]:
+async def open_relay_socket(transport: Transport) -> AsyncIterator[str]:
     """The socket's path, which only this user can reach."""
     owner = TaskOwner("relay")
 

@@ -37,7 +37,7 @@ def docker_program() -> str:
     return found
 
 
-def stack(
+def run_docker_stack(
     socket: Path,
     arguments: Sequence[str],
     text: str | None = None,
@@ -70,7 +70,7 @@ def has_compose(socket: Path, user: int | None, cancelled: threading.Event | Non
     return True
 
 
-def shoal(
+def run_shoal(
     socket: Path,
     words: Sequence[str],
     text: str,
@@ -79,8 +79,8 @@ def shoal(
     user: int | None,
     cancelled: threading.Event,
 ) -> list[str]:
-    """Run `shoal deploy`, `rollback` or `rm` as `stack` runs `docker stack`. Returns its warnings and its output, as
-    lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
+    """Run `shoal deploy`, `rollback` or `rm` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
+    output, as lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
     program = ["cli"] if user is None else ["cli.host.deployas", str(user)]
     command = [sys.executable, "-I", "-m", *program, words[0], f"--timeout={WAIT_S}", *words[1:]]
     variables = {"LOGNAME": author} | ({} if plan is None else {confirmedplan.VARIABLE: plan})
@@ -111,7 +111,7 @@ def _run(
             os.chown(directory, user, user)
         environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": directory} if foreign else dict(os.environ)
         environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
-        if foreign and (headers := uiuser.headers()):
+        if foreign and (headers := uiuser.user_headers()):
             environment[uiuser.VARIABLE] = headers[UI_USER_HEADER]
             _configure_docker(Path(directory, ".docker"), headers, user)
         with subprocess.Popen(

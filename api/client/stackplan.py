@@ -14,8 +14,8 @@ from pathlib import Path
 
 from api.client.client import Client
 from api.client.dryrun import Change, DryRun
-from api.client.stackcli import stack
-from api.rules.specdiff import differences
+from api.client.stackcli import run_docker_stack
+from api.rules.specdiff import describe_differences
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 
@@ -29,7 +29,7 @@ def dry_run(
     user: int | None = None,
     cancelled: threading.Event | None = None,
 ) -> list[Change]:
-    """The docker CLI's intended changes. `text`, `user`, `cancelled`: see `stackcli.stack`."""
+    """The docker CLI's intended changes. `text`, `user`, `cancelled`: see `stackcli.run_docker_stack`."""
     proxy = DryRun(client)
     with tempfile.TemporaryDirectory(prefix="shoald-plan-") as directory:
         socket = Path(directory) / "docker.sock"
@@ -37,7 +37,7 @@ def dry_run(
             if user is not None:
                 os.chown(directory, user, user)
                 os.chown(socket, user, user)
-            stack(socket, ["deploy", *arguments], text, user, cancelled)
+            run_docker_stack(socket, ["deploy", *arguments], text, user, cancelled)
     return proxy.changes
 
 
@@ -50,7 +50,9 @@ def evaluate(client: Client, changes: Sequence[Change]) -> list[PlannedResult]:
     return client.post(f"{version}/swarm/plan", list[PlannedResult], PlanRequest(changes=planned))
 
 
-def lines(changes: Sequence[Change], results: Sequence[PlannedResult], *, show_values: bool = False) -> Iterator[str]:
+def format_plan(
+    changes: Sequence[Change], results: Sequence[PlannedResult], *, show_values: bool = False
+) -> Iterator[str]:
     """A line for each object to be made, removed or refused, and for each service its changes. Pure."""
     for change, result in zip(changes, results, strict=True):
         what = f"{change.kind.removesuffix('s')} {result.name}"
@@ -61,15 +63,17 @@ def lines(changes: Sequence[Change], results: Sequence[PlannedResult], *, show_v
         elif change.verb != "update":
             yield f"{what} would be {_DONE[change.verb]}"
         elif result.before is not None and result.after is not None:
-            yield from compared(result.before, result.after, result.effect, show_values=show_values)
+            yield from describe_update(result.before, result.after, result.effect, show_values=show_values)
         elif result.labels_change:
             yield f"{what} would get new labels"
         yield from (f"warning: {what}: {warning}" for warning in result.warnings)
 
 
-def compared(before: ServiceSpec, after: ServiceSpec, effect: str, *, show_values: bool = False) -> Iterator[str]:
+def describe_update(
+    before: ServiceSpec, after: ServiceSpec, effect: str, *, show_values: bool = False
+) -> Iterator[str]:
     """The changes of a service's update, and their effect on its tasks. Pure."""
-    changed = list(differences(before, after, show_values=show_values))
+    changed = list(describe_differences(before, after, show_values=show_values))
     if changed:
         yield f"service {after.name} would change; {effect or 'its tasks stay'}"
     elif effect:

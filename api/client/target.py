@@ -68,16 +68,16 @@ def resolve(host: str | None = None, context: str | None = None, environment: Ma
         return _of_context(str(context), config_directory(environment))
     verify = bool(environment.get("DOCKER_TLS_VERIFY"))
     directory = Path(environment.get("DOCKER_CERT_PATH") or config_directory(environment))
-    return _checked(
+    return _parse_target(
         host or DEFAULT_HOST, "", Tls(directory, verify) if verify or environment.get("DOCKER_TLS") else None
     )
 
 
-def local(host: str) -> Target:
+def local_target(host: str) -> Target:
     """For a command that needs the daemon's files. Raises InvalidArgument for anything but a unix socket."""
     if not host.startswith("unix://"):
         raise InvalidArgument(f"{host}: this command acts on this host, and supports only unix sockets")
-    return _checked(host, "", None)
+    return _parse_target(host, "", None)
 
 
 def config_directory(environment: Mapping[str, str] = os.environ) -> Path:
@@ -107,10 +107,10 @@ def _of_context(name: str, config: Path) -> Target:
     except (OSError, msgspec.DecodeError, KeyError, TypeError) as error:
         raise InvalidArgument(f"cannot read the docker context {name} in {path}: {error}") from None
     directory = config / "contexts/tls" / digest / "docker"
-    return _checked(host, name, Tls(directory, verify) if directory.is_dir() or not verify else None)
+    return _parse_target(host, name, Tls(directory, verify) if directory.is_dir() or not verify else None)
 
 
-def _checked(host: str, context: str, tls: Tls | None) -> Target:
+def _parse_target(host: str, context: str, tls: Tls | None) -> Target:
     host = host.strip()
     host = DEFAULT_HOST if host == "unix://" else host if "://" in host else f"tcp://{host}"
     if host.startswith("unix://"):

@@ -16,7 +16,7 @@ current: Final[ContextVar[str | None]] = ContextVar("ui_user", default=None)
 is_reader: Final[ContextVar[bool]] = ContextVar("ui_reader", default=False)
 
 
-def headers() -> dict[str, str]:
+def user_headers() -> dict[str, str]:
     """Empty outside the web UI."""
     user = current.get()
     value = os.environ.get(VARIABLE) if user is None else quote(user[:256], safe="", errors="replace")

@@ -97,7 +97,7 @@ class _Shown(msgspec.Struct, frozen=True):
     peer: Peer
 
 
-def _shown(context: grpc.aio.ServicerContext) -> _Shown:
+def _read_peer_certificate(context: grpc.aio.ServicerContext) -> _Shown:
     """Raises Unauthorized without a client certificate."""
     shown = context.auth_context()
     pem = (shown.get("x509_pem_cert") or [b""])[0]
@@ -109,7 +109,7 @@ def _shown(context: grpc.aio.ServicerContext) -> _Shown:
     return _Shown(certificate, (shown.get("x509_pem_cert_chain") or [b""])[0], peer)
 
 
-def service(
+def make_service_handler(
     handlers: Mapping[Method[Any, Any], tuple[frozenset[str], Handler]], *, verify: Verify
 ) -> grpc.GenericRpcHandler:
     """A gRPC handler for a set of methods, each with the roles (certificate OU) of its callers.
@@ -142,12 +142,12 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
         verify(caller.certificate, caller.chain_pem)
         if caller.peer.role not in roles:
             raise errors.Forbidden(f"{method.path} is not open to {caller.peer.role or 'this certificate'}")
-        message = _decoded(method, data) if method.shape is Shape.CLIENT_STREAM else method.decode_request(data)
+        message = _decode_requests(method, data) if method.shape is Shape.CLIENT_STREAM else method.decode_request(data)
         return handler(message, caller.peer)
 
     async def respond(data: Any, context: grpc.aio.ServicerContext) -> bytes:
         try:
-            return method.encode(await begin(data, _shown(context)))
+            return method.encode(await begin(data, _read_peer_certificate(context)))
         except Exception as error:
             await _abort(context, method, error)
             raise
@@ -155,7 +155,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
     async def respond_stream(data: Any, context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
         try:
             # Closed here, not whenever the garbage collector comes: a session must end with its connection.
-            async with aclosing(begin(data, _shown(context))) as messages:
+            async with aclosing(begin(data, _read_peer_certificate(context))) as messages:
                 async for message in messages:
                     yield method.encode(message)
         except Exception as error:
@@ -164,7 +164,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
 
     async def respond_each(data: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
         try:
-            caller = _shown(context)
+            caller = _read_peer_certificate(context)
             async for request in data:
                 yield method.encode(await begin(request, caller))
         except Exception as error:
@@ -182,7 +182,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
             return grpc.stream_stream_rpc_method_handler(respond_each)
 
 
-async def _decoded(method: Method[Any, Any], data: AsyncIterator[bytes]) -> AsyncIterator[Any]:
+async def _decode_requests(method: Method[Any, Any], data: AsyncIterator[bytes]) -> AsyncIterator[Any]:
     async for item in data:
         yield method.decode_request(item)
 

@@ -35,7 +35,7 @@ class Loss(NamedTuple):
         return self.option == BASIC_AUTH and bool(self.other.policy.users_secret)
 
 
-def losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterator[Loss]:
+def find_losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterator[Loss]:
     """Between two versions of a service's labels, the shortest path first. A path that is not served needs no
     protection."""
     now, then = httplabels.routes(present), httplabels.routes(other)
@@ -67,23 +67,23 @@ def _is_within(allowed: tuple[str, ...], limit: tuple[str, ...]) -> bool:
 
 
 def with_protection(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = OPTIONS) -> ServiceSpec:
-    """`earlier` with the present protection of each path that it serves, as far as labels can express that. `notes`
-    reports the rest."""
+    """`earlier` with the present protection of each path that it serves, as far as labels can express that.
+    `describe_rollback_losses` reports the rest."""
     labels = earlier.labels
     tried: set[tuple[str, str, str]] = set()
-    remaining = losses(present.labels, labels)
+    remaining = find_losses(present.labels, labels)
     while (loss := next(remaining, None)) is not None:
         if loss.option not in options or (loss.option, loss.host, loss.path) in tried:
             continue
         tried.add((loss.option, loss.host, loss.path))
-        repaired = _repaired(labels, present.labels, loss)
+        repaired = _repair_loss(labels, present.labels, loss)
         if repaired != labels and httplabels.routes(repaired):  # invalid labels have no routes
             # An option of a route also covers the paths below it, so each step may settle several losses.
-            labels, remaining = repaired, losses(present.labels, repaired)
+            labels, remaining = repaired, find_losses(present.labels, repaired)
     return replace(earlier, labels=labels)
 
 
-def _repaired(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
+def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
     route, found = loss.other, dict(labels)
     prefix = httplabels.prefix_of(route.name)
     hosts = [host for host in route.hosts if host in loss.present.hosts] or [loss.host]
@@ -125,25 +125,27 @@ def with_versions(spec: ServiceSpec, names: Sequence[str], sources: Mapping[str,
 
 
 def password_files(spec: ServiceSpec) -> list[Reference]:
-    return [reference for reference in references.in_labels(spec.labels) if reference.label.endswith(f".{BASIC_AUTH}")]
+    return [
+        reference for reference in references.find_in_labels(spec.labels) if reference.label.endswith(f".{BASIC_AUTH}")
+    ]
 
 
 def lost_protections(present: ServiceSpec, other: ServiceSpec) -> list[str]:
     """For the user. A protection that was set by hand is in no file, so a deployment removes it too."""
     found = []
-    for loss in losses(present.labels, other.labels):
+    for loss in find_losses(present.labels, other.labels):
         if not loss.is_other_file:
             url = loss.host + loss.path.rstrip("/")
             found.append(f"{url} loses its present {loss.option} protection. To keep it, deploy or set it again")
     return list(dict.fromkeys(found))
 
 
-def notes(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
+def describe_rollback_losses(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
     """For the user: what protects the service less after a rollback from `present` to `restored`."""
     found = lost_protections(present, restored)
     in_use = {reference.name for reference in password_files(present)}
     replaced = {
-        loss.other.policy.users_secret for loss in losses(present.labels, restored.labels) if loss.is_other_file
+        loss.other.policy.users_secret for loss in find_losses(present.labels, restored.labels) if loss.is_other_file
     }
     for reference in password_files(restored):
         if reference.name not in in_use or reference.name in replaced:

@@ -10,7 +10,7 @@ from api.types.network import IPAMStatus, Network, NetworkStatus, SubnetStatus
 COUNT_MAX = (1 << 64) - 1
 
 
-def status(network: Network, assigned: Iterable[str] = ()) -> NetworkStatus:
+def compute_status(network: Network, assigned: Iterable[str] = ()) -> NetworkStatus:
     """`assigned`: addresses besides those of the network's containers, with or without a prefix length."""
     own = [text for each in network.containers.values() for text in (each.ipv4_address, each.ipv6_address)]
     used = {ip_address(text.partition("/")[0]) for text in (*own, *assigned) if text}

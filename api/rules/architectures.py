@@ -8,7 +8,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv6l": "arm", "armv7
 _32_BIT = re.compile(r"i[3-6]86|arm(v\d.*)?")
 
 
-def unsupported(machine: str, pointer_bits: int) -> str:
+def why_unsupported(machine: str, pointer_bits: int) -> str:
     """Why a daemon can't run on this host; empty if it can. `pointer_bits`: of this Python."""
     if _32_BIT.fullmatch(machine):
         found = f"this host is a 32-bit system ({machine})"

@@ -128,10 +128,10 @@ def other_readings(content: bytes) -> list[Credentials]:
 
 def _without_comment(value: str) -> str:
     comment = _COMMENT.search(value)
-    return _unquoted(value[: comment.start()].rstrip()) if comment is not None else value
+    return _unquote(value[: comment.start()].rstrip()) if comment is not None else value
 
 
-def _unquoted(value: str) -> str:
+def _unquote(value: str) -> str:
     return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"" else value
 
 
@@ -149,7 +149,7 @@ def _parse(text: str) -> Credentials:
             )
         if name not in (PASSWORD, KNOWN_HOSTS):  # keys and regions have no spaces
             value = _without_comment(value)
-        value = _unquoted(value)
+        value = _unquote(value)
         if name == KNOWN_HOSTS:
             hosts.append(f"{value}\n")
         else:

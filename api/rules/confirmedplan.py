@@ -14,11 +14,11 @@ VARIABLE: Final = "SHOAL_CONFIRMED_PLAN"
 plan of a removal is the sorted list of the stack's services."""
 
 
-def digest(plan: object) -> str:
+def digest_plan(plan: object) -> str:
     return hashlib.sha256(msgspec.json.encode(plan, order="deterministic")).hexdigest()
 
 
 def require(confirmed: str, plan: object, stack: str) -> None:
     """Raises Conflict."""
-    if confirmed != digest(plan):
+    if confirmed != digest_plan(plan):
         raise Conflict(f"nothing was changed: the plan for {stack} is no longer the one that you confirmed. Try again")

@@ -47,20 +47,20 @@ def _parse_one(expression: str) -> Constraint:
     raise errors.InvalidArgument("constraint expected one operator from ==, !=")
 
 
-def satisfied(constraints: Sequence[Constraint], node: Node) -> bool:
+def are_satisfied(constraints: Sequence[Constraint], node: Node) -> bool:
     """Whether the node meets all constraints. No node meets an unknown key; values compare without case."""
-    return all(_met(constraint, node) for constraint in constraints)
+    return all(_is_met(constraint, node) for constraint in constraints)
 
 
-def meets(node: Node, spec: TaskSpec) -> bool:
+def meets_placement(node: Node, spec: TaskSpec) -> bool:
     """Whether the node meets the spec's constraints, whatever its availability."""
-    return spec.placement is None or satisfied(parse(spec.placement.constraints), node)
+    return spec.placement is None or are_satisfied(parse(spec.placement.constraints), node)
 
 
-def _met(constraint: Constraint, node: Node) -> bool:
+def _is_met(constraint: Constraint, node: Node) -> bool:
     if constraint.key.casefold() == "node.ip":
         return _is_at(node.status.addr, constraint.value) is constraint.equal
-    actual = _attribute(constraint.key, node)
+    actual = _node_attribute(constraint.key, node)
     if actual is None:
         return False
     return (actual.casefold() == constraint.value.casefold()) is constraint.equal
@@ -87,12 +87,12 @@ def spread_key(preference: PlacementPreference) -> str:
     return key if key.casefold().startswith((_NODE_LABEL, _ENGINE_LABEL)) else ""
 
 
-def label(key: str, node: Node) -> str:
+def spread_value_of(key: str, node: Node) -> str:
     """A node's value for a key of `spread_keys`. Nodes without a value are a group of their own."""
-    return _attribute(key, node) or ""
+    return _node_attribute(key, node) or ""
 
 
-def _attribute(key: str, node: Node) -> str | None:
+def _node_attribute(key: str, node: Node) -> str | None:
     description = node.description
     name = key.casefold()
     if name.startswith(_NODE_LABEL):

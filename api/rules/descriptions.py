@@ -227,7 +227,7 @@ _OTHER_REASONS: Final = (
 )
 
 
-def _any_of(groups: Iterable[str]) -> str:
+def _regex_for_any_of(groups: Iterable[str]) -> str:
     """The longest clause first, because a shorter one may be its beginning."""
     clauses = sorted((clause for group in groups for clause in group.split("|")), key=len, reverse=True)
     pattern = "|".join(map(re.escape, clauses))
@@ -240,18 +240,18 @@ _SEPARATOR: Final = r"\)?(?:: |; | / |, but |, |\. | \(|\Z)"
 
 
 @lru_cache(maxsize=1)
-def _patterns() -> tuple[re.Pattern[str], re.Pattern[str]]:
+def _compile_patterns() -> tuple[re.Pattern[str], re.Pattern[str]]:
     """Compiled at first use, which keeps it out of the start of every command."""
-    own = _any_of(
+    own = _regex_for_any_of(
         (*_TASKS, *_PLACEMENT, *_VOLUMES, *_HTTP, *_DEPLOYMENTS, *_NODES, *_ENDINGS, *_LOOPS, *_OTHER_REASONS)
     )
-    return re.compile(own + _SEPARATOR, re.ASCII), re.compile(rf"(?:; {_any_of(_ENDINGS)})+\Z", re.ASCII)
+    return re.compile(own + _SEPARATOR, re.ASCII), re.compile(rf"(?:; {_regex_for_any_of(_ENDINGS)})+\Z", re.ASCII)
 
 
 @lru_cache(maxsize=1024)
-def description(error: str) -> str:
+def hide_quotation(error: str) -> str:
     """The error with `<hidden>` and its known causes in place of its quotation."""
-    own_clause, own_ending = _patterns()
+    own_clause, own_ending = _compile_patterns()
     position = 0
     while position < len(error) and (clause := own_clause.match(error, position)):
         position = clause.end()
@@ -260,13 +260,13 @@ def description(error: str) -> str:
         return error
     ending = own_ending.search(rest)
     quotation = rest[: ending.start()] if ending else rest
-    shown = error[:position] + _summary(quotation)
+    shown = error[:position] + _summarize_quotation(quotation)
     # The quotation may have had the end of a parenthesis.
     shown += ")" * (shown.count("(") - shown.count(")"))
     return shown + (ending[0] if ending else "")
 
 
-def _summary(quotation: str) -> str:
+def _summarize_quotation(quotation: str) -> str:
     lower = quotation.lower()
     found = [cause for cause in dict.fromkeys(_CAUSES) if cause.lower() in lower]
     causes = [cause for cause in found if not any(cause != other and cause in other for other in found)]
@@ -275,4 +275,4 @@ def _summary(quotation: str) -> str:
 
 def problem_reason(key: str, reason: str) -> str:
     """The description in the reason of the problem with this key."""
-    return without_logins(reason) if key.partition("/")[0] in OWN_CHECKS else description(reason)
+    return without_logins(reason) if key.partition("/")[0] in OWN_CHECKS else hide_quotation(reason)

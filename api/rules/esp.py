@@ -22,12 +22,12 @@ def is_requested(options: Mapping[str, str]) -> bool:
     return options.get(OPTION, "false").lower() not in ("false", "0")
 
 
-def pair(sender: str, receiver: str) -> str:
+def direction_name(sender: str, receiver: str) -> str:
     """The name of a direction between two nodes, by their underlay addresses."""
     return f"{sender}>{receiver}"
 
 
 def pair_key(secret: bytes, sender: str, receiver: str) -> bytes:
     """Key and salt for traffic from the owner of `secret`, at `sender`, to `receiver`. Does not reveal the secret."""
-    name = pair(sender, receiver).encode()
+    name = direction_name(sender, receiver).encode()
     return hashlib.blake2b(name, key=secret, person=b"shoal overlay", digest_size=KEY_BYTES).digest()

@@ -50,7 +50,7 @@ class Need(NamedTuple):
     """No other stack is known to use what it names."""
 
 
-def never(what: str) -> Need:
+def ungrantable_need(what: str) -> Need:
     return Need(what, is_grantable=False)
 
 
@@ -68,12 +68,12 @@ class Scope(NamedTuple):
 
     def covers(self, stack: str) -> bool:
         """`*` stands for no underscore, because that separates a stack's name from those of its objects."""
-        return bool(stack) and _matches(self.stacks, "[A-Za-z0-9.-]+", stack)
+        return bool(stack) and _matches_pattern(self.stacks, "[A-Za-z0-9.-]+", stack)
 
     def has(self, wanted: str) -> bool:
         wildcard = _WILDCARDS.get(wanted.partition(":")[0])
         if wildcard is not None:
-            return any(_matches(grant, wildcard, wanted) for grant in self.grants)
+            return any(_matches_pattern(grant, wildcard, wanted) for grant in self.grants)
         return wanted in self.grants or (wanted.startswith(_MOUNTS) and wanted.removesuffix(":ro") in self.grants)
 
     def require(self, subject: str, needs: Iterable[Need]) -> None:
@@ -85,10 +85,14 @@ class Scope(NamedTuple):
         if missing:
             grants = list(dict.fromkeys(need.text for need in missing))
             count = "a grant" if len(grants) == 1 else f"{len(grants)} grants"
-            sentences = [f"access denied: {subject} needs {count}", *_risks(missing), self.remedy(grants)]
+            sentences = [
+                f"access denied: {subject} needs {count}",
+                *_describe_risks(missing),
+                self.describe_remedy(grants),
+            ]
             raise Forbidden(". ".join(sentences))
 
-    def remedy(self, grants: Iterable[str]) -> str:
+    def describe_remedy(self, grants: Iterable[str]) -> str:
         return f"An administrator can run: shoal access allow {shlex.join([self.client, *grants])}"
 
     def refusal(self, what: str) -> Forbidden:
@@ -98,7 +102,7 @@ class Scope(NamedTuple):
         )
 
 
-def _risks(needs: Sequence[Need]) -> Iterator[str]:
+def _describe_risks(needs: Sequence[Need]) -> Iterator[str]:
     """What an administrator must know before granting them."""
     if as_root := [need.text for need in needs if equals_root(need.text)]:
         yield f"{'The grant' if len(as_root) == 1 else 'Each of'} {', '.join(as_root)} equals root on the nodes"
@@ -114,7 +118,7 @@ def _risks(needs: Sequence[Need]) -> Iterator[str]:
         yield f"Check the file first: {', '.join(others)} may belong to another stack"
 
 
-def _matches(pattern: str, wildcard: str, text: str) -> bool:
+def _matches_pattern(pattern: str, wildcard: str, text: str) -> bool:
     return re.fullmatch(wildcard.join(map(re.escape, pattern.split("*"))), text) is not None
 
 

@@ -22,7 +22,7 @@ GIB = 1 << 30
 _NODE_LABEL = "node.labels."
 
 
-def hint(task: Task) -> str:
+def hint_for_task(task: Task) -> str:
     """Empty: nothing better is known than the reason itself."""
     reason = task.status.err
     return "; ".join(dict.fromkeys(describe(task) for phrase, describe in _HINTS if phrase in reason)) if reason else ""
@@ -33,11 +33,11 @@ def _local_volumes(task: Task) -> str:
     return ", ".join(mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount))
 
 
-def _or_add_node(task: Task) -> str:
+def _add_node_suffix(task: Task) -> str:
     return "" if _local_volumes(task) else ", or add a node"
 
 
-def _unavailable(task: Task) -> str:
+def _unavailable_hint(task: Task) -> str:
     text = "start a down node, or run docker node update --availability active on a drained one (see docker node ls)"
     service = task.service_name if task.slot <= 1 else f"{task.service_name} --slot {task.slot}"
     commands = []
@@ -52,17 +52,18 @@ def _unavailable(task: Task) -> str:
     return text
 
 
-def _reserved(task: Task) -> str:
+def _reservation_hint(task: Task) -> str:
     wanted = (task.spec.resources.reservations if task.spec.resources is not None else None) or Resources()
     parts = [f"{wanted.nano_cpus / 1e9:g} CPUs"] if wanted.nano_cpus else []
     parts += [f"{wanted.memory_bytes / GIB:.3g} GiB"] if wanted.memory_bytes else []
     parts += ["generic resources"] if wanted.generic_resources else []
     return (
-        f"each task reserves {' and '.join(parts)}: reserve less (--reserve-cpu, --reserve-memory){_or_add_node(task)}"
+        f"each task reserves {' and '.join(parts)}: reserve less (--reserve-cpu, "
+        f"--reserve-memory){_add_node_suffix(task)}"
     )
 
 
-def _constraints(task: Task) -> str:
+def _constraints_hint(task: Task) -> str:
     found, volumes = [], _local_volumes(task)
     if task.spec.placement is not None:
         for text in task.spec.placement.constraints:
@@ -83,25 +84,25 @@ def _constraints(task: Task) -> str:
     return hint
 
 
-def _platforms(task: Task) -> str:
+def _platforms_hint(task: Task) -> str:
     platforms = task.spec.placement.platforms if task.spec.placement is not None else []
     names = sorted({f"{each.os}/{each.architecture}" for each in platforms})
     return f"the image is for {', '.join(names)}: add such a node, or build it for your nodes' platforms"
 
 
-def _plugins(task: Task) -> str:
+def _plugins_hint(task: Task) -> str:
     names = sorted({name for _, name in task.spec.drivers})
     return f"docker plugin install {' '.join(names)}, on each node that may run it"
 
 
-def _addresses(task: Task) -> str:
+def _addresses_hint(task: Task) -> str:
     names = sorted(
-        {name for value in publishing.wanted(task.labels).values() for name in publishing.node_labels(value)}
+        {name for value in publishing.values_by_port(task.labels).values() for name in publishing.node_labels(value)}
     )
     return " or ".join(f"docker node update --label-add {name}=ADDRESS NODE" for name in names or ["NAME"])
 
 
-def _image(task: Task) -> str:
+def _image_hint(task: Task) -> str:
     service, image = task.service_name, task.spec.container_spec.image
     again = f"build or load {image} on a manager, and run docker service update --force {service} there"
     if task.spec.pinned_image is not None:
@@ -114,13 +115,13 @@ def _image(task: Task) -> str:
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
 
 
-def _memory(task: Task) -> str:
+def _memory_hint(task: Task) -> str:
     if HOST_OUT_OF_MEMORY in task.status.err:
         return "its node has too little memory for all its containers: shoal status names the largest"
     return f"raise the limit: docker service update --limit-memory SIZE {task.service_name}"
 
 
-def _dependency(task: Task) -> str:
+def _dependency_hint(task: Task) -> str:
     name, _, remark = task.status.err.partition(WAITING_FOR_SERVICE)[2].partition(", ")
     without = f"to start without it, run docker service update --label-rm {AFTER} {task.service_name}"
     if remark:  # it does not exist, or the two wait for each other
@@ -128,53 +129,74 @@ def _dependency(task: Task) -> str:
     return f"shoal status {name} shows why that service does not run; {without}"
 
 
-def _always(text: str) -> Callable[[Task], str]:
-    return lambda task: text.format(service=task.service_name, or_add_node=_or_add_node(task))
+def _make_fixed_hint(text: str) -> Callable[[Task], str]:
+    return lambda task: text.format(service=task.service_name, or_add_node=_add_node_suffix(task))
 
 
 _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     # from the scheduler
-    ("not available for new tasks", _unavailable),
-    (INSUFFICIENT_RESOURCES, _reserved),
-    ("an older release", _always("upgrade shoald on these nodes")),
-    (WAITING_FOR_SERVICE, _dependency),
-    ("are not allowed on", _always("start shoald with --allow-service-options on a node that may run {service}")),
-    ("no label with an address", _addresses),
-    ("missing plugin", _plugins),
-    ("host-mode port already in use", _always("publish another port, or use ingress mode{or_add_node}")),
-    ("unsupported platform", _platforms),
+    ("not available for new tasks", _unavailable_hint),
+    (INSUFFICIENT_RESOURCES, _reservation_hint),
+    ("an older release", _make_fixed_hint("upgrade shoald on these nodes")),
+    (WAITING_FOR_SERVICE, _dependency_hint),
+    (
+        "are not allowed on",
+        _make_fixed_hint("start shoald with --allow-service-options on a node that may run {service}"),
+    ),
+    ("no label with an address", _addresses_hint),
+    ("missing plugin", _plugins_hint),
+    ("host-mode port already in use", _make_fixed_hint("publish another port, or use ingress mode{or_add_node}")),
+    ("unsupported platform", _platforms_hint),
     (
         "max replicas per node",
-        _always("raise the limit with docker service update --replicas-max-per-node{or_add_node}"),
+        _make_fixed_hint("raise the limit with docker service update --replicas-max-per-node{or_add_node}"),
     ),
-    ("scheduling constraints not satisfied", _constraints),
+    ("scheduling constraints not satisfied", _constraints_hint),
     # from the allocator
-    ("no available IPv4 addresses", _always("the subnet is full: use a new network with a larger --subnet")),
-    ("has no subnet", _always("recreate the network with a free --subnet, or remove unused networks")),
-    ("no port is left", _always("choose the published ports yourself, or remove services with automatic ports")),
-    ("no ingress network", _always("docker network create --driver overlay --ingress ingress")),
+    ("no available IPv4 addresses", _make_fixed_hint("the subnet is full: use a new network with a larger --subnet")),
+    ("has no subnet", _make_fixed_hint("recreate the network with a free --subnet, or remove unused networks")),
+    (
+        "no port is left",
+        _make_fixed_hint("choose the published ports yourself, or remove services with automatic ports"),
+    ),
+    ("no ingress network", _make_fixed_hint("docker network create --driver overlay --ingress ingress")),
     # from nodes
-    ("Check the label shoal.http.", _always(f"to run it with that port closed, set the label {PORT_CHECK}=false")),
-    ("listens on no port yet", _always(f"if other tasks must reach it first, set the label {PORT_CHECK}=false")),
-    ("No such image", _image),
-    ("no address here for", _always("add a constraint for nodes with that address or interface")),
+    (
+        "Check the label shoal.http.",
+        _make_fixed_hint(f"to run it with that port closed, set the label {PORT_CHECK}=false"),
+    ),
+    (
+        "listens on no port yet",
+        _make_fixed_hint(f"if other tasks must reach it first, set the label {PORT_CHECK}=false"),
+    ),
+    ("No such image", _image_hint),
+    ("no address here for", _make_fixed_hint("add a constraint for nodes with that address or interface")),
     (
         "bind source path does not exist",
-        _always("create the path on each node that may run the task, or mount a volume"),
+        _make_fixed_hint("create the path on each node that may run the task, or mount a volume"),
     ),
-    ("failed to initialize logging driver", _always("start the receiver of its logs, or correct --log-opt")),
-    ("no space left on", _always("free space on its node: docker system df, docker system prune -a")),
-    ("out of memory", _memory),
-    ("non-zero exit", _always("see its output: docker service logs {service}")),
+    ("failed to initialize logging driver", _make_fixed_hint("start the receiver of its logs, or correct --log-opt")),
+    ("no space left on", _make_fixed_hint("free space on its node: docker system df, docker system prune -a")),
+    ("out of memory", _memory_hint),
+    ("non-zero exit", _make_fixed_hint("see its output: docker service logs {service}")),
     (
         "unhealthy container",
-        _always(
+        _make_fixed_hint(
             "shoal status {service} shows the health check's output. If the program only starts slowly, give the "
             "check a start_period"
         ),
     ),
-    ("the program is starting", _always("see how far it is: docker service logs {service}")),
-    ("executable file not found", _always("the image has no such command: check --entrypoint and the arguments")),
-    ("is already allocated", _always("another program on that node uses the port: stop it, or publish another port")),
-    ("address already in use", _always("another program on that node uses the port: stop it, or publish another port")),
+    ("the program is starting", _make_fixed_hint("see how far it is: docker service logs {service}")),
+    (
+        "executable file not found",
+        _make_fixed_hint("the image has no such command: check --entrypoint and the arguments"),
+    ),
+    (
+        "is already allocated",
+        _make_fixed_hint("another program on that node uses the port: stop it, or publish another port"),
+    ),
+    (
+        "address already in use",
+        _make_fixed_hint("another program on that node uses the port: stop it, or publish another port"),
+    ),
 )

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.rules import httppolicy
-from api.rules.httppolicy import HEADER, HOST_PATTERN, Options, boolean
+from api.rules.httppolicy import HEADER, HOST_PATTERN, Options, parse_boolean
 from api.types.httpproxy import HttpBackend, HttpPolicy
 from api.types.swarm import ServiceSpec
 from base.text import whole
@@ -101,7 +101,7 @@ def routes(labels: Mapping[str, str]) -> tuple[HttpLabels, ...]:
     if HOST not in labels:
         return ()
     try:
-        return _parse(_ours(labels))
+        return _parse(_select_http_labels(labels))
     except InvalidArgument:
         return ()
 
@@ -119,7 +119,7 @@ def _redirects_all_requests(route: HttpLabels) -> bool:
     return bool(target) and target not in route.hosts and f"*.{target.partition('.')[2]}" not in route.hosts
 
 
-def of(labels: Mapping[str, str]) -> HttpLabels | None:
+def parse_main_route(labels: Mapping[str, str]) -> HttpLabels | None:
     """The main route."""
     return next(iter(routes(labels)), None)
 
@@ -140,7 +140,7 @@ def needs_options(found: Sequence[HttpLabels]) -> bool:
 
 def on_ingress(spec: ServiceSpec) -> bool:
     """Whether the service's tasks are on the ingress network: for published ports, or for the proxy."""
-    return spec.on_mesh or of(spec.labels) is not None
+    return spec.on_mesh or parse_main_route(spec.labels) is not None
 
 
 def is_misplaced(spec: ServiceSpec) -> bool:
@@ -200,7 +200,7 @@ def check(spec: ServiceSpec) -> None:
             )
     if HOST not in spec.labels:
         raise InvalidArgument(f"label {given[0]} needs the label {HOST} (example: shop.example.com)")
-    _parse(_ours(spec.labels))
+    _parse(_select_http_labels(spec.labels))
     networks = [*spec.task_template.networks, *spec.networks]
     if any((network if isinstance(network, str) else network.target) == "host" for network in networks):
         raise InvalidArgument(
@@ -208,7 +208,7 @@ def check(spec: ServiceSpec) -> None:
         )
 
 
-def _ours(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+def _select_http_labels(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
     return tuple(item for item in labels.items() if item[0].startswith(PREFIX))
 
 
@@ -235,7 +235,7 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
         given.setdefault(name, {})[option] = (label, value)
     if len(given) > ROUTES_MAX:
         raise InvalidArgument(f"the labels {ROUTE}* give the service {len(given)} routes: the limit is {ROUTES_MAX}")
-    found = [_route(name or "", Options(_inherited(given[None], own) | own)) for name, own in given.items()]
+    found = [_parse_route(name or "", Options(_inherit_options(given[None], own) | own)) for name, own in given.items()]
     _check_together(found)
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
     trusted = {header: None for route in found for header in route.policy.identity_headers}
@@ -244,42 +244,42 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
     return tuple(route._replace(policy=replace(route.policy, removed_headers=tuple(trusted))) for route in found)
 
 
-def _inherited(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:
+def _inherit_options(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:
     """The main route's redirect would make a route with other host names unreachable."""
     return {option: label for option, label in main.items() if option != "redirect" or "host" not in own}
 
 
-def _route(name: str, options: Options) -> HttpLabels:
-    hosts: tuple[str, ...] = options.read("host", _hosts, ())
-    port = options.read("port", _port, 0)
+def _parse_route(name: str, options: Options) -> HttpLabels:
+    hosts: tuple[str, ...] = options.read("host", _parse_hosts, ())
+    port = options.read("port", _parse_port, 0)
     if not port:
         raise InvalidArgument(f"label {HOST} needs the label {PORT}: the port on which the tasks listen (example: 80)")
-    tls = options.read("tls", _tls, ACME)
+    tls = options.read("tls", _parse_tls, ACME)
     if tls == ACME and (wildcard := next((host for host in hosts if host.startswith("*")), None)):
         raise InvalidArgument(
             f"label {options.labels['host'][0]}: ACME's HTTP-01 challenge cannot validate the wildcard {wildcard}. "
             f"List the names, or set {TLS} to {DNS}NAME, {SECRET}NAME or {INTERNAL}"
         )
-    paths: tuple[str, ...] = options.read("path", _paths, ("/",))
-    stripped: tuple[str, ...] = options.read("strip-prefix", partial(_stripped, paths), ())
+    paths: tuple[str, ...] = options.read("path", _parse_paths, ("/",))
+    stripped: tuple[str, ...] = options.read("strip-prefix", partial(_parse_strip_prefixes, paths), ())
     return HttpLabels(
         hosts=hosts,
         paths=paths,
         backend=HttpBackend(port=port, h2c=options.read("protocol", _is_h2c, False)),
         tls=tls,
-        sticky=options.read("sticky", boolean, False),
-        priority=options.read("priority", _priority, 0),
+        sticky=options.read("sticky", parse_boolean, False),
+        priority=options.read("priority", _parse_priority, 0),
         name=name,
-        log=options.read("log", boolean, True),
-        policy=replace(httppolicy.policy(options), stripped=stripped),
+        log=options.read("log", parse_boolean, True),
+        policy=replace(httppolicy.parse_policy(options), stripped=stripped),
     )
 
 
-def _stripped(paths: Sequence[str], text: str) -> tuple[str, ...]:
+def _parse_strip_prefixes(paths: Sequence[str], text: str) -> tuple[str, ...]:
     """The prefixes that the value names. `true` names none: it stands for the route's own `paths`."""
     if not text.startswith("/"):
         return ()
-    prefixes = _paths(text)
+    prefixes = _parse_paths(text)
     if "/" in prefixes:
         raise ValueError("/ is no prefix. To strip nothing, write false")
     for path in paths:
@@ -306,14 +306,14 @@ def _check_together(found: Sequence[HttpLabels]) -> None:
         raise InvalidArgument(f"the routes of the service have {count} host names, and the limit is {HOSTS_MAX}")
 
 
-def _port(text: str) -> int:
+def _parse_port(text: str) -> int:
     number = whole(text)
     if number is None or not 0 < number < 65536:
         raise ValueError("expected a port from 1 to 65535")
     return number
 
 
-def _tls(text: str) -> str:
+def _parse_tls(text: str) -> str:
     if text not in (ACME, INTERNAL, OFF) and not (text.startswith((SECRET, DNS)) and text not in (SECRET, DNS)):
         raise ValueError(f"expected {ACME}, {DNS}NAME, {INTERNAL}, {SECRET}NAME or {OFF}")
     return text
@@ -325,14 +325,14 @@ def _is_h2c(text: str) -> bool:
     return text == "h2c"
 
 
-def _priority(text: str) -> int:
+def _parse_priority(text: str) -> int:
     rank = whole(text)
     if rank is None or rank > PRIORITY_MAX:
         raise ValueError(f"expected a number from 0 to {PRIORITY_MAX}")
     return rank
 
 
-def _hosts(text: str) -> tuple[str, ...]:
+def _parse_hosts(text: str) -> tuple[str, ...]:
     words = [word.strip() for word in text.split(",")]
     for word in words:
         if not word.isascii() or not HOST_PATTERN.fullmatch(word.lower()):
@@ -346,7 +346,7 @@ def _hosts(text: str) -> tuple[str, ...]:
     return hosts
 
 
-def _paths(text: str) -> tuple[str, ...]:
+def _parse_paths(text: str) -> tuple[str, ...]:
     paths: dict[str, None] = {}
     for word in (word.strip() for word in text.split(",")):
         path = word if word.endswith("/") else f"{word}/"
@@ -363,7 +363,7 @@ def _paths(text: str) -> tuple[str, ...]:
     return tuple(paths)
 
 
-def sites(routes: Sequence[HttpLabels]) -> dict[str, str]:
+def site_names(routes: Sequence[HttpLabels]) -> dict[str, str]:
     """By route name, what people call each route that is not in maintenance: `shop.example.com/api`."""
     return {
         route.name: route.hosts[0] + (route.paths[0].rstrip("/") if route.name else "")

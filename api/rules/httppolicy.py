@@ -70,13 +70,13 @@ class Options:
             raise InvalidArgument(f"invalid label {name}={value[:300]!r}: {error}") from None
 
 
-def boolean(text: str) -> bool:
+def parse_boolean(text: str) -> bool:
     if text not in ("true", "false"):
         raise ValueError("expected true or false")
     return text == "true"
 
 
-def subnet(text: str) -> str:
+def parse_subnet(text: str) -> str:
     """Raises ValueError."""
     try:
         if "%" not in text:
@@ -86,14 +86,14 @@ def subnet(text: str) -> str:
     raise ValueError("expected an address or a subnet (example: 10.0.0.0/24)")
 
 
-def _subnets(text: str) -> tuple[str, ...]:
+def _parse_subnets(text: str) -> tuple[str, ...]:
     words = text.split(",")
     if len(words) > SUBNETS_MAX:
         raise ValueError(f"the limit is {SUBNETS_MAX} subnets")
-    return tuple(subnet(word.strip()) for word in words)
+    return tuple(parse_subnet(word.strip()) for word in words)
 
 
-def _reference(kind: str) -> Callable[[str], str]:
+def _make_reference_parser(kind: str) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if not re.fullmatch(rf"{kind}:\S+", text):
             raise ValueError(f"expected {kind}:NAME")
@@ -116,52 +116,52 @@ def _header_names(text: str) -> tuple[str, ...]:
     return names
 
 
-def _host(text: str) -> str:
+def _parse_host(text: str) -> str:
     if not text.isascii() or text.startswith("*") or not HOST_PATTERN.fullmatch(text.lower()):
         raise ValueError("expected a host name, without a scheme, port or path (example: shop.example.com)")
     return text.lower()
 
 
-def _rate(text: str) -> RateLimit:
+def _parse_rate(text: str) -> RateLimit:
     found = re.fullmatch(r"([1-9][0-9]{0,5})/([smh])", text)
     if found is None:
         raise ValueError("expected up to 999999 requests per second, minute or hour (examples: 20/s, 600/m, 1000/h)")
     return RateLimit(requests=int(found[1]), period_s=_PERIODS_S[found[2]])
 
 
-def _size(text: str) -> int:
+def _parse_size(text: str) -> int:
     if not (number := size(text)):
         raise ValueError("expected a size (example: 10M)")
     return number
 
 
-def _strips(text: str) -> bool:
+def _parse_strip_flag(text: str) -> bool:
     """`httplabels` reads the prefixes, because they depend on the route's paths."""
     try:
-        return text.startswith("/") or boolean(text)
+        return text.startswith("/") or parse_boolean(text)
     except ValueError:
         raise ValueError("expected true or false, or the prefixes to strip (example: /git)") from None
 
 
 _FIELDS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
-    ALLOW: ("allow", _subnets),
-    BASIC_AUTH: ("users_secret", _reference("secret")),
+    ALLOW: ("allow", _parse_subnets),
+    BASIC_AUTH: ("users_secret", _make_reference_parser("secret")),
     FORWARD_AUTH: ("forward_auth", _forward_auth),
     FORWARD_AUTH_HEADERS: ("identity_headers", _header_names),
-    "preflight": ("preflight", boolean),
-    REDIRECT: ("redirect", _host),
-    "strip-prefix": ("strip_prefix", _strips),
-    "compress": ("compress", boolean),
-    "maintenance": ("maintenance", boolean),
-    MAINTENANCE_PAGE: ("page_config", _reference("config")),
-    "rate-limit": ("rate_limit", _rate),
-    "body-limit": ("body_limit", _size),
+    "preflight": ("preflight", parse_boolean),
+    REDIRECT: ("redirect", _parse_host),
+    "strip-prefix": ("strip_prefix", _parse_strip_flag),
+    "compress": ("compress", parse_boolean),
+    "maintenance": ("maintenance", parse_boolean),
+    MAINTENANCE_PAGE: ("page_config", _make_reference_parser("config")),
+    "rate-limit": ("rate_limit", _parse_rate),
+    "body-limit": ("body_limit", _parse_size),
 }
 OPTIONS: Final = tuple(_FIELDS)
 """And those that start with `HEADER`."""
 
 
-def policy(options: Options) -> HttpPolicy:
+def parse_policy(options: Options) -> HttpPolicy:
     """Raises InvalidArgument."""
     fields: dict[str, Any] = {}
     for option, (field, parse) in _FIELDS.items():
@@ -169,21 +169,21 @@ def policy(options: Options) -> HttpPolicy:
             continue
         _, value = options.labels[option]
         # `off` lets a route turn off an inherited option. Those that take `false` use that instead.
-        if value == OFF and parse not in (boolean, _strips):
+        if value == OFF and parse not in (parse_boolean, _parse_strip_flag):
             continue
         fields[field] = options.read(option, parse, None)
     if "forward_auth" in fields and FORWARD_AUTH_HEADERS not in options.labels:
         fields["identity_headers"] = IDENTITY_HEADERS
-    return HttpPolicy(**fields, headers=_headers(options))
+    return HttpPolicy(**fields, headers=_parse_headers(options))
 
 
-def in_effect(policy: HttpPolicy) -> list[str]:
+def options_in_effect(policy: HttpPolicy) -> list[str]:
     """The names of its options."""
     names = [option for option, (field, _) in _FIELDS.items() if getattr(policy, field)]
     return [name for name in names if name != FORWARD_AUTH_HEADERS] + [HEADER + name for name, _ in policy.headers]
 
 
-def _headers(options: Options) -> tuple[tuple[str, str], ...]:
+def _parse_headers(options: Options) -> tuple[tuple[str, str], ...]:
     headers: dict[str, str] = {}
     size = 0
     for option, (label, value) in options.labels.items():

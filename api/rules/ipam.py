@@ -158,7 +158,7 @@ def make_subnet(
 ) -> Subnet[IPv4Address]:
     """From a user's texts (v1.24 "Create a network", IPAM.Config). Raises InvalidArgument naming the field."""
     network = parse_network("Subnet", subnet)
-    return _checked(
+    return _validate_subnet(
         network,
         parse_network("IPRange", ip_range) if ip_range else network,
         parse_address("Gateway", gateway) if gateway else None,
@@ -174,7 +174,7 @@ def make_subnet6(
     first = network.network_address
     if first.is_link_local or first.is_multicast or first.is_loopback or first.is_unspecified or first.ipv4_mapped:
         raise InvalidArgument(f"invalid Subnet {subnet}: no addresses for a network of containers")
-    return _checked(
+    return _validate_subnet(
         network,
         parse_network6("IPRange", ip_range) if ip_range else network,
         parse_address6("Gateway", gateway) if gateway else None,
@@ -182,7 +182,9 @@ def make_subnet6(
     )
 
 
-def _checked(network: _BaseNetwork[A], within: _BaseNetwork[A], gateway: A | None, extra: Mapping[str, A]) -> Subnet[A]:
+def _validate_subnet(
+    network: _BaseNetwork[A], within: _BaseNetwork[A], gateway: A | None, extra: Mapping[str, A]
+) -> Subnet[A]:
     if network.num_addresses < _SIZE_MIN:
         raise InvalidArgument(f"invalid subnet {network}: too small for a gateway and a container")
     if within.network_address not in network or within.prefixlen < network.prefixlen:
@@ -251,7 +253,8 @@ def parse_address6(name: str, text: str) -> IPv6Address:
 
 
 def mac_of(address: IPv4Address | IPv6Address) -> str:
-    """Docker's scheme: 02:42 and the four bytes of the address; for an IPv6 address (`paired`) its last four."""
+    """Docker's scheme: 02:42 and the four bytes of the address; for an IPv6 address (`paired_ipv6_address`) its last
+    four."""
     return ":".join(f"{byte:02x}" for byte in (0x02, 0x42, *address.packed[-4:]))
 
 
@@ -259,7 +262,7 @@ PAIRED_PREFIX_MAX = 96
 """Longest prefix with space for an IPv4 address."""
 
 
-def paired(address: str, subnet: str, ip_range: str = "") -> str:
+def paired_ipv6_address(address: str, subnet: str, ip_range: str = "") -> str:
     """The IPv6 address beside this IPv4 address on a network of a swarm. Both end in the same four bytes: so nobody has
     to keep a second account of addresses, and the MAC address follows from either."""
     return str(IPv6Network(ip_range or subnet).network_address + int(IPv4Address(address)))

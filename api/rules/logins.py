@@ -26,7 +26,7 @@ def without_logins(text: str) -> str:
     return _PASSWORD.sub(rf"\1={HIDDEN}", text)
 
 
-def origin(url: str) -> str:
+def origin_of(url: str) -> str:
     """The scheme, host and port of a URL. Its path and query can hold a token."""
     scheme, separator, rest = url.rpartition("://")
     if not scheme.isalpha():

@@ -12,7 +12,7 @@ NEED_IPV4 = "EnableIPv4: only bridge networks can disable IPv4"
 Interface = IPv4Interface | IPv6Interface
 
 
-def enabled(field: bool | None, options: Mapping[str, str], name: str) -> bool | None:
+def is_family_enabled(field: bool | None, options: Mapping[str, str], name: str) -> bool | None:
     """`EnableIPv4` or `EnableIPv6`, or else the driver's option for it; None without both. Raises InvalidArgument."""
     if field is not None or name not in options:
         return field
@@ -30,14 +30,14 @@ def check_name(name: str) -> None:
 def check_ipam(ipam: IPAM | None, *, ipv6: bool) -> None:
     """Raises InvalidArgument with all faults of the requested addresses, in dockerd's words. IPv6 addresses count only
     with `ipv6`."""
-    wrong = [each for config in (ipam and ipam.config) or () for each in _errors(config, ipv6=ipv6)]
+    wrong = [each for config in (ipam and ipam.config) or () for each in _find_errors(config, ipv6=ipv6)]
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
         raise InvalidArgument("\n".join(["invalid network config:", *(f"{mark}{each}" for each in wrong)]))
 
 
-def _errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
-    subnet = _block(config.subnet)
+def _find_errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
+    subnet = _parse_cidr(config.subnet)
     if subnet is None:
         yield f"invalid subnet {config.subnet}: invalid CIDR block notation"
         return
@@ -55,7 +55,7 @@ def _errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
 
 
 def _of_range(text: str, subnet: Interface) -> Iterator[str]:
-    block = _block(text)
+    block = _parse_cidr(text)
     if block is None:
         yield "invalid CIDR block notation"
         return
@@ -80,7 +80,7 @@ def _of_address(text: str, subnet: Interface) -> str:
     return "" if address in subnet.network else f"parent subnet {subnet} doesn't contain this address"
 
 
-def _block(text: str) -> Interface | None:
+def _parse_cidr(text: str) -> Interface | None:
     try:
         return ip_interface(text) if "/" in text else None
     except ValueError:

@@ -11,7 +11,7 @@ from api.types.swarm import IPAMPool, NetworkSpec
 DRIVERS: Final = ("bridge", "macvlan")
 
 
-def shown(pool: IPAMPool) -> IPAMConfig:
+def to_ipam_config(pool: IPAMPool) -> IPAMConfig:
     """A subnet of a swarm's network, in the API's form for all networks."""
     return IPAMConfig(
         subnet=pool.subnet,
@@ -33,7 +33,7 @@ def create_request(spec: NetworkSpec) -> NetworkCreate:
         ipam=IPAM(
             driver=ipam.driver.name,
             options=ipam.driver.options or None,
-            config=[shown(pool) for pool in ipam.configs],
+            config=[to_ipam_config(pool) for pool in ipam.configs],
         ),
         enable_ipv6=spec.ipv6 or None,
         options=dict(spec.driver_configuration.options),

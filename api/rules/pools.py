@@ -19,7 +19,7 @@ PORT = 4789
 _PORTS = range(1024, 49152)
 
 
-def chosen(pools: Sequence[str], subnet_size: int, port: int) -> Wire:
+def parse_pool_settings(pools: Sequence[str], subnet_size: int, port: int) -> Wire:
     """The user's choice. Raises InvalidArgument with Docker's words."""
     size = subnet_size or SUBNET_SIZE
     if size > SUBNET_SIZE_MAX:

@@ -24,24 +24,24 @@ _INTERFACE: Final = re.compile(r"[^\s/:,]{1,15}")
 _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
 
 
-def wanted(labels: Mapping[str, str]) -> dict[int, str]:
+def values_by_port(labels: Mapping[str, str]) -> dict[int, str]:
     """The values by published port."""
     found = {name.removeprefix(PREFIX): value for name, value in labels.items() if name.startswith(PREFIX)}
     return {port: value for text, value in found.items() if (port := whole(text)) is not None}
 
 
 def taken_ports(labels: Mapping[str, str]) -> set[int]:
-    return {port for word in words(labels.get(TAKE_PORTS, "")) if (port := whole(word)) is not None}
+    return {port for word in split_words(labels.get(TAKE_PORTS, "")) if (port := whole(word)) is not None}
 
 
 def check_taken_ports(spec: ServiceSpec) -> None:
     """Raises InvalidArgument."""
-    for word in words(spec.labels.get(TAKE_PORTS, "")):
+    for word in split_words(spec.labels.get(TAKE_PORTS, "")):
         if whole(word) is None:
             raise InvalidArgument(f"label {TAKE_PORTS}: {word[:80]!r} is not a port number (example: 22,53)")
 
 
-def words(value: str) -> list[str]:
+def split_words(value: str) -> list[str]:
     return [word.strip() for word in value.split(",") if word.strip()]
 
 
@@ -63,25 +63,29 @@ def check(spec: ServiceSpec) -> None:
         if whole(name.removeprefix(PREFIX)) not in ports - {0}:
             known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports - {0})) or "none with a fixed number"
             raise InvalidArgument(f"label {name}: the service publishes no such port: {known}")
-        wrong = next((word for word in words(value) if not _is_address(word)), None if words(value) else value)
+        wrong = next(
+            (word for word in split_words(value) if not _is_address(word)), None if split_words(value) else value
+        )
         if wrong is not None:
             raise InvalidArgument(f"label {name}: {wrong!r} is not a valid node address: {_RIGHT}")
         mine = [port for port in published if f"{PREFIX}{port.published_port}" == name]
-        if only_ipv6(value) and not all(port.protocol.lower() == "tcp" for port in mine):
+        if is_only_ipv6(value) and not all(port.protocol.lower() == "tcp" for port in mine):
             raise InvalidArgument(f"label {name}: only TCP ports can be published on IPv6 addresses")
 
 
-def only_ipv6(value: str) -> bool:
-    return all(":" in word for word in words(value))
+def is_only_ipv6(value: str) -> bool:
+    return all(":" in word for word in split_words(value))
 
 
 def is_loopback(value: str) -> bool:
     """Whether only programs on the node itself can connect."""
-    return all(word == "lo" or (is_address(word) and ipaddress.ip_address(word).is_loopback) for word in words(value))
+    return all(
+        word == "lo" or (is_address(word) and ipaddress.ip_address(word).is_loopback) for word in split_words(value)
+    )
 
 
 def is_everywhere(value: str) -> bool:
-    return any(is_address(word) and ipaddress.ip_address(word).is_unspecified for word in words(value))
+    return any(is_address(word) and ipaddress.ip_address(word).is_unspecified for word in split_words(value))
 
 
 def _is_address(word: str) -> bool:
@@ -95,26 +99,28 @@ def _is_address(word: str) -> bool:
 
 def node_labels(value: str) -> list[str]:
     """The names of the nodes' labels in a value."""
-    return [word.removeprefix(OF_NODE) for word in words(value) if word.startswith(OF_NODE)]
+    return [word.removeprefix(OF_NODE) for word in split_words(value) if word.startswith(OF_NODE)]
 
 
-def resolved(value: str, labels: Mapping[str, str]) -> str:
+def resolve_node_labels(value: str, labels: Mapping[str, str]) -> str:
     """The value with those of the node's labels in the place of their names."""
-    found = [labels.get(word.removeprefix(OF_NODE), "") if word.startswith(OF_NODE) else word for word in words(value)]
+    found = [
+        labels.get(word.removeprefix(OF_NODE), "") if word.startswith(OF_NODE) else word for word in split_words(value)
+    ]
     return ",".join(each for each in found if each)
 
 
 def on_node(labels: Mapping[str, str], node: Mapping[str, str]) -> dict[str, str]:
     """A task's labels for this node. `node`: the node's own labels."""
     return {
-        name: resolved(value, node) if name.startswith(PREFIX) and OF_NODE in value else value
+        name: resolve_node_labels(value, node) if name.startswith(PREFIX) and OF_NODE in value else value
         for name, value in labels.items()
     }
 
 
-def addresses(value: str, of_interface: Callable[[str], Sequence[str]]) -> tuple[str, ...]:
+def resolve_addresses(value: str, of_interface: Callable[[str], Sequence[str]]) -> tuple[str, ...]:
     """The addresses of a host. `of_interface`: those of an interface; none if there is no such interface."""
-    found = [each for word in words(value) for each in ([word] if is_address(word) else of_interface(word))]
+    found = [each for word in split_words(value) for each in ([word] if is_address(word) else of_interface(word))]
     return tuple(dict.fromkeys(str(ipaddress.ip_address(each)) for each in found))
 
 
@@ -123,6 +129,6 @@ def choose_ports_to_try(labels: Mapping[str, str], ports: Iterable[PortConfig]) 
     only on some addresses or nodes are left out."""
     if MESH in labels:
         return []
-    on_addresses = wanted(labels)
+    on_addresses = values_by_port(labels)
     on_mesh = [port.published_port for port in ports if port.protocol == "tcp" and not port.on_host]
     return [port for port in on_mesh if port not in on_addresses][:TRIED_PORTS_MAX]

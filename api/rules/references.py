@@ -39,7 +39,7 @@ class Reference(NamedTuple):
         return f"{self.before}{name}{self.after}"
 
 
-def in_labels(labels: Mapping[str, str]) -> Iterator[Reference]:
+def find_in_labels(labels: Mapping[str, str]) -> Iterator[Reference]:
     for label, value in labels.items():
         if label == BACKUP_SECRET or label.startswith(secretenv.PREFIX):
             yield Reference(label, "secret", value)
@@ -54,7 +54,7 @@ def files_of(spec: ServiceSpec) -> set[tuple[str, str]]:
     container = spec.task_template.container_spec
     found = {("secret", secret.secret_name) for secret in container.secrets}
     found |= {("config", config.config_name) for config in container.configs}
-    return found | {(named.kind, named.name) for named in in_labels(spec.labels) if named.kind != "service"}
+    return found | {(named.kind, named.name) for named in find_in_labels(spec.labels) if named.kind != "service"}
 
 
 def unkeyed_names(stored: Iterable[SpecView]) -> list[str]:
@@ -63,7 +63,7 @@ def unkeyed_names(stored: Iterable[SpecView]) -> list[str]:
     return sorted(name for name in labels if VERSION_OF in labels[name] and KEYED not in labels[name])
 
 
-def fingerprint(key: bytes, kind: str, spec: DependencySpec) -> str:
+def compute_fingerprint(key: bytes, kind: str, spec: DependencySpec) -> str:
     """Of everything in a secret or config but its name."""
     templating = spec.templating.name if spec.templating is not None else ""
     return hmac.digest(key, repr((kind, sorted(spec.labels.items()), templating)).encode() + spec.data, "sha256").hex()

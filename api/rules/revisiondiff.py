@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from api.rules.specdiff import differences
+from api.rules.specdiff import describe_differences
 from api.types.base import Api
 from api.types.stacks import RevisionView
 from api.types.swarm import ServiceSpec
@@ -21,10 +21,10 @@ def good_before(revisions: Sequence[RevisionView], number: int) -> list[Revision
     return [revision for revision in revisions if revision.number < number and revision.result.is_good]
 
 
-def changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
+def list_changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
     old, new = ({spec.name: spec for spec in specs} for specs in (before, after))
     for name in sorted(old.keys() | new.keys()):
         if name not in old or name not in new:
             yield Change(service=name, verb="create" if name in new else "remove")
-        elif lines := [line.strip() for line in differences(old[name], new[name], show_values=show_values)]:
+        elif lines := [line.strip() for line in describe_differences(old[name], new[name], show_values=show_values)]:
             yield Change(service=name, verb="update", differences=lines)

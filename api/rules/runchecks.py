@@ -46,12 +46,12 @@ def device_rule(rule: str) -> None:
         raise ValueError("expected a device cgroup rule such as 'c 188:* rmw'")
 
 
-def device(mapping: DeviceMapping) -> None:
-    _path(mapping.path_on_host)
-    _path(mapping.path_in_container)
+def check_device(mapping: DeviceMapping) -> None:
+    _check_path(mapping.path_on_host)
+    _check_path(mapping.path_in_container)
 
 
-def group(name: str) -> None:
+def check_group(name: str) -> None:
     if re.fullmatch(r"-?[0-9]+", name):
         number = whole(name)
         if number is None or number > ID_MAX:
@@ -63,10 +63,10 @@ def group(name: str) -> None:
 def cgroup_parent(path: str) -> None:
     if re.search(r"[\x00-\x1f\x7f]", path):
         raise ValueError("a cgroup name cannot contain control characters")
-    _path(path)
+    _check_path(path)
 
 
-def _path(path: str) -> None:
+def _check_path(path: str) -> None:
     if "\0" in path:
         raise ValueError("a path cannot contain a NUL character")
     encoded = path.encode()

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from api.errors import InvalidArgument
 from api.rules import runchecks
-from api.rules.publishing import words
+from api.rules.publishing import split_words
 from api.types.container import DeviceMapping, DeviceRequest, HostConfig
 from api.types.swarm import ServiceSpec
 from base.text import size
@@ -20,14 +20,14 @@ PREFIX: Final = "shoal.run."
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=\w[\w.:-]*", re.ASCII)
 
 
-def wanted(labels: Mapping[str, str]) -> dict[str, str]:
+def options_in(labels: Mapping[str, str]) -> dict[str, str]:
     """The options among a service's labels, by their names."""
     return {name.removeprefix(PREFIX): value for name, value in labels.items() if name.startswith(PREFIX)}
 
 
 def apply(labels: Mapping[str, str], host: HostConfig) -> None:
     """Set the options in `host`. Raises InvalidArgument naming the label."""
-    for name, text in wanted(labels).items():
+    for name, text in options_in(labels).items():
         if name not in _OPTIONS:
             raise InvalidArgument(f"label {PREFIX}{name} is unknown: expected one of {', '.join(_OPTIONS)}")
         field, read = _OPTIONS[name]
@@ -44,7 +44,7 @@ def apply(labels: Mapping[str, str], host: HostConfig) -> None:
 
 def cdi_devices(labels: Mapping[str, str]) -> list[str]:
     """Devices that are named as in `nvidia.com/gpu=all`."""
-    return [each for each in words(wanted(labels).get("devices", "")) if _CDI_NAME.fullmatch(each)]
+    return [each for each in split_words(options_in(labels).get("devices", "")) if _CDI_NAME.fullmatch(each)]
 
 
 def check(spec: ServiceSpec) -> None:
@@ -52,15 +52,15 @@ def check(spec: ServiceSpec) -> None:
     host, task = HostConfig(), spec.task_template
     apply(spec.labels, host)
     checks: dict[str, Callable[[Any], None]] = {
-        "devices": runchecks.device,
+        "devices": runchecks.check_device,
         "device-cgroup-rules": runchecks.device_rule,
         "security-opt": runchecks.security_option,
-        "group-add": runchecks.group,
+        "group-add": runchecks.check_group,
         "cgroup-parent": runchecks.cgroup_parent,
         "memory-swap": lambda swap: runchecks.memory_swap(swap, task),
         "ipc": lambda _: runchecks.host_ipc(task),
     }
-    for name, text in wanted(spec.labels).items():
+    for name, text in options_in(spec.labels).items():
         value = getattr(host, _OPTIONS[name][0])
         try:
             for each in value if isinstance(value, list) else [value]:
@@ -69,9 +69,9 @@ def check(spec: ServiceSpec) -> None:
             raise InvalidArgument(f"label {PREFIX}{name}: invalid value {text!r:.100}: {error}") from None
 
 
-def _devices(text: str) -> list[DeviceMapping]:
+def _parse_devices(text: str) -> list[DeviceMapping]:
     found = []
-    for each in words(text):
+    for each in split_words(text):
         if _CDI_NAME.fullmatch(each):
             continue
         source, _, rest = each.partition(":")
@@ -84,15 +84,15 @@ def _devices(text: str) -> list[DeviceMapping]:
     return found
 
 
-def _size(text: str) -> int:
+def _parse_size(text: str) -> int:
     found = size(text.strip())
     if found is None:
         raise ValueError("not a size (example: 64m)")
     return found
 
 
-def _swap(text: str) -> int:
-    return -1 if text.strip() == "-1" else _size(text)
+def _parse_swap(text: str) -> int:
+    return -1 if text.strip() == "-1" else _parse_size(text)
 
 
 def _parse_bool(text: str) -> bool:
@@ -101,7 +101,7 @@ def _parse_bool(text: str) -> bool:
     return text == "true"
 
 
-def _host(text: str) -> str:
+def _parse_host(text: str) -> str:
     if text != "host":
         raise ValueError("not supported: the only value is host")
     return text
@@ -109,13 +109,13 @@ def _host(text: str) -> str:
 
 _OPTIONS: Final[Mapping[str, tuple[str, Callable[[str], Any]]]] = {
     "privileged": ("privileged", _parse_bool),
-    "devices": ("devices", _devices),
-    "device-cgroup-rules": ("device_cgroup_rules", words),
-    "shm-size": ("shm_size", _size),
-    "security-opt": ("security_opt", words),
-    "pid": ("pid_mode", _host),
-    "ipc": ("ipc_mode", _host),
-    "memory-swap": ("memory_swap", _swap),
-    "group-add": ("group_add", words),
+    "devices": ("devices", _parse_devices),
+    "device-cgroup-rules": ("device_cgroup_rules", split_words),
+    "shm-size": ("shm_size", _parse_size),
+    "security-opt": ("security_opt", split_words),
+    "pid": ("pid_mode", _parse_host),
+    "ipc": ("ipc_mode", _parse_host),
+    "memory-swap": ("memory_swap", _parse_swap),
+    "group-add": ("group_add", split_words),
     "cgroup-parent": ("cgroup_parent", str),
 }

@@ -20,7 +20,7 @@ ENTRY_BYTES_MAX: Final = 128 * 1024 - 1
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,254}")
 
 
-def wanted(labels: Mapping[str, str]) -> dict[str, str]:
+def secrets_by_variable(labels: Mapping[str, str]) -> dict[str, str]:
     """The names of secrets, by variable."""
     return {name.removeprefix(PREFIX): secret for name, secret in labels.items() if name.startswith(PREFIX)}
 
@@ -28,7 +28,7 @@ def wanted(labels: Mapping[str, str]) -> dict[str, str]:
 def check(spec: ServiceSpec) -> None:
     """Raises InvalidArgument."""
     plain = {entry.partition("=")[0] for entry in spec.task_template.container_spec.env}
-    for name, secret in wanted(spec.labels).items():
+    for name, secret in secrets_by_variable(spec.labels).items():
         if not _NAME.fullmatch(name):
             raise InvalidArgument(
                 f"label {PREFIX}{name[:80]}: a variable's name has letters, digits, _, . and -, and begins with a "

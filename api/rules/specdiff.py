@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from api.rules.logins import HIDDEN, origin, variable_name
+from api.rules.logins import HIDDEN, origin_of, variable_name
 from api.rules.specform import normal_service
 from api.types.base import fields_of
 from api.types.labels import BUILD_KEY
@@ -37,9 +37,9 @@ _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=sftp:)[^/\s:@]+:(?:\S*
 """A word without a login matches too, so that it is not searched again from each further `sftp:` in it."""
 
 
-def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
+def describe_differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
     """An indented line for each field, label, variable, mount, secret and config that differs."""
-    changes = {name: change for name, _, change in _differences(before, after, show_values=show_values)}
+    changes = {name: change for name, _, change in _iter_differences(before, after, show_values=show_values)}
     if not (isinstance(before, ServiceSpec) and isinstance(after, ServiceSpec)):
         yield from (f"    {name}: {change}" for name, change in changes.items())
         return
@@ -56,7 +56,7 @@ def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iter
 
 
 def _image_change(before: ServiceSpec, after: ServiceSpec, *, has_other_name: bool) -> str:
-    images = [_text(spec.task_template.container_spec.image, show_values=False) for spec in (before, after)]
+    images = [_format_value(spec.task_template.container_spec.image, show_values=False) for spec in (before, after)]
     if not has_other_name:
         return f"another build of {images[1][:SHOWN_MAX]}"
     names = [image.partition("@")[0] for image in images]
@@ -66,7 +66,7 @@ def _image_change(before: ServiceSpec, after: ServiceSpec, *, has_other_name: bo
 
 
 def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: bool) -> Iterator[str]:
-    old, new = _mounts(before), _mounts(after)
+    old, new = _mounts_by_target(before), _mounts_by_target(after)
     if old == new:
         yield "Mounts: their order has changed"
     for target in sorted(old.keys() | new.keys()):
@@ -74,7 +74,7 @@ def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: boo
         if pair[0] != pair[1]:
             texts = [_source_text(mount) for mount in pair]
             if texts[0] == texts[1]:  # only options differ
-                texts = [_text(mount, show_values) for mount in pair]
+                texts = [_format_value(mount, show_values) for mount in pair]
             yield f"{target}: {_change(*texts) if texts[0] != texts[1] else 'changed'}"
 
 
@@ -84,14 +84,14 @@ def _source_text(mount: Mount | None) -> str:
     return (mount.source or mount.type) + (" (read-only)" if mount.read_only else "")
 
 
-def _differences(before: Spec, after: Spec, *, show_values: bool) -> Iterator[tuple[str, str, str]]:
+def _iter_differences(before: Spec, after: Spec, *, show_values: bool) -> Iterator[tuple[str, str, str]]:
     """The name, what has happened to it, and the same with the values that may be shown."""
-    old, new = _entries(before), _entries(after)
-    normal_old, normal_new = _entries(_normal(before)), _entries(_normal(after))
+    old, new = _entries_by_name(before), _entries_by_name(after)
+    normal_old, normal_new = _entries_by_name(_normalize(before)), _entries_by_name(_normalize(after))
     for name in sorted(old.keys() | new.keys()):
         if old.get(name) == new.get(name) or normal_old.get(name) == normal_new.get(name):
             continue
-        texts = [_text(side.get(name), show_values) for side in (old, new)]
+        texts = [_format_value(side.get(name), show_values) for side in (old, new)]
         verb = "added" if name not in old else "changed" if name in new else "removed"
         if texts[0] == texts[1] or (not show_values and _HIDDEN.fullmatch(name)):
             yield name, verb, verb
@@ -103,18 +103,18 @@ def logged_differences(before: Spec, after: Spec) -> Iterator[str]:
     """For a log, which is kept and shipped: with a line for each mount, and without the values of a service's labels,
     except for Shoal's own."""
     if not (isinstance(before, ServiceSpec) and isinstance(after, ServiceSpec)):
-        yield from (line.strip() for line in differences(before, after))
+        yield from (line.strip() for line in describe_differences(before, after))
         return
-    old, new = (_mounts(spec) for spec in (before, after))
+    old, new = (_mounts_by_target(spec) for spec in (before, after))
     for target in sorted(old.keys() | new.keys()):
         if old.get(target) != new.get(target):
             yield f"Mounts.{target}: {_change(*(_mount_text(mounts.get(target)) for mounts in (old, new)))}"
-    for name, verb, change in _differences(before, after, show_values=False):
+    for name, verb, change in _iter_differences(before, after, show_values=False):
         if name != "Mounts":
             yield f"{name}: {verb if _FOREIGN_LABEL.match(name) else change}"
 
 
-def _mounts(spec: ServiceSpec) -> dict[str, Mount]:
+def _mounts_by_target(spec: ServiceSpec) -> dict[str, Mount]:
     return {mount.target: mount for mount in normal_service(spec).task_template.container_spec.mounts}
 
 
@@ -131,11 +131,11 @@ def _mount_text(mount: Mount | None) -> str:
     return " ".join(filter(None, words))
 
 
-def _normal(spec: Spec) -> Spec:
+def _normalize(spec: Spec) -> Spec:
     return normal_service(spec) if isinstance(spec, ServiceSpec) else spec
 
 
-def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
+def _flatten(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     """A spec's values other than defaults, by path; lists and maps are whole."""
     found: dict[str, Any] = {}
     for field in fields_of(type(spec)):
@@ -144,28 +144,28 @@ def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
         if isinstance(value, PinnedImage):
             found[name] = value.id
         elif isinstance(value, msgspec.Struct):
-            found |= _flat(value, name)
+            found |= _flatten(value, name)
         elif (value or (value == 0 and field.name in _ZERO_COUNTS)) and value != field.default:
             found[name] = value
     return found
 
 
-def _entries(spec: Spec) -> dict[str, Any]:
+def _entries_by_name(spec: Spec) -> dict[str, Any]:
     if isinstance(spec, NodeSpec):
         labels = {f"Labels.{key}": text for key, text in spec.labels.items()}
         return {"Name": spec.name or None, "Role": spec.role, "Availability": spec.availability} | labels
     found: dict[str, Any] = {}
-    for path, value in _flat(spec).items():
+    for path, value in _flatten(spec).items():
         name = path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.")
         name = "ContainerLabels" if path == f"{_CONTAINER}Labels" else name
         pin = spec.task_template.pinned_image if isinstance(spec, ServiceSpec) else None
         if name == "ContainerLabels" and pin is not None:
             value = {key: element for key, element in value.items() if element != pin.id}  # shown as PinnedImage
         elif name == "Env":
-            value = _variables(value)
+            value = _parse_variables(value)
         elif name in ("Secrets", "Configs"):
             value = {
-                element["File"]["Name"]: _reference(element, name)
+                element["File"]["Name"]: _format_reference(element, name)
                 for element in msgspec.to_builtins(value)
                 if element.get("File")
             }
@@ -175,7 +175,7 @@ def _entries(spec: Spec) -> dict[str, Any]:
     return found
 
 
-def _variables(entries: list[str]) -> dict[str, str]:
+def _parse_variables(entries: list[str]) -> dict[str, str]:
     """Malformed entries are one value under a name that reveals nothing."""
     found: dict[str, str] = {}
     for entry in entries:
@@ -184,7 +184,7 @@ def _variables(entries: list[str]) -> dict[str, str]:
     return found
 
 
-def _reference(reference: dict[str, Any], kind: str) -> str:
+def _format_reference(reference: dict[str, Any], kind: str) -> str:
     file = reference["File"]
     name = reference.get(f"{kind.removesuffix('s')}Name")
     if file.get("Mode") == DIRECTORY:
@@ -192,21 +192,25 @@ def _reference(reference: dict[str, Any], kind: str) -> str:
     return f"{name} ({file.get('UID')}:{file.get('GID')} {file.get('Mode', 0):04o})"
 
 
-def _text(value: Any, show_values: bool) -> str:
+def _format_value(value: Any, show_values: bool) -> str:
     if value is None:
         return "none"
     value = msgspec.to_builtins(value)
-    text = value if isinstance(value, str) else msgspec.json.encode(value if show_values else _masked(value)).decode()
+    text = (
+        value
+        if isinstance(value, str)
+        else msgspec.json.encode(value if show_values else _mask_secrets(value)).decode()
+    )
     return text if show_values else _URL_LOGIN.sub(lambda match: "***" if match["no_login"] is None else match[0], text)
 
 
-def _masked(value: Any) -> Any:
+def _mask_secrets(value: Any) -> Any:
     """The options of volume drivers have the passwords of network shares, and an external CA's URL may have a token."""
     if isinstance(value, list | tuple):
-        return [_masked(element) for element in value]
+        return [_mask_secrets(element) for element in value]
     if isinstance(value, dict):
-        masked = {key: "***" if key == "Options" else _masked(element) for key, element in value.items()}
-        return masked | {"URL": origin(value["URL"])} if "URL" in value else masked
+        masked = {key: "***" if key == "Options" else _mask_secrets(element) for key, element in value.items()}
+        return masked | {"URL": origin_of(value["URL"])} if "URL" in value else masked
     return value
 
 

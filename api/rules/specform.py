@@ -45,7 +45,7 @@ def normal_task(task: TaskSpec) -> TaskSpec:
     policy = task.restart_policy or RestartPolicy()
     return replace(
         task,
-        container_spec=_container(task.container_spec),
+        container_spec=_normalize_container(task.container_spec),
         resources=replace(
             resources, limits=resources.limits or Resources(), reservations=resources.reservations or Resources()
         ),
@@ -75,7 +75,7 @@ def _names_registry(image: str) -> bool:
     return bool(slash) and ("." in first or ":" in first or first == "localhost")
 
 
-def _container(container: ContainerSpec) -> ContainerSpec:
+def _normalize_container(container: ContainerSpec) -> ContainerSpec:
     grace = container.stop_grace_period
     return replace(
         container,

@@ -1,8 +1,8 @@
 """Placeholders in Go's form: in a service's environment, hostname and mounts, and in secrets and configs with
 templating. Pure.
 
-The values are those of `names`. Secrets and configs also have functions for a variable, secret or config of the same
-task.
+The values are those of `make_context`. Secrets and configs also have functions for a variable, secret or config of the
+same task.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ SHOWN_MAX: Final = 100
 Lookup = Callable[[str], str]
 
 
-def names(
+def make_context(
     *,
     service_id: str = "",
     service_name: str = "",
@@ -45,7 +45,7 @@ def names(
 
 def of_task(task: Task, *, hostname: str, architecture: str, os: str) -> Record:
     """The values for a task, with facts of its node."""
-    return names(
+    return make_context(
         service_id=task.service_id,
         service_name=task.service_name,
         labels=task.labels,
@@ -59,11 +59,11 @@ def of_task(task: Task, *, hostname: str, architecture: str, os: str) -> Record:
     )
 
 
-def container(spec: ContainerSpec, known: Record) -> ContainerSpec:
+def expand_container(spec: ContainerSpec, known: Record) -> ContainerSpec:
     """The spec with all allowed placeholders filled in. Raises InvalidArgument."""
     budget = Budget()
 
-    def expanded(text: str, what: str) -> str:
+    def expand_text(text: str, what: str) -> str:
         result = expand(text, known, what, budget=budget)
         try:
             result.encode()
@@ -74,21 +74,21 @@ def container(spec: ContainerSpec, known: Record) -> ContainerSpec:
     env = []
     for variable in spec.env:
         name, equals, value = variable.partition("=")
-        env.append(f"{name}{equals}{expanded(value, f'ContainerSpec.Env {name}')}")
-    hostname = expanded(spec.hostname, "ContainerSpec.Hostname")
-    mounts = [_mount(mount, expanded) for mount in spec.mounts]
+        env.append(f"{name}{equals}{expand_text(value, f'ContainerSpec.Env {name}')}")
+    hostname = expand_text(spec.hostname, "ContainerSpec.Hostname")
+    mounts = [_mount(mount, expand_text) for mount in spec.mounts]
     return msgspec.structs.replace(spec, env=env, hostname=hostname, mounts=mounts)
 
 
 def _mount(mount: Mount, expanded: Callable[[str, str], str]) -> Mount:
-    def filled(values: Mapping[str, str]) -> dict[str, str]:
+    def expand_values(values: Mapping[str, str]) -> dict[str, str]:
         return {key: expanded(value, f"ContainerSpec.Mounts {mount.target}: {key}") for key, value in values.items()}
 
     options = mount.volume_options
     if options is not None:
         driver = options.driver_config
-        driver = None if driver is None else msgspec.structs.replace(driver, options=filled(driver.options))
-        options = msgspec.structs.replace(options, labels=filled(options.labels), driver_config=driver)
+        driver = None if driver is None else msgspec.structs.replace(driver, options=expand_values(driver.options))
+        options = msgspec.structs.replace(options, labels=expand_values(options.labels), driver_config=driver)
     return msgspec.structs.replace(
         mount,
         source=expanded(mount.source, f"ContainerSpec.Mounts {mount.target}: Source"),
@@ -127,13 +127,13 @@ def expand(
 
 
 def _lookup(name: str, function: Lookup) -> Lookup:
-    def looked_up(wanted: str) -> str:
+    def look_up(wanted: str) -> str:
         try:
             return function(wanted)
         except KeyError:
             raise Failed(f"the task has no {name} of that name") from None
 
-    return looked_up
+    return look_up
 
 
 def _join(separator: str, *texts: str) -> str:

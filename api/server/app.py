@@ -18,11 +18,11 @@ from aiohttp import web
 from aiohttp.web_urldispatcher import SystemRoute, UrlMappingMatchInfo
 
 from api import errors
-from api.rules.descriptions import description
+from api.rules.descriptions import hide_quotation
 from api.server import origins
 from api.server.access.control import AccessControl
 from api.server.access.identity import Role
-from api.server.authorization import AuthzMiddleware, authorize_response, authorized
+from api.server.authorization import AuthzMiddleware, authorize_request, authorize_response
 from api.server.connection import Connection, ConnectionServer
 from api.server.errormap import status_of, words_of
 from api.server.hijack import Hijacked
@@ -60,12 +60,12 @@ class Router:
         for route in routes:
             path = route.path.replace("{name}", "{name:.+?}") if route.slashes else route.path
             pattern = re.compile(_VARIABLE.sub(lambda m: f"(?P<{m[1]}>{m[2] or '[^/]+'})", path) + "/?")
-            self._routes.setdefault((route.method, _first(route.path)), []).append((pattern, route))
+            self._routes.setdefault((route.method, _first_segment(route.path)), []).append((pattern, route))
 
     def find(self, method: str, path: str) -> tuple[Route, dict[str, str]]:
         """The route and its variables, percent-decoded. Raises NotFound as dockerd does for any unknown page."""
         for served in (method, "GET") if method == "HEAD" else (method,):
-            for pattern, route in self._routes.get((served, _first(path)), ()):
+            for pattern, route in self._routes.get((served, _first_segment(path)), ()):
                 match = pattern.fullmatch(path)
                 if match is not None:
                     return route, {name: urllib.parse.unquote(value) for name, value in match.groupdict().items()}
@@ -74,7 +74,7 @@ class Router:
         raise errors.NotFound("page not found")
 
 
-def _cleaned(target: str) -> str:
+def _clean_path(target: str) -> str:
     """The address without needless slashes and dots, to which dockerd sends clients whose base URL ends with a slash.
     Empty if there are none."""
     path, mark, query = target.partition("?")
@@ -82,7 +82,7 @@ def _cleaned(target: str) -> str:
     return "" if clean == path or not path.startswith("/") else clean + mark + query
 
 
-def _first(path: str) -> str:
+def _first_segment(path: str) -> str:
     return path.split("/", 2)[1] if path.startswith("/") else path
 
 
@@ -106,7 +106,7 @@ class App:
             strict: without TLS, clients have to use one of them (`origins.py`).
             access: without it, no client is identified, and all are administrators.
         """
-        self._router = Router(routes if access is None else map(access.audited, routes))
+        self._router = Router(routes if access is None else map(access.with_audit, routes))
         self._headers = {
             "Server": f"{server_name} (linux)",
             "Ostype": "linux",
@@ -120,7 +120,7 @@ class App:
             }
         self._origin = cors_headers
         self._names: set[str] = set()
-        self.know(names)
+        self.add_host_names(names)
         self._strict = strict
         self._access = access
         self._changes = TaskOwner("api-changes")
@@ -131,7 +131,7 @@ class App:
         self._server: ConnectionServer | None = None
         self._listeners: list[asyncio.Server] = []
 
-    def know(self, names: Iterable[str]) -> None:
+    def add_host_names(self, names: Iterable[str]) -> None:
         """More names of this machine."""
         self._names.update(name.lower() for name in names)
 
@@ -170,7 +170,7 @@ class App:
         request[VERSION] = None
         if self._access is not None:
             request[IDENTITY] = protocol.identity
-        request[HEADERS] = self._headers | {"Api-Version": versions.text(versions.NEWEST)}
+        request[HEADERS] = self._headers | {"Api-Version": versions.format_version(versions.NEWEST)}
         return request
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
@@ -181,11 +181,11 @@ class App:
         except (ConnectionError, TimeoutError) as error:
             if request.transport is None or request.transport.is_closing():
                 return web.Response()  # the client is gone, and nobody reads this
-            response = self._failed(request, error)
+            response = self._error_response(request, error)
         except Exception as error:  # noqa: BLE001 - whatever a handler raises becomes an answer, here and only here
-            response = self._failed(request, error)
+            response = self._error_response(request, error)
         if isinstance(request.protocol, Connection) and not isinstance(response, Hijacked):
-            request.protocol.not_taken_over(request._message)
+            request.protocol.resume_plain_http(request._message)
         if not response.prepared:
             response.headers.update(request[HEADERS])
         return response
@@ -198,7 +198,7 @@ class App:
         try:
             route, variables = self._router.find(request.method, path)
         except errors.NotFound:
-            if elsewhere := _cleaned(request._message.path):
+            if elsewhere := _clean_path(request._message.path):
                 return web.Response(status=301, headers={"Location": elsewhere})
             raise
         if request.headers.get("Expect", "").lower() == "100-continue" and request.transport is not None:
@@ -208,20 +208,20 @@ class App:
         began = time.perf_counter()
         try:
             if self._access is None:
-                return await self._authorized(route, request, path)
-            return await self._access.serve(request, route, partial(self._authorized, route, request, path))
+                return await self._handle_authorized(route, request, path)
+            return await self._access.serve(request, route, partial(self._handle_authorized, route, request, path))
         except errors.Forbidden as error:
             if self._access is not None:
-                self._access.denied(request, route, error)
+                self._access.record_denial(request, route, error)
             raise
         finally:
             if self.observe is not None:
                 self.observe(request.method, route.path, time.perf_counter() - began)
 
-    async def _authorized(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
+    async def _handle_authorized(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
         if self.authz is None:
             return await self._respond(route, request, path)
-        question = await authorized(self.authz, route, request)
+        question = await authorize_request(self.authz, route, request)
         response = await self._respond(route, request, path)
         await authorize_response(self.authz, question, route, response)
         return response
@@ -232,11 +232,11 @@ class App:
         if transport is None or isinstance(transport.get_extra_info("sockname"), str | bytes):
             return  # a unix socket
         strict = self._strict and transport.get_extra_info("ssl_object") is None
-        refused = origins.refusal(request.headers, allowed=self._origin, names=self._names, strict=strict)
+        refused = origins.why_refused(request.headers, allowed=self._origin, names=self._names, strict=strict)
         if refused:
             error = errors.Forbidden(refused)
             if self._access is not None:
-                self._access.denied(request, None, error)
+                self._access.record_denial(request, None, error)
             raise error
 
     async def _respond(self, route: Route, request: web.Request, path: str) -> web.StreamResponse:
@@ -245,13 +245,13 @@ class App:
             cancellable = request.method in ("GET", "HEAD")
         if cancellable:
             return await route.handler(request)
-        change = self._changes.spawn(_quiet(route, request), name=f"{request.method} {path}")
+        change = self._changes.spawn(_run_catching_errors(route, request), name=f"{request.method} {path}")
         result = await asyncio.shield(change)
         if isinstance(result, BaseException):
             raise result
         return result
 
-    def _failed(self, request: web.Request, error: Exception) -> web.StreamResponse:
+    def _error_response(self, request: web.Request, error: Exception) -> web.StreamResponse:
         status = status_of(error, version_of(request))
         if diskerrors.fails(error):
             error = errors.Internal(diskerrors.describe(error))
@@ -275,13 +275,13 @@ class App:
         kind = next((each for each in errors.KINDS if isinstance(error, each)), errors.Internal)
         # The other kinds describe the client's own request, and clients match their texts.
         if kind in (errors.Internal, errors.Upstream) and not is_admin(request):
-            message = description(message)
+            message = hide_quotation(message)
         body = msgspec.json.encode({"message": message}) + b"\n"
         headers = {errors.KIND_HEADER: kind.__name__}
         return web.Response(body=body, status=status, content_type="application/json", headers=headers)
 
 
-async def _quiet(route: Route, request: web.Request) -> web.StreamResponse | Exception:
+async def _run_catching_errors(route: Route, request: web.Request) -> web.StreamResponse | Exception:
     """Run a change and return its failure instead of raising it. The client may be gone by then, and nobody would take
     the exception."""
     try:

@@ -57,9 +57,9 @@ class AuthzMiddleware(Protocol):
         ...
 
 
-async def authorized(authz: AuthzMiddleware, route: Route, request: web.Request) -> AuthzRequest:
+async def authorize_request(authz: AuthzMiddleware, route: Route, request: web.Request) -> AuthzRequest:
     """Ask before; the question serves for `authorize_response`."""
-    kind = _kind(request.headers)
+    kind = _content_type_of(request.headers)
     if kind == JSON or (not kind and (route.method, route.path) not in STREAMED):
         request[BODY] = await read_body(request)
     user = user_of(request)
@@ -68,8 +68,8 @@ async def authorized(authz: AuthzMiddleware, route: Route, request: web.Request)
         user_auth_n_method="TLS" if user else "",
         request_method=request.method,
         request_uri=request.raw_path,
-        request_body=_encoded(request.get(BODY, b"")) if route.path != LOGIN else "",
-        request_headers=_shown(request.headers),
+        request_body=_encode_body(request.get(BODY, b"")) if route.path != LOGIN else "",
+        request_headers=_filter_headers(request.headers),
     )
     await authz.ask(question)
     return question
@@ -84,20 +84,20 @@ async def authorize_response(
     shown = response.content_type == JSON and route.path != LOGIN
     body = response.body if isinstance(response.body, bytes) and shown else b""
     question.response_status_code = response.status
-    question.response_body = _encoded(body)
-    question.response_headers = _shown(response.headers)
+    question.response_body = _encode_body(body)
+    question.response_headers = _filter_headers(response.headers)
     await authz.ask(question)
 
 
-def _kind(headers: Mapping[str, str]) -> str:
+def _content_type_of(headers: Mapping[str, str]) -> str:
     return headers.get("Content-Type", "").partition(";")[0].strip().lower()
 
 
-def _encoded(body: bytes) -> str:
+def _encode_body(body: bytes) -> str:
     return base64.b64encode(body).decode()
 
 
-def _shown(headers: Mapping[str, str]) -> dict[str, str]:
+def _filter_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in headers.items() if name.lower() not in HIDDEN}
 
 

@@ -83,7 +83,7 @@ class ControlBackend(Protocol):
         """The time of the next scheduled run, ns; None without a cron schedule."""
         ...
 
-    def waiting(self, service: Service) -> list[Waiting]:
+    def list_waiting_tasks(self, service: Service) -> list[Waiting]:
         """Waiting tasks of a service from the last `get_service`."""
         ...
 
@@ -117,7 +117,7 @@ class ControlBackend(Protocol):
         """The same API on a copy of the present state. Its changes affect nothing else."""
         ...
 
-    def effect(self, before: Service, after: Service) -> str:
+    def describe_update_effect(self, before: Service, after: Service) -> str:
         """What an update does to the service's tasks; empty if nothing."""
         ...
 
@@ -173,7 +173,7 @@ class ControlBackend(Protocol):
         """The first message is empty, and comes when the nodes are being asked."""
         ...
 
-    def tunnel(self, ref: str) -> AbstractAsyncContextManager[tuple[str, TunnelStream]]:
+    def open_tunnel(self, ref: str) -> AbstractAsyncContextManager[tuple[str, TunnelStream]]:
         """The id of a task's container, and a connection to the API of its engine. Raises Conflict for a task without a
         container, Unavailable for a silent node."""
         ...
@@ -224,7 +224,7 @@ class ImagePinner(Protocol):
         """
         ...
 
-    async def stored(self, spec: ServiceSpec) -> None:
+    async def on_spec_stored(self, spec: ServiceSpec) -> None:
         """The spec is stored: have its image copied to a second node now."""
         ...
 

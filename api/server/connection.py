@@ -74,15 +74,15 @@ class Connection(RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         if self.taking_over:
-            self._while_taking_over(data)
+            self._buffer_during_hijack(data)
         elif self._upgraded:  # a websocket from here on
             super().data_received(data)
         elif self._head or (self.between_requests and data):
             self._head += data
-            if hijack.complete(self._head) or hijack.begins_no_request(self._head):
-                self._at_head()
+            if hijack.is_head_complete(self._head) or hijack.begins_no_request(self._head):
+                self._process_request_head()
         else:
-            self._feed(data)
+            self._feed_parser(data)
 
     def log_exception(self, *args: Any, **kw: Any) -> None:
         """Malformed HTTP is the client's failure, not ours."""
@@ -92,29 +92,29 @@ class Connection(RequestHandler):
         else:
             super().log_exception(*args, **kw)
 
-    def _feed(self, data: bytes) -> None:
+    def _feed_parser(self, data: bytes) -> None:
         super().data_received(data)
         if self._messages:
             self._last = self._messages[-1]
 
-    def _at_head(self) -> None:
+    def _process_request_head(self) -> None:
         data, self._head = bytes(self._head), bytearray()
-        found = hijack.cut(data)
+        found = hijack.find_hijack_split(data)
         if found is None:
-            self._feed(data)
+            self._feed_parser(data)
             return
         self.taking_over = True
         self.http2 = data.startswith(hijack.HTTP2_PREFACE)
         self._own = found.body_bytes
-        self._feed(found.head)
+        self._feed_parser(found.head)
         self._hijacker = self._last and self._last[0]
-        self._while_taking_over(data[found.head_bytes :])
+        self._buffer_during_hijack(data[found.head_bytes :])
 
-    def _while_taking_over(self, data: bytes) -> None:
+    def _buffer_during_hijack(self, data: bytes) -> None:
         own, rest = data[: self._own], data[self._own :]
         self._own -= len(own)
         if own:
-            self._feed(own)
+            self._feed_parser(own)
         if rest:
             self._held += rest
             if len(self._held) > hijack.HEAD_BYTES_MAX:
@@ -131,7 +131,7 @@ class Connection(RequestHandler):
         held, self._held = bytes(self._held), bytearray()
         return held
 
-    def not_taken_over(self, message: object) -> None:
+    def resume_plain_http(self, message: object) -> None:
         """The request was answered in the ordinary way (an error): go on as a plain HTTP connection.
 
         `message` is the parsed head of the request; a request before the hijacking request changes nothing. An

@@ -113,21 +113,21 @@ class RawStream:
         """Send; waits while the client is slow. Raises ConnectionResetError if the client is gone."""
         await self.writable.wait()
         if not self._head_read:
-            await self._until_head_is_read()
+            await self._wait_until_head_is_read()
         if self._lost.is_set() or self._transport.is_closing():
             raise ConnectionResetError("the client is gone")
         self._transport.write(data)
 
-    async def _until_head_is_read(self) -> None:
+    async def _wait_until_head_is_read(self) -> None:
         """docker-py loses output that it reads together with the head of the response: its HTTP client keeps these
         bytes, and docker-py goes on at the socket."""
         clock = asyncio.get_running_loop().time
         end = clock() + HEAD_S
-        while self._unread() and clock() < end and not self._lost.is_set():
+        while self._count_unread_bytes() and clock() < end and not self._lost.is_set():
             await asyncio.sleep(_LOOK_S)
         self._head_read = True
 
-    def _unread(self) -> int:
+    def _count_unread_bytes(self) -> int:
         """Bytes that the client has not read yet. By TCP, bytes that have not arrived."""
         try:
             response = fcntl.ioctl(self._transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))

@@ -94,7 +94,7 @@ def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
 async def body_of(request: web.Request) -> bytes:
     """The body of a JSON request, maybe read before. Raises as `read_body`, and InvalidArgument for a body that is said
     to be something else: authorization plugins are shown JSON only."""
-    data = await sent(request)
+    data = await read_cached_body(request)
     kind = request.headers.get("Content-Type", "")
     if kind and kind.partition(";")[0].strip().lower() != "application/json" and data.strip() not in (b"", b"null"):
         raise InvalidArgument(
@@ -104,7 +104,7 @@ async def body_of(request: web.Request) -> bytes:
     return data
 
 
-async def sent(request: web.Request) -> bytes:
+async def read_cached_body(request: web.Request) -> bytes:
     """The body, maybe read before. Raises as `read_body`."""
     if BODY not in request:
         request[BODY] = await read_body(request)
@@ -134,12 +134,12 @@ def reply(request: web.Request, value: Any, status: int = 200) -> web.Response:
     return web.Response(body=to_json(request, value) + b"\n", status=status, content_type="application/json")
 
 
-def empty(status: int = 204) -> web.Response:
+def empty_response(status: int = 204) -> web.Response:
     """A response without a body."""
     return web.Response(status=status)
 
 
-def flag(request: web.Request, name: str, default: bool = False) -> bool:
+def query_flag(request: web.Request, name: str, default: bool = False) -> bool:
     """A boolean query parameter (note C22 in tests/conformance/conformance.yaml): absent is the default; empty, 0, no,
     false and none are false."""
     value = request.query.get(name)
@@ -148,7 +148,7 @@ def flag(request: web.Request, name: str, default: bool = False) -> bool:
     return value.strip().lower() not in ("", "0", "no", "false", "none")
 
 
-def integer(request: web.Request, name: str, default: int | None = None) -> int | None:
+def query_integer(request: web.Request, name: str, default: int | None = None) -> int | None:
     """A whole-number query parameter."""
     value = request.query.get(name, "")
     if value == "":
@@ -159,15 +159,15 @@ def integer(request: web.Request, name: str, default: int | None = None) -> int 
     return -found if value.startswith("-") else found
 
 
-def text(request: web.Request, name: str) -> str:
+def query_text(request: web.Request, name: str) -> str:
     """A text query parameter."""
     return str(request.query.get(name, ""))
 
 
-def filters(request: web.Request, allowed: Collection[str] | None = None) -> wire_filters.Filters:
+def query_filters(request: web.Request, allowed: Collection[str] | None = None) -> wire_filters.Filters:
     """The `filters` parameter."""
     wanted = wire_filters.parse(request.query.get("filters", ""), allowed)
-    return wanted if is_admin(request) else masks.filters(wanted)
+    return wanted if is_admin(request) else masks.mask_filters(wanted)
 
 
 def version_of(request: web.Request) -> Version:

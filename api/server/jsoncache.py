@@ -29,7 +29,7 @@ class Encoded:
         self._adapt = adapt
         self._known: dict[tuple[str, Version | None], tuple[Item, msgspec.Raw]] = {}
 
-    def each(self, items: Sequence[Item], version: Version | None) -> list[msgspec.Raw]:
+    def encode_each(self, items: Sequence[Item], version: Version | None) -> list[msgspec.Raw]:
         """The items in the shape of a version."""
         if len(self._known) > 2 * len(items) + SPARE:  # most are gone, or of other versions
             self._known.clear()
@@ -38,10 +38,10 @@ class Encoded:
             key = item.id, version
             known = self._known.get(key)
             if known is None or known[0] is not item:
-                known = self._known[key] = item, _written(self._adapt(item, version), version)
+                known = self._known[key] = item, _encode_item(self._adapt(item, version), version)
             found.append(known[1])
         return found
 
 
-def _written(item: Item, version: Version | None) -> msgspec.Raw:
+def _encode_item(item: Item, version: Version | None) -> msgspec.Raw:
     return msgspec.Raw(msgspec.json.encode(versions.turned_down(item, version)))

@@ -17,7 +17,7 @@ _PRIVATE = (".localhost", ".internal", ".local", ".home.arpa")
 """Ends of names that nobody can register, as `host.docker.internal`."""
 
 
-def refusal(headers: Mapping[str, str], *, allowed: str, names: Collection[str], strict: bool) -> str:
+def why_refused(headers: Mapping[str, str], *, allowed: str, names: Collection[str], strict: bool) -> str:
     """The reason for a refusal; "" for a served request.
 
     Args:
@@ -29,7 +29,7 @@ def refusal(headers: Mapping[str, str], *, allowed: str, names: Collection[str],
     origin = headers.get("Origin", "")
     if origin and allowed not in ("*", origin) and origin.partition("://")[2].lower() != host.lower():
         return f"a web page of another origin may not use this API: {origin} (see --api-cors-header)"
-    name = _name(host)
+    name = _strip_port(host)
     if allowed == "*" or name in names or _is_address(name):
         return ""
     if any(sign in headers for sign in _SIGNS):
@@ -39,7 +39,7 @@ def refusal(headers: Mapping[str, str], *, allowed: str, names: Collection[str],
     return ""
 
 
-def _name(host: str) -> str:
+def _strip_port(host: str) -> str:
     """Without the port."""
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() and not host.endswith("]") else host
     return name.lower().rstrip(".").strip("[]")

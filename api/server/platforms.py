@@ -28,7 +28,7 @@ def requested_platforms(request: web.Request, name: str, since: Version) -> Sequ
     InvalidArgument."""
     if version_of(request) < since:
         return []
-    return [str(_parsed(text)) for text in request.query.getall(name, []) if text]
+    return [str(_parse_platform(text)) for text in request.query.getall(name, []) if text]
 
 
 def requested_platform(request: web.Request, since: Version) -> str:
@@ -36,7 +36,7 @@ def requested_platform(request: web.Request, since: Version) -> str:
     return next(iter(requested_platforms(request, "platform", since)), "")
 
 
-def _parsed(text: str) -> ImagePlatform:
+def _parse_platform(text: str) -> ImagePlatform:
     try:
         found = msgspec.json.decode(text, type=ImagePlatform)
     except (msgspec.DecodeError, RecursionError) as error:

@@ -21,7 +21,7 @@ async def serve(
     loop.add_reader(daemon.fileno(), ended.set)
     factory: tls.Factory = app.protocol_factory()
     if security is not None:
-        factory = tls.ServerTls(security).secured(factory)
+        factory = tls.ServerTls(security).wrap_protocol(factory)
     for each in listening:
         app.add_listener(await loop.create_server(factory, sock=each, backlog=BACKLOG))
     await ended.wait()

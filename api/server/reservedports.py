@@ -16,7 +16,7 @@ from api.wire.hosts import split_host
 class ReservedPorts:
     def __init__(self, hosts: Iterable[str]) -> None:
         """`hosts`: as `tcp://ADDRESS:PORT`; other schemes are ignored. Blocks."""
-        self._held = {host: _bound(host) for host in set(hosts) if host.startswith("tcp://")}
+        self._held = {host: _bind_sockets(host) for host in set(hosts) if host.startswith("tcp://")}
 
     def release(self, host: str) -> None:
         """Just before listening there."""
@@ -28,7 +28,7 @@ class ReservedPorts:
             self.release(host)
 
 
-def _bound(host: str) -> list[socket.socket]:
+def _bind_sockets(host: str) -> list[socket.socket]:
     """Sockets that do not listen, so clients are still refused. Errors are left to the server, which reports them."""
     _, address, port = split_host(host)
     held: list[socket.socket] = []

@@ -25,7 +25,9 @@ class Drives(Protocol):
         ...
 
 
-async def streamed(request: web.Request, backend: Drives, work: Work, *, in_stream: bool = False) -> web.StreamResponse:
+async def stream_progress(
+    request: web.Request, backend: Drives, work: Work, *, in_stream: bool = False
+) -> web.StreamResponse:
     """Send the reports of `work` as a JSON stream. A failure before the first report is a status; with `in_stream` only
     failures of the server itself are."""
     stream: JsonStream | None = None

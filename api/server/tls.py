@@ -75,7 +75,7 @@ class ServerTls:
         self._chains: dict[bytes, list[bytes]] = {}
         """By client certificate. OpenSSL has no chain for a resumed session."""
 
-    def secured(self, factory: Factory) -> Factory:
+    def wrap_protocol(self, factory: Factory) -> Factory:
         """Makes the protocol of an accepted connection: TLS, with the protocol of `factory` inside."""
         return lambda: _Front(factory, self)
 
@@ -182,7 +182,7 @@ class _Front(asyncio.Protocol):
 
     def advance(self) -> None:
         """Process the received bytes as far as possible."""
-        if not (self._has_handshake or self._shaken()) or self.server.is_held:
+        if not (self._has_handshake or self._is_handshake_done()) or self.server.is_held:
             return
         inner = self._inner or self._begin()
         while inner.reading and not self._ended and not inner.is_closing():
@@ -202,7 +202,7 @@ class _Front(asyncio.Protocol):
                 inner.close()
         self.flush()
 
-    def _shaken(self) -> bool:
+    def _is_handshake_done(self) -> bool:
         """Whether the handshake is done."""
         try:
             self.tls.do_handshake()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
-from api.rules.networkcheck import enabled
+from api.rules.networkcheck import is_family_enabled
 from api.types.container import DEVICE_LIMITS, CreateBody, CreateOptions, HostConfig, UpdateBody
 from api.types.endpoint import EndpointSettings
 from api.types.mount import Mount
@@ -57,10 +57,12 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
         empty := sorted(port for port, bound in (host.port_bindings or {}).items() if not bound)
     ):
         warnings.append(f"PortBindings has no binding for {', '.join(empty)}. To publish on a free port, use [{{}}].")
-    _one_network(body, version)
+    _require_one_network(body, version)
     if version < (1, 44):
         settings = body.networking_config.endpoints_config or {}
-        body.networking_config.endpoints_config = {name: endpoint(each, version) for name, each in settings.items()}
+        body.networking_config.endpoints_config = {
+            name: adapt_endpoint(each, version) for name, each in settings.items()
+        }
     if version < (1, 48):  # a connection has the priority at any version
         for each in (body.networking_config.endpoints_config or {}).values():
             each.gw_priority = 0
@@ -103,18 +105,18 @@ def settle_update(body: UpdateBody, version: Version) -> UpdateBody:
 def settle_network(body: NetworkCreate) -> NetworkCreate:
     """The families of addresses, named by a field or by an option of the driver. Raises InvalidArgument."""
     options = body.options or {}
-    ipv4 = enabled(body.enable_ipv4, options, OPTION_IPV4)
-    ipv6 = enabled(body.enable_ipv6, options, OPTION_IPV6)
+    ipv4 = is_family_enabled(body.enable_ipv4, options, OPTION_IPV4)
+    ipv6 = is_family_enabled(body.enable_ipv6, options, OPTION_IPV6)
     return msgspec.structs.replace(body, enable_ipv4=ipv4, enable_ipv6=ipv6)
 
 
-def endpoint(settings: EndpointSettings | None, version: Version) -> EndpointSettings:
+def adapt_endpoint(settings: EndpointSettings | None, version: Version) -> EndpointSettings:
     """A client's requested settings for one network. Before 1.44, clients could not request a MAC address."""
     endpoint_settings = settings or EndpointSettings()
     return endpoint_settings if version >= (1, 44) else msgspec.structs.replace(endpoint_settings, mac_address="")
 
 
-def _one_network(body: CreateBody, version: Version) -> None:
+def _require_one_network(body: CreateBody, version: Version) -> None:
     networks = sorted(body.networking_config.endpoints_config or {})
     if version < (1, 44) and len(networks) > 1:
         raise InvalidArgument(f"Container cannot be created with multiple network endpoints: {', '.join(networks)}")

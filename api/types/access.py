@@ -38,8 +38,8 @@ class VersionKey(Api, kw_only=True):
 
     key: bytes
     names: dict[str, str] = {}
-    """The versions that the requested stack has, by `api.rules.references.fingerprint`. A stack's certificate has
-    another key than administrators, and both must find the same version."""
+    """The versions that the requested stack has, by `api.rules.references.compute_fingerprint`. A stack's certificate
+    has another key than administrators, and both must find the same version."""
 
 
 class ClientAuthority(Record, frozen=True, kw_only=True):

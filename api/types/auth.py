@@ -35,7 +35,7 @@ class AuthConfig(msgspec.Struct, kw_only=True):
         self.identitytoken = Secret(self.identitytoken)
         self.registrytoken = Secret(self.registrytoken)
 
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         """True without any credentials."""
         return not (self.username or self.identitytoken or self.registrytoken)
 

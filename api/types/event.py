@@ -43,7 +43,7 @@ class EventMessage(Api, kw_only=True):
             return version < (1, 25)
         return version >= (1, 46) or (self.type, self.action) != ("image", "create")
 
-    def known_to(self, version: Version) -> EventMessage:
+    def adapt_to_version(self, version: Version) -> EventMessage:
         """Without the attributes newer than API 1.24, for its clients."""
         attributes = self.actor.attributes
         if version >= (1, 25) or _DURATION not in attributes:

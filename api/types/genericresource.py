@@ -28,11 +28,11 @@ class GenericResource(Spec, frozen=True, kw_only=True):
     discrete_resource_spec: DiscreteResource | None = None
 
 
-def named(kind: str, value: str) -> GenericResource:
+def named_resource(kind: str, value: str) -> GenericResource:
     return GenericResource(named_resource_spec=NamedResource(kind=kind, value=value))
 
 
-def counted(kind: str, value: int) -> GenericResource:
+def counted_resource(kind: str, value: int) -> GenericResource:
     return GenericResource(discrete_resource_spec=DiscreteResource(kind=kind, value=value))
 
 
@@ -50,7 +50,7 @@ def parse(terms: Iterable[str]) -> list[GenericResource]:
     for kind, given in values.items():
         numbers = [value for value in given if _is_number(value)]
         if not numbers:
-            found += [named(kind, value) for value in dict.fromkeys(given)]
+            found += [named_resource(kind, value) for value in dict.fromkeys(given)]
         elif len(given) > 1:
             raise InvalidArgument(
                 "could not parse GenericResource: mixed discrete and named resources in expression "
@@ -59,7 +59,7 @@ def parse(terms: Iterable[str]) -> list[GenericResource]:
         elif int(given[0]) < 0:
             raise InvalidArgument(f"could not parse GenericResource: cannot ask for negative resource {kind}")
         else:
-            found.append(counted(kind, int(given[0])))
+            found.append(counted_resource(kind, int(given[0])))
     return found
 
 
@@ -67,7 +67,7 @@ def _is_number(text: str) -> bool:
     return text.removeprefix("-").isascii() and text.removeprefix("-").isdecimal()
 
 
-def environment(resources: Iterable[GenericResource]) -> list[str]:
+def to_environment(resources: Iterable[GenericResource]) -> list[str]:
     """A container's resources as variables: `DOCKER_RESOURCE_GPU=UUID1,UUID2`."""
     found: dict[str, list[str]] = {}
     for each in resources:

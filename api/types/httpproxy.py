@@ -137,9 +137,9 @@ class HttpRoute(Record, frozen=True, kw_only=True):
 
     @property
     def served(self) -> list[HttpRoute]:
-        return [route._opened() for route in self.routes] or [self]
+        return [route._without_maintenance() for route in self.routes] or [self]
 
-    def _opened(self) -> HttpRoute:
+    def _without_maintenance(self) -> HttpRoute:
         if not self.closed_on_older_nodes or self.policy is None:
             return self
         return replace(self, policy=replace(self.policy, maintenance=False), closed_on_older_nodes=False)

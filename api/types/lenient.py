@@ -35,7 +35,7 @@ class _Reader(msgspec.Struct, frozen=True):
     version: Version | None
     unknown: list[UnknownKey]
 
-    def reads(self, field: inspect.Type) -> bool:
+    def reads_field(self, field: inspect.Type) -> bool:
         """Whether the client's version has the field. Some fields are not read from older clients."""
         if self.version is None or not isinstance(field, inspect.Metadata):
             return True
@@ -46,8 +46,8 @@ class _Reader(msgspec.Struct, frozen=True):
 def decode(data: bytes, kind: type[T], unknown: list[UnknownKey] | None = None, version: Version | None = None) -> T:
     """JSON text as `kind`. Raises msgspec's errors, which name the field. Keys without a field go to `unknown`, and so
     do fields newer than `version`."""
-    plain, shape = msgspec.json.decode(data), _info(cast(Hashable, kind))
-    named = _named(plain, shape, "", _Reader(version, [] if unknown is None else unknown))
+    plain, shape = msgspec.json.decode(data), _type_info(cast(Hashable, kind))
+    named = _fix_field_case(plain, shape, "", _Reader(version, [] if unknown is None else unknown))
     try:
         return msgspec.json.decode(data, type=kind) if named == plain else msgspec.convert(named, type=kind)
     except msgspec.ValidationError:
@@ -55,28 +55,28 @@ def decode(data: bytes, kind: type[T], unknown: list[UnknownKey] | None = None, 
 
 
 @cache
-def _info(kind: Hashable) -> inspect.Type:
+def _type_info(kind: Hashable) -> inspect.Type:
     return inspect.type_info(kind)
 
 
-def _named(value: Any, kind: inspect.Type, path: str, reader: _Reader) -> Any:
+def _fix_field_case(value: Any, kind: inspect.Type, path: str, reader: _Reader) -> Any:
     """The value with the names of its fields in the right case."""
     match kind:
         case inspect.Metadata():
-            return _named(value, kind.type, path, reader)
+            return _fix_field_case(value, kind.type, path, reader)
         case inspect.UnionType():
             for each in kind.types:
-                value = _named(value, each, path, reader)
+                value = _fix_field_case(value, each, path, reader)
         case inspect.StructType() if isinstance(value, dict):
-            return _fields(value, kind, path, reader)
+            return _match_fields(value, kind, path, reader)
         case inspect.DictType() if isinstance(value, dict):
-            return {key: _named(item, kind.value_type, f"{path}{key}.", reader) for key, item in value.items()}
+            return {key: _fix_field_case(item, kind.value_type, f"{path}{key}.", reader) for key, item in value.items()}
         case inspect.ListType() | inspect.VarTupleType() if isinstance(value, list):
-            return [_named(item, kind.item_type, path, reader) for item in value]
+            return [_fix_field_case(item, kind.item_type, path, reader) for item in value]
     return value
 
 
-def _fields(value: dict[str, Any], kind: inspect.StructType, path: str, reader: _Reader) -> dict[str, Any]:
+def _match_fields(value: dict[str, Any], kind: inspect.StructType, path: str, reader: _Reader) -> dict[str, Any]:
     types = {field.encode_name: field.type for field in kind.fields}
     right = _right_case(kind.cls)
     found: dict[str, Any] = {}
@@ -84,23 +84,23 @@ def _fields(value: dict[str, Any], kind: inspect.StructType, path: str, reader: 
         name = key if key in types else right.get(key.casefold(), key)
         if name not in types:
             found[name] = value[key]
-            reader.unknown.append(UnknownKey(f"{path}{name}", _matters(kind.cls, name, value[key])))
-        elif not reader.reads(types[name]):
+            reader.unknown.append(UnknownKey(f"{path}{name}", _is_significant(kind.cls, name, value[key])))
+        elif not reader.reads_field(types[name]):
             reader.unknown.append(UnknownKey(f"{path}{name}", False))
         else:
-            found[name] = _named(value[key], types[name], f"{path}{name}.", reader)
+            found[name] = _fix_field_case(value[key], types[name], f"{path}{name}.", reader)
     return found
 
 
-def _matters(kind: type[msgspec.Struct], key: str, value: Any) -> bool:
+def _is_significant(kind: type[msgspec.Struct], key: str, value: Any) -> bool:
     unserved = getattr(kind, "unserved", {})
     name = next((each for each in unserved if each.casefold() == key.casefold()), None)
-    return name is not None and not _empty(value) and value not in unserved[name]
+    return name is not None and not _is_empty(value) and value not in unserved[name]
 
 
-def _empty(value: Any) -> bool:
+def _is_empty(value: Any) -> bool:
     """Clients' values for an unset field."""
-    return not value or (isinstance(value, dict) and all(map(_empty, value.values())))
+    return not value or (isinstance(value, dict) and all(map(_is_empty, value.values())))
 
 
 def _wrong_ones_first(value: Iterable[str], types: dict[str, inspect.Type]) -> list[str]:
@@ -130,23 +130,27 @@ def _without_nulls(value: Any, kind: inspect.Type) -> Any:
                 if item is not None and key in types
             }
         case inspect.DictType() if isinstance(value, dict):
-            return {key: _item(item, kind.value_type) for key, item in value.items()}
+            return {key: _replace_null_item(item, kind.value_type) for key, item in value.items()}
         case inspect.ListType() | inspect.VarTupleType() if isinstance(value, list):
-            return [_item(item, kind.item_type) for item in value]
+            return [_replace_null_item(item, kind.item_type) for item in value]
     return value
 
 
-def _item(value: Any, kind: inspect.Type) -> Any:
-    return _nothing(kind) if value is None else _without_nulls(value, kind)
+def _replace_null_item(value: Any, kind: inspect.Type) -> Any:
+    return _zero_value_of(kind) if value is None else _without_nulls(value, kind)
 
 
-def _nothing(kind: inspect.Type) -> Any:
+def _zero_value_of(kind: inspect.Type) -> Any:
     """The value of a type that stands for null; null itself where the type has it."""
     match kind:
         case inspect.Metadata():
-            return _nothing(kind.type)
+            return _zero_value_of(kind.type)
         case inspect.UnionType():
-            return None if any(isinstance(each, inspect.NoneType) for each in kind.types) else _nothing(kind.types[0])
+            return (
+                None
+                if any(isinstance(each, inspect.NoneType) for each in kind.types)
+                else _zero_value_of(kind.types[0])
+            )
         case inspect.StrType():
             return ""
         case inspect.BoolType():

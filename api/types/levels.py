@@ -30,11 +30,11 @@ class Need(NamedTuple):
     field: str = ""
 
 
-def need(spec: Any, path: str = "") -> Need:
+def level_needed_by(spec: Any, path: str = "") -> Need:
     """The highest need in a spec, at any depth; `Need()` if every release knows the whole spec."""
     if isinstance(spec, (list, dict)):
         items = spec.values() if isinstance(spec, dict) else spec
-        return max((need(item, path) for item in items if isinstance(item, msgspec.Struct)), default=Need())
+        return max((level_needed_by(item, path) for item in items if isinstance(item, msgspec.Struct)), default=Need())
     if not isinstance(spec, msgspec.Struct):
         return Need()
     levels: Levels = getattr(type(spec), "level", {})
@@ -48,5 +48,5 @@ def need(spec: Any, path: str = "") -> Need:
         if levels and isinstance(value, list):  # options, each a list that begins with its name
             names = [option[0] for option in value if isinstance(option, list) and option]
             level = max([level, *(levels.get(f"{field.name}={option}", 0) for option in names)])
-        found = max(found, Need(level, name) if level else Need(), need(value, name))
+        found = max(found, Need(level, name) if level else Need(), level_needed_by(value, name))
     return found

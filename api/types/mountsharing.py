@@ -62,7 +62,7 @@ def bound_device(options: Mapping[str, str]) -> str:
     return ""
 
 
-def overlap(one: str, other: str) -> bool:
+def places_overlap(one: str, other: str) -> bool:
     """Whether two places have files in common: they are the same, or one is a directory within the other."""
     if not (one.startswith("/") and other.startswith("/")):
         return one == other
@@ -100,7 +100,7 @@ def is_same_program(one: TaskSpec, other: TaskSpec) -> bool:
 def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:
     """The names of the local volumes that a slot's tasks write to, one task after the other."""
     names = (
-        mount.source for mount in mounts if is_local_volume(mount) and not mount.read_only and not _per_task(mount)
+        mount.source for mount in mounts if is_local_volume(mount) and not mount.read_only and not _is_per_task(mount)
     )
     return list(dict.fromkeys(names))
 
@@ -125,7 +125,7 @@ def shared_mount(first: Iterable[Mount], second: Iterable[Mount]) -> Mount | Non
     """A mount of `first` whose data `second` also mounts, if at least one of them can write to it."""
     others = [mount for mount in second if is_persistent(mount)]
     for mount in filter(is_persistent, first):
-        if not _per_task(mount) and any(_overlap(mount, other) for other in others):
+        if not _is_per_task(mount) and any(_mounts_overlap(mount, other) for other in others):
             return mount
     return None
 
@@ -148,13 +148,13 @@ def start_first_warning(spec: ServiceSpec) -> str:
     )
 
 
-def _per_task(mount: Mount) -> bool:
+def _is_per_task(mount: Mount) -> bool:
     """Whether the source is a template that expands differently for each task."""
     return "{{" in mount.source and any(name in mount.source for name in _PER_TASK_PLACEHOLDERS)
 
 
-def _overlap(one: Mount, other: Mount) -> bool:
+def _mounts_overlap(one: Mount, other: Mount) -> bool:
     if one.read_only and other.read_only:
         return False
     # A volume keeps the options with which it was created, whatever a later spec says.
-    return one.source == other.source or overlap(place_of(one), place_of(other))
+    return one.source == other.source or places_overlap(place_of(one), place_of(other))

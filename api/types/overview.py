@@ -131,10 +131,10 @@ class Problem(ProblemEntry, kw_only=True, frozen=True):
     consequences: list[ProblemEntry] = []
     """The problems that this one causes."""
     cause: str = ""
-    """In a `complete` list: the key of the problem that has this one among its consequences."""
+    """In a `with_consequence_entries` list: the key of the problem that has this one among its consequences."""
 
 
-def complete(problems: Iterable[Problem]) -> list[Problem]:
+def with_consequence_entries(problems: Iterable[Problem]) -> list[Problem]:
     """A grouped list, with each consequence also as an entry of its own: clients of 0.2.0 look only there."""
     found = []
     for problem in problems:
@@ -142,7 +142,7 @@ def complete(problems: Iterable[Problem]) -> list[Problem]:
     return found
 
 
-def flattened(problems: Iterable[Problem]) -> list[ProblemEntry]:
+def flatten_problems(problems: Iterable[Problem]) -> list[ProblemEntry]:
     """Each problem, followed by its consequences."""
     return [each for problem in problems for each in (problem, *problem.consequences)]
 

@@ -387,7 +387,7 @@ class PortConfig(Spec, frozen=True, kw_only=True):
     def on_host(self) -> bool:
         return self.publish_mode == "host"
 
-    def granted_by(self, port: PortConfig) -> bool:
+    def is_granted_by(self, port: PortConfig) -> bool:
         """Whether a service's port satisfies this request. Nodes choose the numbers of ports of mode host."""
         if self.on_host:
             return port == self
@@ -405,10 +405,10 @@ class EndpointSpec(Spec, frozen=True, kw_only=True):
     def host_ports(self) -> list[PortConfig]:
         return [port for port in self.ports if port.on_host]
 
-    def granted_by(self, ports: Sequence[PortConfig]) -> bool:
+    def is_granted_by(self, ports: Sequence[PortConfig]) -> bool:
         """Whether a service's ports are the requested ones."""
         return len(ports) == len(self.ports) and all(
-            want.granted_by(have) for want, have in zip(self.ports, ports, strict=True)
+            want.is_granted_by(have) for want, have in zip(self.ports, ports, strict=True)
         )
 
 

@@ -79,7 +79,9 @@ def origin_of_directory(path: str) -> str:
     return hashlib.sha256(posixpath.normpath(path).encode(errors="surrogatepass")).hexdigest()[:16]
 
 
-def mismatch(expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]) -> str:
+def describe_mismatch(
+    expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]
+) -> str:
     """Completes "volume NAME …" if a task must not use what a node has. A removal is the choice to start empty."""
     if found == expected or expected in removed:
         return ""

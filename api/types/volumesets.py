@@ -170,7 +170,7 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     left_origins: dict[str, LeftOrigin] = {}
     """The same for the volumes that the members have left, to which they may return."""
     missing: dict[str, str] = {}
-    """By name, what is wrong with a volume of the current copy (`api.types.volumeidentity.mismatch`)."""
+    """By name, what is wrong with a volume of the current copy (`api.types.volumeidentity.describe_mismatch`)."""
     other_copies: list[OtherCopy] = []
     other_mounts: dict[str, str] = {}
     """As `KnownVolume.other_mounts`."""

@@ -27,17 +27,17 @@ def parse(text: str, allowed: Collection[str] | None = None) -> Filters:
     found: Filters = {}
     for name, values in (raw or {}).items():
         if allowed is not None and name not in allowed:
-            raise unknown(name)
+            raise unknown_filter_error(name)
         found[name] = [value for value, on in values.items() if on] if isinstance(values, dict) else list(values or ())
     return found
 
 
-def unknown(name: str) -> InvalidArgument:
+def unknown_filter_error(name: str) -> InvalidArgument:
     """The error for an unknown filter."""
     return InvalidArgument(f"invalid filter '{name}'", legacy_message=f"Invalid filter '{name}'")
 
 
-def invalid(name: str, value: str) -> InvalidArgument:
+def invalid_value_error(name: str, value: str) -> InvalidArgument:
     """The error for an impossible value of a filter."""
     return InvalidArgument(f"invalid filter '{name}={value}'", legacy_message=f"Invalid filter '{name}={value}'")
 
@@ -50,7 +50,7 @@ def boolean_filter(filters: Mapping[str, Sequence[str]], name: str) -> bool | No
     wanted = {"0": False, "false": False, "1": True, "true": True}
     found = {wanted[value] for value in values if value in wanted}
     if len(found) != 1:
-        raise invalid(name, f"[{' '.join(values)}]")
+        raise invalid_value_error(name, f"[{' '.join(values)}]")
     return found.pop()
 
 

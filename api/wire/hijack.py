@@ -48,12 +48,12 @@ class HeadSplitter(msgspec.Struct, frozen=True):
     """Bytes of the request's body still to come."""
 
 
-def complete(data: bytes | bytearray) -> bool:
+def is_head_complete(data: bytes | bytearray) -> bool:
     """The whole head is here (or is too long to wait for)."""
     return b"\r\n\r\n" in data or len(data) > HEAD_BYTES_MAX
 
 
-def cut(data: bytes | bytearray) -> HeadSplitter | None:
+def find_hijack_split(data: bytes | bytearray) -> HeadSplitter | None:
     """The cut for a request that takes over the connection; None for every other request.
 
     `data` begins at a request's first byte and holds its whole head. A chunked body is None too: its end can't be

@@ -15,7 +15,7 @@ def details_of(attributes: Mapping[str, str]) -> bytes:
     return ",".join(f"{quote_plus(name)}={quote_plus(value)}" for name, value in sorted(attributes.items())).encode()
 
 
-def dressed(data: bytes, time_ns: int, *, timestamps: bool, details: bytes | None) -> bytes:
+def format_line(data: bytes, time_ns: int, *, timestamps: bool, details: bytes | None) -> bytes:
     """`details`: None unless requested; a line without any details still has the space behind them."""
     if details is not None:
         data = details + b" " + data

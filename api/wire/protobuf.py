@@ -51,13 +51,13 @@ class _Field(NamedTuple):
 
 def encode(message: Message) -> bytes:
     out = bytearray()
-    for name, number, kind, many, key in _fields(type(message)):
+    for name, number, kind, many, key in _fields_of(type(message)):
         value = getattr(message, name)
         if value is None or (not value and not isinstance(value, Message)):
             continue
         if key is not None:
             for each, its in value.items():
-                _put(out, number, _BYTES, _one(1, key, each) + _one(2, kind, its))
+                _put(out, number, _BYTES, _encode_field(1, key, each) + _encode_field(2, kind, its))
         elif not many:
             _put(out, number, kind.wire, kind.write(value))
         elif kind.wire == _VARINT:
@@ -79,7 +79,7 @@ def decode(kind: type[M], data: bytes) -> M:
 def _decode(cls: type[M], data: bytes) -> M:
     """Decode a message. Plain fields are decoded in this function for speed: a build context has tens of thousands of
     small messages."""
-    plain, at, end = _plain(cls), 0, len(data)
+    plain, at, end = _plain_field_decoders(cls), 0, len(data)
     found: dict[str, Any] = {}
     try:
         while at < end:
@@ -87,9 +87,9 @@ def _decode(cls: type[M], data: bytes) -> M:
             value: Any = data[at + 1]
             at += 2
             if value > 0x7F:
-                value, at = _varint(data, at - 1)
+                value, at = _decode_varint(data, at - 1)
             if read is None:
-                found[name] = value if value >> 63 == 0 else _signed(value)
+                found[name] = value if value >> 63 == 0 else _to_signed(value)
                 continue
             if at + value > end:
                 raise ValueError("the message is truncated")
@@ -102,42 +102,42 @@ def _decode(cls: type[M], data: bytes) -> M:
 
 def _decode_rest(cls: type[M], data: bytes, found: dict[str, Any]) -> None:
     """Decode all other kinds of fields."""
-    known = _by_number(cls)
-    for number, wire, value in _parts(data):
+    known = _fields_by_number(cls)
+    for number, wire, value in _iter_raw_fields(data):
         field = known.get(number)
         if field is None:
             continue
         name, _, kind, many, key = field
         if key is not None:
-            parts = {number: raw for number, _, raw in _parts(_expected(_BYTES, wire, value))}
+            parts = {number: raw for number, _, raw in _iter_raw_fields(_check_wire_type(_BYTES, wire, value))}
             each = key.read(parts.get(1, 0 if key.wire == _VARINT else b""))
             found.setdefault(name, {})[each] = kind.read(parts.get(2, 0 if kind.wire == _VARINT else b""))
         elif not many:
-            found[name] = kind.read(_expected(kind.wire, wire, value))
+            found[name] = kind.read(_check_wire_type(kind.wire, wire, value))
         elif kind.wire == _VARINT and wire == _BYTES:
-            found.setdefault(name, []).extend(map(kind.read, _packed(value)))
+            found.setdefault(name, []).extend(map(kind.read, _decode_packed(value)))
         else:
-            found.setdefault(name, []).append(kind.read(_expected(kind.wire, wire, value)))
+            found.setdefault(name, []).append(kind.read(_check_wire_type(kind.wire, wire, value)))
 
 
-def _expected(wanted: int, wire: int, value: Any) -> Any:
+def _check_wire_type(wanted: int, wire: int, value: Any) -> Any:
     if wire != wanted:
         raise ValueError("a field has the wrong wire type")
     return value
 
 
-def _parts(data: bytes) -> Iterator[tuple[int, int, Any]]:
+def _iter_raw_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
     """Number, wire type and raw value of each field."""
     at, end = 0, len(data)
     while at < end:
-        tag, at = _varint(data, at)
+        tag, at = _decode_varint(data, at)
         wire = tag & 7
         if wire == _VARINT:
-            value, at = _varint(data, at)
+            value, at = _decode_varint(data, at)
             yield tag >> 3, wire, value
             continue
         if wire == _BYTES:
-            length, at = _varint(data, at)
+            length, at = _decode_varint(data, at)
         elif wire in (_FIXED64, _FIXED32):
             length = 8 if wire == _FIXED64 else 4
         else:
@@ -148,14 +148,14 @@ def _parts(data: bytes) -> Iterator[tuple[int, int, Any]]:
         at += length
 
 
-def _packed(data: bytes) -> Iterator[int]:
+def _decode_packed(data: bytes) -> Iterator[int]:
     at = 0
     while at < len(data):
-        value, at = _varint(data, at)
+        value, at = _decode_varint(data, at)
         yield value
 
 
-def _varint(data: bytes, at: int) -> tuple[int, int]:
+def _decode_varint(data: bytes, at: int) -> tuple[int, int]:
     value = data[at]
     at += 1
     if value < 0x80:
@@ -170,7 +170,7 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
     raise ValueError("a number is too long")
 
 
-def _number(value: int) -> bytes:
+def _encode_varint(value: int) -> bytes:
     value &= _MASK
     out = bytearray()
     while value > 0x7F:
@@ -180,63 +180,63 @@ def _number(value: int) -> bytes:
     return bytes(out)
 
 
-def _one(number: int, kind: _Kind, value: Any) -> bytes:
+def _encode_field(number: int, kind: _Kind, value: Any) -> bytes:
     out = bytearray()
     _put(out, number, kind.wire, kind.write(value))
     return bytes(out)
 
 
 def _put(out: bytearray, number: int, wire: int, data: bytes) -> None:
-    out += _number(number << 3 | wire)
+    out += _encode_varint(number << 3 | wire)
     if wire == _BYTES:
-        out += _number(len(data))
+        out += _encode_varint(len(data))
     out += data
 
 
-def _signed(value: int) -> int:
+def _to_signed(value: int) -> int:
     return value - (1 << 64) if value >> 63 else value
 
 
 _KINDS = {
-    int: _Kind(_VARINT, _number, _signed),
-    bool: _Kind(_VARINT, _number, bool),
+    int: _Kind(_VARINT, _encode_varint, _to_signed),
+    bool: _Kind(_VARINT, _encode_varint, bool),
     bytes: _Kind(_BYTES, bytes, bytes),
     str: _Kind(_BYTES, lambda text: text.encode(*_TEXT), lambda data: data.decode(*_TEXT)),
 }
 
 
-def _kind(of: Any) -> _Kind:
+def _kind_of(of: Any) -> _Kind:
     return _KINDS.get(of) or _Kind(_BYTES, encode, lambda data: _decode(of, data))
 
 
 @cache
-def _fields(cls: type[Message]) -> tuple[_Field, ...]:
+def _fields_of(cls: type[Message]) -> tuple[_Field, ...]:
     found = []
     for name, annotated in typing.get_type_hints(cls, include_extras=True).items():
         of, number = typing.get_args(annotated)
         arguments = typing.get_args(of)
         match typing.get_origin(of):
             case None:
-                found.append(_Field(name, number, _kind(of), False, None))
+                found.append(_Field(name, number, _kind_of(of), False, None))
             case types.UnionType:  # an optional message
-                found.append(_Field(name, number, _kind(arguments[0]), False, None))
+                found.append(_Field(name, number, _kind_of(arguments[0]), False, None))
             case origin if origin is list:
-                found.append(_Field(name, number, _kind(arguments[0]), True, None))
+                found.append(_Field(name, number, _kind_of(arguments[0]), True, None))
             case _:
-                found.append(_Field(name, number, _kind(arguments[1]), False, _kind(arguments[0])))
+                found.append(_Field(name, number, _kind_of(arguments[1]), False, _kind_of(arguments[0])))
     return tuple(found)
 
 
 @cache
-def _by_number(cls: type[Message]) -> dict[int, _Field]:
-    return {field.number: field for field in _fields(cls)}
+def _fields_by_number(cls: type[Message]) -> dict[int, _Field]:
+    return {field.number: field for field in _fields_of(cls)}
 
 
 @cache
-def _plain(cls: type[Message]) -> dict[int, tuple[str, Callable[[Any], Any] | None]]:
+def _plain_field_decoders(cls: type[Message]) -> dict[int, tuple[str, Callable[[Any], Any] | None]]:
     """Plain fields by their first byte: the name, and the function that decodes the value (None for a number)."""
     return {
-        field.number << 3 | field.kind.wire: (field.name, None if field.kind.read is _signed else field.kind.read)
-        for field in _fields(cls)
+        field.number << 3 | field.kind.wire: (field.name, None if field.kind.read is _to_signed else field.kind.read)
+        for field in _fields_of(cls)
         if field.number < 16 and not field.many and field.key is None and field.kind.read is not bool
     }

@@ -13,7 +13,7 @@ from base.clock import parse_moment
 NAMES = ("until", "label", "label!")
 
 
-def moment(text: str, now_ns: int) -> int:
+def parse_cutoff_time(text: str, now_ns: int) -> int:
     """A time, or a duration before now. Raises InvalidArgument."""
     try:
         return parse_moment(text, now_ns)
@@ -39,7 +39,7 @@ class Pruning(msgspec.Struct, frozen=True):
         until = filters.get("until", ())
         if len(until) > 1:
             raise InvalidArgument("more than one until filter specified")
-        until_ns = moment(until[0], now_ns) if until else None
+        until_ns = parse_cutoff_time(until[0], now_ns) if until else None
         return cls(until_ns, tuple(filters.get("label", ())), tuple(filters.get("label!", ())))
 
     def takes(self, made_ns: int, labels: Mapping[str, str]) -> bool:

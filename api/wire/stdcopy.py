@@ -13,7 +13,7 @@ FRAME_BYTES_MAX = 16 * 1024 * 1024
 """A greater length means a broken stream."""
 
 
-def frame(stream_id: int, data: bytes) -> bytes:
+def encode_frame(stream_id: int, data: bytes) -> bytes:
     """One frame."""
     return _HEAD.pack(stream_id, len(data)) + data
 

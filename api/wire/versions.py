@@ -35,7 +35,7 @@ Cut = Callable[[Any], None]
 """Takes fields unknown to a version out of a response in plain dicts and lists."""
 
 
-def text(version: Version) -> str:
+def format_version(version: Version) -> str:
     return f"{version[0]}.{version[1]}"
 
 
@@ -50,11 +50,13 @@ def split(path: str) -> tuple[Version | None, str]:
     version = (int(match.group(1)), int(match.group(2)))
     if version > NEWEST:
         raise InvalidArgument(
-            f"client version {text(version)} is too new. Maximum supported API version is {text(NEWEST)}"
+            f"client version {format_version(version)} is too new. Maximum supported API version is "
+            f"{format_version(NEWEST)}"
         )
     if version < OLDEST:
         raise InvalidArgument(
-            f"client version {text(version)} is too old. Minimum supported API version is {text(OLDEST)}, "
+            f"client version {format_version(version)} is too old. Minimum supported API version is "
+            f"{format_version(OLDEST)}, "
             "please upgrade your client to a newer version"
         )
     return version, path[match.end() :]
@@ -75,21 +77,21 @@ def turned_down(value: Any, version: Version | None) -> Any:
 @cache
 def _plan(kind: Hashable, version: Version | None) -> Cut | None:
     """None if the version knows all fields."""
-    return _cut(inspect.type_info(kind), version)
+    return _make_converter(inspect.type_info(kind), version)
 
 
-def _cut(kind: inspect.Type, version: Version | None) -> Cut | None:
+def _make_converter(kind: inspect.Type, version: Version | None) -> Cut | None:
     match kind:
         case inspect.Metadata():
-            return _cut(kind.type, version)
+            return _make_converter(kind.type, version)
         case inspect.UnionType():
-            return next(filter(None, (_cut(each, version) for each in kind.types)), None)
+            return next(filter(None, (_make_converter(each, version) for each in kind.types)), None)
         case inspect.StructType():
-            return _fields(kind, version)
+            return _make_struct_converter(kind, version)
         case inspect.ListType() | inspect.VarTupleType():
-            return _of_each(_cut(kind.item_type, version), iter)
+            return _of_each(_make_converter(kind.item_type, version), iter)
         case inspect.DictType():
-            return _of_each(_cut(kind.value_type, version), lambda value: iter(value.values()))
+            return _of_each(_make_converter(kind.value_type, version), lambda value: iter(value.values()))
     return None
 
 
@@ -105,13 +107,13 @@ def _of_each(cut: Cut | None, items: Callable[[Any], Iterator[Any]]) -> Cut | No
     return cut_each
 
 
-def _fields(kind: inspect.StructType, version: Version | None) -> Cut | None:
-    unknown = [field.encode_name for field in kind.fields if not _knows(field, version)]
+def _make_struct_converter(kind: inspect.StructType, version: Version | None) -> Cut | None:
+    unknown = [field.encode_name for field in kind.fields if not _is_in_version(field, version)]
     terse = {field.encode_name: field.default for field in kind.fields if _is_terse(field, version)}
     inside = [
         (field.encode_name, deeper)
         for field in kind.fields
-        if field.encode_name not in unknown and (deeper := _cut(field.type, version)) is not None
+        if field.encode_name not in unknown and (deeper := _make_converter(field.type, version)) is not None
     ]
     if not unknown and not terse and not inside:
         return None
@@ -129,7 +131,7 @@ def _fields(kind: inspect.StructType, version: Version | None) -> Cut | None:
     return cut
 
 
-def _knows(field: inspect.Field, version: Version | None) -> bool:
+def _is_in_version(field: inspect.Field, version: Version | None) -> bool:
     if not isinstance(field.type, inspect.Metadata):
         return True
     life = life_of(field.type.extra)

@@ -27,7 +27,7 @@ from typing import Any
 import msgspec
 
 from api.client.client import Client, Unreachable
-from api.client.target import local
+from api.client.target import local_target
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unauthorized, Unavailable
 from api.wire.hosts import DEFAULT_HOST
 from base.clock import SystemClock, rfc3339nano
@@ -45,7 +45,7 @@ from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
 from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from manager.cluster.raftkeys import FILE as KEYS_FILE
-from manager.cluster.recovery import addresses, check_log, force_new_cluster, suspend_clients
+from manager.cluster.recovery import check_log, force_new_cluster, read_manager_addresses, suspend_clients
 
 MAGIC = b"SHOALBK1"
 SECRET_BYTES_MIN = 8
@@ -82,7 +82,7 @@ def run_backup(words: Sequence[str]) -> str:
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="the manager's API (a unix socket)")
     parser.add_argument("--offline", action="store_true", help="back up the files of a daemon that is not running")
     given = parser.parse(words)
-    secret, unlock_key = _secret(given.key_file), _unlock_key(given.unlock_key_file)
+    secret, unlock_key = _read_secret(given.key_file), _unlock_key(given.unlock_key_file)
     if not given.offline:
         catch_up(given.host)
         unlock_key = unlock_key or str(ask(given.host, "/swarm/unlockkey")["UnlockKey"])
@@ -100,7 +100,7 @@ def run_restore(words: Sequence[str]) -> str:
     )
     given = parser.parse(words)
     unlock_key = _unlock_key(given.unlock_key_file)
-    secret = _secret(given.key_file)
+    secret = _read_secret(given.key_file)
     found = restore(
         given.data_root,
         given.file,
@@ -126,7 +126,7 @@ def _parser(name: str, what: str) -> Parser:
     return parser
 
 
-def _secret(path: Path) -> bytes:
+def _read_secret(path: Path) -> bytes:
     try:
         secret = path.read_bytes().strip()
     except OSError as error:
@@ -137,7 +137,7 @@ def _secret(path: Path) -> bytes:
 
 
 def _unlock_key(path: Path | None) -> str:
-    return _secret(path).decode(errors="replace") if path is not None else ""
+    return _read_secret(path).decode(errors="replace") if path is not None else ""
 
 
 # --- taking ------------------------------------------------------------------------------------------------------
@@ -146,7 +146,7 @@ def _unlock_key(path: Path | None) -> str:
 def catch_up(host: str) -> None:
     """Bring this manager's log up to all writes acknowledged so far, and have the audit log record the backup.
     Raises as `ask`."""
-    with _asking(host) as client:
+    with _connect_to_daemon(host) as client:
         try:
             client.request("POST", "/swarm/backup")
         except NotSupported:  # a daemon of 0.3.1, where any read of the swarm waits for the writes
@@ -155,13 +155,13 @@ def catch_up(host: str) -> None:
 
 def ask(host: str, address: str) -> dict[str, Any]:
     """The daemon's response. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
-    with _asking(host) as client:
+    with _connect_to_daemon(host) as client:
         return client.get(address, dict[str, Any])
 
 
 @contextmanager
-def _asking(host: str) -> Iterator[Client]:
-    with Client(local(host), version="/v1.24", timeout_s=BARRIER_S) as client:
+def _connect_to_daemon(host: str) -> Iterator[Client]:
+    with Client(local_target(host), version="/v1.24", timeout_s=BARRIER_S) as client:
         try:
             yield client
         except Unreachable as error:
@@ -191,7 +191,7 @@ def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> 
                 raise NotFound(f"{state_dir / name} is missing") from None
         with suppress(FileNotFoundError):
             (copy / LOCK).write_bytes((state_dir / LOCK).read_bytes())
-        backup = _checked(copy, _opened(copy, unlock_key, "this manager's state"))
+        backup = _verify_copy(copy, _open_sealer(copy, unlock_key, "this manager's state"))
     sealed = seal(msgspec.msgpack.encode(backup), secret)
     target = target.absolute()
     part = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
@@ -211,7 +211,7 @@ def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> 
     return backup
 
 
-def _opened(state_dir: Path, unlock_key: str, what: str) -> KeySealer:
+def _open_sealer(state_dir: Path, unlock_key: str, what: str) -> KeySealer:
     """The opened lock on copied or restored files, if there is any. Raises InvalidArgument."""
     sealer = KeySealer(state_dir / CERTIFICATES)
     if sealer.there:
@@ -224,7 +224,7 @@ def _opened(state_dir: Path, unlock_key: str, what: str) -> KeySealer:
     return sealer
 
 
-def _checked(copy: Path, sealer: KeySealer) -> Backup:
+def _verify_copy(copy: Path, sealer: KeySealer) -> Backup:
     """The copied state as a backup, after a complete check. Raises the state's fault."""
     last = check_log(copy, SystemClock(), sealer)
     try:
@@ -291,8 +291,8 @@ def _put_in_place(
         state = read_state(fresh)
         if state is None:
             raise InvalidArgument(f"{source}: state.json is missing")
-        sealer, old = _opened(fresh, unlock_key, str(source)), state
-        state = _addressed(state, advertise_addr)
+        sealer, old = _open_sealer(fresh, unlock_key, str(source)), state
+        state = _with_advertise_address(state, advertise_addr)
         if not force:
             _refuse_live_swarm(fresh, old, sealer)
         write_state(fresh, state)
@@ -317,7 +317,7 @@ def _refuse_live_swarm(state_dir: Path, state: NodeState, sealer: KeySealer) -> 
     identity = IdentityStore(state_dir / CERTIFICATES, sealer).load()
     if identity is None:
         raise InvalidArgument(f"the backup has no {CERTIFICATE}")
-    addrs = {state.advertise_addr, *state.remote_managers, *addresses(state_dir, SystemClock(), sealer)[1]}
+    addrs = {state.advertise_addr, *state.remote_managers, *read_manager_addresses(state_dir, SystemClock(), sealer)[1]}
     probe = live_leader(addrs, lambda addr: channel(addr, identity, identity.root_pem))
     with ThreadPoolExecutor(1) as thread:  # the caller may have an event loop of its own
         leader = thread.submit(asyncio.run, probe).result()
@@ -325,7 +325,7 @@ def _refuse_live_swarm(state_dir: Path, state: NodeState, sealer: KeySealer) -> 
         raise Conflict(STILL_LED.format(leader=leader, command="a restore", override="add --force"))
 
 
-def _addressed(state: NodeState, advertise_addr: str) -> NodeState:
+def _with_advertise_address(state: NodeState, advertise_addr: str) -> NodeState:
     state = msgspec.structs.replace(state, remote_managers=[])
     if not advertise_addr:
         return state

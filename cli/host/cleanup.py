@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from api.client.client import Client, Unreachable
-from api.client.target import local
+from api.client.target import local_target
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from api.types.system import SystemInfo
 from daemon.config import settings as daemon_config
@@ -34,7 +34,7 @@ NOTES = "forwarding."
 """Files that stay until the next boot: they tell a later daemon that the host forwards packets because of Shoal."""
 
 
-def settings() -> Config:
+def load_settings() -> Config:
     """The installed daemon's; the defaults if its file can't be read."""
     try:
         return daemon_config.load([])
@@ -45,7 +45,7 @@ def settings() -> Config:
 def end_containers(config: Config) -> None:
     """Remove all containers. Raises Conflict for a node of a swarm, whose managers would start tasks elsewhere or lose
     their majority, and if containers run without a daemon."""
-    with Client(local(f"unix://{SOCKET}"), version="/v1.44") as client:
+    with Client(local_target(f"unix://{SOCKET}"), version="/v1.44") as client:
         try:
             about = client.get("/info", SystemInfo)
         except Unreachable:
@@ -94,17 +94,17 @@ def clear_host(config: Config) -> None:
             for path, _, _ in os.walk(parent, topdown=False):
                 with suppress(OSError):  # another daemon uses it
                     os.rmdir(path)
-    _empty(config.exec_root, NOTES)
+    _empty_directory(config.exec_root, NOTES)
 
 
 def remove_data(config: Config) -> None:
     """Remove images, volumes and all else in the data root."""
-    _empty(config.data_root)
+    _empty_directory(config.data_root)
     with suppress(OSError):  # a disk of its own is mounted there
         config.data_root.rmdir()
 
 
-def _empty(directory: Path, skip_prefix: str = "\0") -> None:
+def _empty_directory(directory: Path, skip_prefix: str = "\0") -> None:
     if directory.is_dir():
         for each in list(directory.iterdir()):
             if each.name.startswith(skip_prefix):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from api.client.client import Client
-from api.client.target import local
+from api.client.target import local_target
 from api.wire.hosts import DEFAULT_HOST
 from cli import output
 from cli.parser import Parser
@@ -25,5 +25,5 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("question", choices=["network-check", "network-rekey", "rebalance"])
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     given = parser.parse(words)
-    with Client(local(given.host), version="") as client:
+    with Client(local_target(given.host), version="") as client:
         return output.as_json(client.request("POST", f"/debug/{given.question}"))

@@ -50,7 +50,7 @@ def install(words: Sequence[str]) -> str:
     given = parser.parse(words)
     _need_systemd()
     replaces = given.replace_docker or MARKER.exists()
-    config = daemon_config.load(["--replace-docker"]) if replaces else cleanup.settings()
+    config = daemon_config.load(["--replace-docker"]) if replaces else cleanup.load_settings()
     _need_programs(config.runtime)
     if given.docker_socket or replaces:
         _need_free(DOCKER_SOCKET)
@@ -91,7 +91,7 @@ def uninstall(words: Sequence[str]) -> str:
     )
     given = parser.parse(words)
     _need_systemd()
-    config = cleanup.settings()
+    config = cleanup.load_settings()
     if given.purge:
         cleanup.end_containers(config)
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:

@@ -18,7 +18,7 @@ from contextlib import nullcontext
 from typing import Any
 
 from api.client.client import Client
-from api.client.relay import relayed
+from api.client.relay import open_relay_socket
 from api.errors import Conflict, NotSupported
 from api.types.access import READER, ROLE_HEADER, ROLE_LABEL
 from api.wire.hosts import DEFAULT_HOST
@@ -98,7 +98,9 @@ def _open(client: Client, port: int, user: str, grant: Grant, *, read_only: bool
         raise Conflict(f"failed to listen on {ADDRESS}:{port}: {error}") from None
 
     async def serve() -> None:
-        async with nullcontext(client.target.path) if client.target.is_local else relayed(client.transport) as path:
+        async with (
+            nullcontext(client.target.path) if client.target.is_local else open_relay_socket(client.transport) as path
+        ):
             await _serve(path, listener, user, grant, read_only=read_only)
 
     asyncio.run(serve())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from api.client.client import Client
-from api.client.target import local
+from api.client.target import local_target
 from api.server.routers.recovery import Losses, Removal
 from api.wire.hosts import DEFAULT_HOST
 from cli import output
@@ -27,7 +27,7 @@ def main(words: Sequence[str]) -> str:
     )
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     given = parser.parse(words)
-    with Client(local(given.host), version="") as client:
+    with Client(local_target(given.host), version="") as client:
         if not given.remove and not given.remove_all:
             return "\n".join(describe(client.get("/debug/losses", Losses)))
         before = client.post("/debug/losses/remove", Losses, Removal(ids=given.remove or [], all=given.remove_all))

@@ -16,7 +16,7 @@ from api.types.system import SystemInfo
 from api.wire.hosts import DEFAULT_HOST
 from base.oldcode import replaced_files
 from cli import output
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 
 UNIT = "shoald.service"
 
@@ -32,7 +32,7 @@ def main() -> int:
     key = ""
     try:
         if pid:  # a request would start a stopped daemon
-            key = retried(_unlock_key)
+            key = call_with_retries(_unlock_key)
     except ShoalError as error:
         output.warn(f"cannot find out whether shoald has an unlock key: {error.message}")
         if is_optional:
@@ -41,7 +41,7 @@ def main() -> int:
     status = subprocess.run(["deb-systemd-invoke", "restart", UNIT], stdout=subprocess.DEVNULL, check=False).returncode
     if key and status == 0:
         try:
-            retried(lambda: _unlock(key))
+            call_with_retries(lambda: _unlock(key))
         except ShoalError as error:
             output.warn(f"failed to unlock this manager: {error.message}. Run docker swarm unlock")
     return status

@@ -37,10 +37,10 @@ def show(
             if message.request is None:
                 missing.append(message.node)
                 output.warn(f"requests of node {message.node} are missing: {message.missing}")
-            elif pattern is None or pattern.search(_text(message.node, message.request)):
-                texts.append(line.decode() if as_json else _text(message.node, message.request))
+            elif pattern is None or pattern.search(_format_request(message.node, message.request)):
+                texts.append(line.decode() if as_json else _format_request(message.node, message.request))
         try:
-            sys.stdout.write("".join(f"{output.printable(text)}\n" for text in texts))
+            sys.stdout.write("".join(f"{output.make_printable(text)}\n" for text in texts))
             sys.stdout.flush()
         except BrokenPipeError:  # as after `| head`
             output.write(sys.stdout, "\n")
@@ -49,7 +49,7 @@ def show(
         raise Unavailable(f"the access log is incomplete without {', '.join(sorted(missing))}")
 
 
-def _text(node: str, request: AccessRequest) -> str:
+def _format_request(node: str, request: AccessRequest) -> str:
     seconds, _, fraction = request.time.removesuffix("Z").partition(".")
     slot, dot, task_id = request.task.rpartition(".")
     fields = (

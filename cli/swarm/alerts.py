@@ -18,7 +18,7 @@ from api.types.alerts import ALL, TYPES, AlertsReport, DeliveryResult, ReceiverB
 from api.types.overview import Problem, ProblemEntry
 from base.clock import NS, parse_duration
 from cli import output
-from cli.output import printable
+from cli.output import make_printable
 from cli.parser import NODE, SERVICE, STACK, Parser
 from cli.swarm.common.connection import connect
 
@@ -29,7 +29,7 @@ _FROM_INPUT: Final = "- reads it from standard input, which keeps it out of the 
 
 def main(words: Sequence[str]) -> str:
     given = _parser().parse(words)
-    with connect(given, changes=given.run not in (_show, _test)) as client:
+    with connect(given, changes=given.run not in (_show, _send_test_alert)) as client:
         return str(given.run(client, given))
 
 
@@ -72,34 +72,40 @@ def _parser() -> Parser:
 
     command("rm", _remove, "remove a receiver", "pager").add_argument("name", help="the receiver")
 
-    test = command("test", _test, "send a test message from this manager, and fail unless it is accepted", "", "pager")
+    test = command(
+        "test", _send_test_alert, "send a test message from this manager, and fail unless it is accepted", "", "pager"
+    )
     test.add_argument("name", nargs="?", default="", help="only to this receiver")
 
     settings = command("set", _set, "change settings", "--name production", "--heartbeat https://hc-ping.com/KEY")
     settings.add_argument("--name", help="the swarm's name in messages")
-    settings.add_argument("--delay", type=_seconds, metavar="DURATION", help="how long a fault lasts first (30s)")
+    settings.add_argument("--delay", type=_parse_seconds, metavar="DURATION", help="how long a fault lasts first (30s)")
     settings.add_argument("--heartbeat", metavar="URL", help=f"for an outside monitor; '' for none; {_FROM_INPUT}")
-    settings.add_argument("--heartbeat-interval", type=_seconds, metavar="DURATION", help="between heartbeats (1m)")
+    settings.add_argument(
+        "--heartbeat-interval", type=_parse_seconds, metavar="DURATION", help="between heartbeats (1m)"
+    )
 
     target = f"{NODE}|{STACK}|{SERVICE}"
     silence = command("silence", _silence, "send no faults of something for a time", "w1 --for 2h", f"{ALL} --for 20m")
     silence.add_argument("target", metavar=target, help=f"also a check, a problem's key, or {ALL}")
-    silence.add_argument("--for", dest="seconds", type=_seconds, default=3600, metavar="DURATION", help="default 1h")
+    silence.add_argument(
+        "--for", dest="seconds", type=_parse_seconds, default=3600, metavar="DURATION", help="default 1h"
+    )
     silence.add_argument("--comment", default="", help="the reason, for others")
     unsilence = command("unsilence", _unsilence, "end a silence early", "w1")
     unsilence.add_argument("target", metavar=target, help="as given to silence")
     return parser
 
 
-def _seconds(text: str) -> int:
+def _parse_seconds(text: str) -> int:
     try:
         return int(text[:-1]) * 86400 if re.fullmatch(r"[0-9]+d", text) else parse_duration(text) // NS
     except (ValueError, OverflowError):
         raise argparse.ArgumentTypeError(f"invalid duration {text!r}: expected one like 90s, 2h or 3d") from None
 
 
-def _url(given: str) -> str:
-    url = printable(sys.stdin.readline().strip() if given == "-" else given)
+def _read_url(given: str) -> str:
+    url = make_printable(sys.stdin.readline().strip() if given == "-" else given)
     if given == "-" and not url:
         raise InvalidArgument("standard input has no URL")
     return url
@@ -122,12 +128,12 @@ def _add(client: Client, given: argparse.Namespace) -> str:
         roots = Path(given.ca_file).read_text(errors="replace") if given.ca_file else ""
     except OSError as error:
         raise InvalidArgument(f"cannot read {given.ca_file}: {error.strerror}") from None
-    path, url = _receiver_path(given.name), _url(given.url)
+    path, url = _receiver_path(given.name), _read_url(given.url)
     body = ReceiverBody(
         type=given.type or _type_of(url),
         url=url,
-        sender=printable(given.sender),
-        recipients=[printable(recipient) for recipient in given.to],
+        sender=make_printable(given.sender),
+        recipients=[make_printable(recipient) for recipient in given.to],
         ca_certificate=roots,
         replace=given.replace,
     )
@@ -140,11 +146,11 @@ def _remove(client: Client, given: argparse.Namespace) -> str:
     return f"receiver {given.name} removed"
 
 
-def _test(client: Client, given: argparse.Namespace) -> str:
+def _send_test_alert(client: Client, given: argparse.Namespace) -> str:
     with client.timeout(TEST_S):
         results = client.post("/swarm/alerts/test", list[DeliveryResult], receiver=given.name)
     for result in results:
-        output.say(f"{result.name}: {result.error or 'delivered'}")
+        output.print_line(f"{result.name}: {result.error or 'delivered'}")
     if failed := [result.name for result in results if result.error]:
         raise Unavailable(f"the test failed for {', '.join(failed)}")
     return ""
@@ -152,26 +158,28 @@ def _test(client: Client, given: argparse.Namespace) -> str:
 
 def _set(client: Client, given: argparse.Namespace) -> str:
     body = SettingsBody(
-        name=given.name and printable(given.name),
+        name=given.name and make_printable(given.name),
         delay_seconds=given.delay,
-        heartbeat_url=given.heartbeat and _url(given.heartbeat),
+        heartbeat_url=given.heartbeat and _read_url(given.heartbeat),
         heartbeat_seconds=given.heartbeat_interval,
     )
     if body == SettingsBody():
         raise InvalidArgument("set needs at least one setting")
     client.request("POST", "/swarm/alerts/settings", body)
-    return "\n".join(_settings(client.get("/swarm/alerts", AlertsReport)))
+    return "\n".join(_format_settings(client.get("/swarm/alerts", AlertsReport)))
 
 
 def _silence(client: Client, given: argparse.Namespace) -> str:
-    body = SilenceBody(target=printable(given.target), seconds=given.seconds, comment=printable(given.comment))
+    body = SilenceBody(
+        target=make_printable(given.target), seconds=given.seconds, comment=make_printable(given.comment)
+    )
     client.request("POST", "/swarm/alerts/silences", body)
-    return "\n".join(_silences(client.get("/swarm/alerts", AlertsReport)))
+    return "\n".join(_format_silences(client.get("/swarm/alerts", AlertsReport)))
 
 
 def _unsilence(client: Client, given: argparse.Namespace) -> str:
-    client.request("DELETE", "/swarm/alerts/silences", target=printable(given.target))
-    return f"the silence of {printable(given.target)} has ended"
+    client.request("DELETE", "/swarm/alerts/silences", target=make_printable(given.target))
+    return f"the silence of {make_printable(given.target)} has ended"
 
 
 def _show(client: Client, given: argparse.Namespace) -> str:
@@ -179,13 +187,18 @@ def _show(client: Client, given: argparse.Namespace) -> str:
     if given.json:
         return output.as_json(msgspec.json.decode(content) | {"Problems": msgspec.json.decode(problems)})
     report = decode(content, AlertsReport)
-    sections = (_problems(decode(problems, list[Problem])), _receivers(report), _silences(report), _settings(report))
+    sections = (
+        _format_problems(decode(problems, list[Problem])),
+        _format_receivers(report),
+        _format_silences(report),
+        _format_settings(report),
+    )
     return "\n\n".join(filter(None, map("\n".join, sections)))
 
 
-def _problems(problems: Sequence[Problem]) -> Iterator[str]:
+def _format_problems(problems: Sequence[Problem]) -> Iterator[str]:
     def sentence(problem: ProblemEntry) -> str:
-        return printable(f"{problem.what}: {problem.why}" if problem.why else problem.what)
+        return make_printable(f"{problem.what}: {problem.why}" if problem.why else problem.what)
 
     if not problems:
         yield "No problems."
@@ -195,35 +208,35 @@ def _problems(problems: Sequence[Problem]) -> Iterator[str]:
         if root.hint:
             lines.append(f"Hint: {root.hint}")
         level = f"; level {root.level}" if root.level else ""
-        lines.append(f"Since {output.moment(root.since)}{level}; key {root.key}")
-        yield from (f"{'':<9}{printable(line)}" for line in lines)
+        lines.append(f"Since {output.format_time(root.since)}{level}; key {root.key}")
+        yield from (f"{'':<9}{make_printable(line)}" for line in lines)
 
 
-def _receivers(report: AlertsReport) -> Iterator[str]:
+def _format_receivers(report: AlertsReport) -> Iterator[str]:
     rows = [
         (
             receiver.name,
             receiver.type,
             str(len(receiver.open)),
             str(receiver.queued),
-            output.moment(receiver.last_delivery),
+            output.format_time(receiver.last_delivery),
             receiver.error,
         )
         for receiver in report.receivers
     ]
     if rows:
-        yield output.table([("RECEIVER", "TYPE", "OPEN", "QUEUED", "LAST DELIVERY", "ERROR"), *rows])
+        yield output.format_table([("RECEIVER", "TYPE", "OPEN", "QUEUED", "LAST DELIVERY", "ERROR"), *rows])
     else:
         yield f"Nobody is told of faults: add a receiver with {output.program} alerts add"
 
 
-def _silences(report: AlertsReport) -> Iterator[str]:
-    if rows := [(silence.target, output.moment(silence.until), silence.comment) for silence in report.silences]:
-        yield output.table([("SILENCED", "UNTIL", "COMMENT"), *rows])
+def _format_silences(report: AlertsReport) -> Iterator[str]:
+    if rows := [(silence.target, output.format_time(silence.until), silence.comment) for silence in report.silences]:
+        yield output.format_table([("SILENCED", "UNTIL", "COMMENT"), *rows])
 
 
-def _settings(report: AlertsReport) -> Iterator[str]:
-    yield f"Name:       {printable(report.name)}"
+def _format_settings(report: AlertsReport) -> Iterator[str]:
+    yield f"Name:       {make_printable(report.name)}"
     yield f"Delay:      {report.delay_seconds} s"
-    failing = f", failing: {printable(report.heartbeat_error)}" if report.heartbeat_error else ""
+    failing = f", failing: {make_printable(report.heartbeat_error)}" if report.heartbeat_error else ""
     yield f"Heartbeat:  every {report.heartbeat_seconds} s{failing}" if report.heartbeat_seconds else "Heartbeat:  none"

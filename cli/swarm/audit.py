@@ -42,16 +42,16 @@ def main(words: Sequence[str]) -> str:
     add("--json", action="store_true", help="print one JSON object for each entry")
     parser.add_target()
     given = parser.parse(words)
-    times = {name: _time(name, getattr(given, name)) for name in ("since", "until")}
+    times = {name: _parse_time_option(name, getattr(given, name)) for name in ("since", "until")}
     wanted = {name: getattr(given, name) for name in ("user", "action", "result", "tail")}
     with connect(given, changes=False) as client:
         report = client.get("/audit", AuditReport, object=given.name, **times, **wanted)
     if given.json:
         for entry in report.entries:
-            output.say(msgspec.json.encode(entry).decode())
+            output.print_line(msgspec.json.encode(entry).decode())
     elif report.entries:
         titles = ("TIME", "USER", "NODE", "ACTION", "OBJECT", "RESULT", "SUMMARY")
-        output.write(sys.stdout, output.table([titles, *map(_row, report.entries)]) + "\n")
+        output.write(sys.stdout, output.format_table([titles, *map(_format_row, report.entries)]) + "\n")
     else:
         output.note("no entries")
     if report.more:
@@ -66,7 +66,7 @@ def main(words: Sequence[str]) -> str:
     return ""
 
 
-def _time(name: str, text: str | None) -> str | None:
+def _parse_time_option(name: str, text: str | None) -> str | None:
     try:
         moment = since_of(text, time.time_ns())
     except InvalidArgument as error:
@@ -74,8 +74,8 @@ def _time(name: str, text: str | None) -> str | None:
     return f"{moment // NS}.{moment % NS:09d}" if text else None
 
 
-def _row(entry: AuditEntry) -> tuple[str, ...]:
+def _format_row(entry: AuditEntry) -> tuple[str, ...]:
     user = entry.user if entry.via in ("", "unix") else f"{entry.user or entry.address} ({entry.via})"
     node = f"{entry.node} > {entry.forwarded_to}" if entry.forwarded_to else entry.node
     result = f"failed ({entry.status})" if entry.result == "failed" and entry.status >= 400 else entry.result
-    return output.moment(entry.time), user, node, entry.action, entry.object[:60], result, "; ".join(entry.summary)
+    return output.format_time(entry.time), user, node, entry.action, entry.object[:60], result, "; ".join(entry.summary)

@@ -16,7 +16,7 @@ from cli.parser import SERVICE, Parser
 from cli.swarm.common import terminal
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import add_task_arguments, running_task
-from cli.swarm.oneoff.command import run_and_exit, variable
+from cli.swarm.oneoff.command import parse_variable, run_and_exit
 
 SHELL: Final = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"]
 EXIT_S: Final = 5.0
@@ -52,7 +52,7 @@ def _execute(client: Client, given: argparse.Namespace) -> int:
     size = list(reversed(os.get_terminal_size(terminal.STDOUT))) if tty else None
     body = ExecBody(
         cmd=given.command or SHELL,
-        env=[variable(assignment) for assignment in given.env],
+        env=[parse_variable(assignment) for assignment in given.env],
         user=given.user,
         working_dir=given.workdir,
         tty=tty,

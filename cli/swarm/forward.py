@@ -43,7 +43,7 @@ def main(words: Sequence[str]) -> str:
         forwarder = _Forwarder(client, given, port)
         with _listen(given.address, local) as listener:
             address = f"[{given.address}]" if ":" in given.address else given.address
-            output.say(f"forwarding {address}:{listener.getsockname()[1]} to port {port} of {given.service}")
+            output.print_line(f"forwarding {address}:{listener.getsockname()[1]} to port {port} of {given.service}")
             while True:
                 threading.Thread(target=forwarder.serve, args=(listener.accept()[0],), daemon=True).start()
 

@@ -10,7 +10,7 @@ from api.client.responses import decode
 from api.errors import InvalidArgument, NotSupported
 from api.types.httpproxy import HttpReport, HttpSettingsChange, InternalCa
 from cli import output
-from cli.output import printable
+from cli.output import make_printable
 from cli.parser import Parser
 from cli.swarm import accesslog
 from cli.swarm.common.connection import connect
@@ -42,7 +42,7 @@ def main(words: Sequence[str]) -> str:
     report = decode(content, HttpReport)
     if change.proxy_protocol and not report.proxy_protocol:
         raise NotSupported("--proxy-protocol was not set, because a manager runs a release without it: upgrade first")
-    return output.as_json(content) if given.json else "\n".join(map(printable, _lines(report)))
+    return output.as_json(content) if given.json else "\n".join(map(make_printable, _format_report(report)))
 
 
 def _parser() -> Parser:
@@ -97,18 +97,18 @@ def _change(given: argparse.Namespace) -> HttpSettingsChange:
     return HttpSettingsChange(
         http_port=given.http_port,
         https_port=given.https_port,
-        constraints=given.constraint and [printable(each) for each in given.constraint if each],
-        trusted_proxies=given.trusted_proxy and [printable(each) for each in given.trusted_proxy if each],
-        proxy_protocol=given.proxy_protocol and [printable(each) for each in given.proxy_protocol if each],
-        acme_directory=given.acme_directory and printable(given.acme_directory),
+        constraints=given.constraint and [make_printable(each) for each in given.constraint if each],
+        trusted_proxies=given.trusted_proxy and [make_printable(each) for each in given.trusted_proxy if each],
+        proxy_protocol=given.proxy_protocol and [make_printable(each) for each in given.proxy_protocol if each],
+        acme_directory=given.acme_directory and make_printable(given.acme_directory),
         acme_accept_terms=given.accept_terms,
-        acme_email=given.acme_email and printable(given.acme_email),
+        acme_email=given.acme_email and make_printable(given.acme_email),
         acme_ca_certificate=roots,
         access_log=None if given.access_log is None else given.access_log == "on",
     )
 
 
-def _lines(report: HttpReport) -> Iterator[str]:
+def _format_report(report: HttpReport) -> Iterator[str]:
     yield f"Ports:    {report.http_port} (HTTP), {report.https_port} (HTTPS)"
     yield f"Nodes:    {', '.join(report.constraints) or 'all'}"
     if report.trusted_proxies:

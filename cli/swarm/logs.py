@@ -86,7 +86,7 @@ def main(words: Sequence[str]) -> str:
                 names,
                 follow=given.follow,
                 tail=given.tail,
-                since=_seconds(since),
+                since=_format_seconds(since),
                 pattern=pattern,
                 as_json=given.json,
             )
@@ -95,7 +95,7 @@ def main(words: Sequence[str]) -> str:
     return ""
 
 
-def _seconds(moment: int) -> str:
+def _format_seconds(moment: int) -> str:
     return f"{moment // NS}.{moment % NS:09d}"
 
 
@@ -120,12 +120,14 @@ class _Found(NamedTuple):
 def _search(client: Client, given: argparse.Namespace, since: int, **selection: object) -> _Found | None:
     """None if the manager's release cannot search."""
     found = _Found([], set(), [], set())
-    query = {"since": _seconds(since), "tail": given.tail, "grep": given.grep, **selection}
+    query = {"since": _format_seconds(since), "tail": given.tail, "grep": given.grep, **selection}
     try:
         for lines in client.stream_lines("/swarm/logs/search", **query):
             for message in (decode(line, LogSearchMessage) for line in lines):
                 source = f"{message.task}@{message.node}"
-                found.lines.extend(Line(_time(line.time), source, line.text.encode()) for line in message.lines)
+                found.lines.extend(
+                    Line(_parse_line_time(line.time), source, line.text.encode()) for line in message.lines
+                )
                 found.tasks.update([message.task_id] if message.task_id else [])
                 if message.outdated:
                     found.outdated.add(message.node_id)
@@ -136,7 +138,7 @@ def _search(client: Client, given: argparse.Namespace, since: int, **selection: 
     return found
 
 
-def _time(text: str) -> int:
+def _parse_line_time(text: str) -> int:
     """0 for a damaged time."""
     try:
         return parse_time(text)
@@ -182,8 +184,8 @@ def _print(
         return
     output.warn(*missing if given.follow else ())
     names, joiner = _Names(client, services), Joiner()
-    query = {"follow": given.follow, "tail": given.tail, "since": _seconds(since)}
-    for batch in _batches(client, {"services": ",".join(service.id for service in services), **query}):
+    query = {"follow": given.follow, "tail": given.tail, "since": _format_seconds(since)}
+    for batch in _stream_batches(client, {"services": ",".join(service.id for service in services), **query}):
         if batch is None:
             if given.follow:
                 printer.print(held)
@@ -192,16 +194,16 @@ def _print(
             missing.append(f"{names.service(batch)}: {names.with_hostnames(batch.error)}")
             output.warn(*missing[-1:] if given.follow else ())
         elif not found or batch.task_id not in found.tasks:
-            held += _matching(joiner.lines(batch, names.task(batch)), pattern)
-    printer.print([*held, *_matching(joiner.rest(), pattern)])
+            held += _filter_lines(joiner.lines(batch, names.task_label(batch)), pattern)
+    printer.print([*held, *_filter_lines(joiner.rest(), pattern)])
     _report(missing)
 
 
-def _matching(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:
+def _filter_lines(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:
     return [line for line in lines if pattern is None or pattern.search(line.data.decode(errors="replace"))]
 
 
-def _batches(client: Client, query: dict[str, object]) -> Iterator[LogBatchView | None]:
+def _stream_batches(client: Client, query: dict[str, object]) -> Iterator[LogBatchView | None]:
     """None: it is time to print. A broken connection becomes a batch with an error."""
     arrived: queue.Queue[LogBatchView | None] = queue.Queue(64)
 
@@ -269,7 +271,7 @@ class _Names:
     def service(self, batch: LogBatchView) -> str:
         return self._services.get(batch.service_id, "all services")
 
-    def task(self, batch: LogBatchView) -> str:
+    def task_label(self, batch: LogBatchView) -> str:
         if batch.task_id not in self._tasks:
             self._load()
         slot = self._tasks.setdefault(batch.task_id, 0)
@@ -295,7 +297,7 @@ class _Printer:
             self._colours.setdefault(source, COLOURS[len(self._colours) % len(COLOURS)])
         width, terminal = max(map(len, self._colours), default=0), sys.stdout.isatty()
         prefixes = {
-            source: output.styled(f"{output.printable(source):<{width}} | ", colour, sys.stdout).encode()
+            source: output.apply_style(f"{output.make_printable(source):<{width}} | ", colour, sys.stdout).encode()
             for source, colour in self._colours.items()
         }
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.client.stackplan import dry_run, evaluate, lines
+from api.client.stackplan import dry_run, evaluate, format_plan
 from api.errors import InvalidArgument
 from cli import output
 from cli.parser import STACK, Parser
@@ -27,12 +27,12 @@ def main(words: Sequence[str]) -> str:
         options = [*files, "--prune"] if given.prune else files
         changes = dry_run(client, [*options, given.stack])
         results = evaluate(client, changes)
-    found = [output.printable(line) for line in lines(changes, results, show_values=given.show_values)]
+    found = [output.make_printable(line) for line in format_plan(changes, results, show_values=given.show_values)]
     refusal = next((result for result in results if result.error), None)
     if refusal is None:
         # Scripts check the last line, so warnings must not take its place.
         is_unchanged = all(line.startswith("warning: ") for line in found)
         return "\n".join([*found, "nothing would change"] if is_unchanged else found)
     for line in found:
-        output.say(line)
+        output.print_line(line)
     raise InvalidArgument(f"docker stack deploy would fail at {refusal.name}: {refusal.error}")

@@ -17,7 +17,7 @@ from api.types.overview import Problem
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
 from api.types.site import SiteReport
 from cli import output
-from cli.output import moment, printable
+from cli.output import format_time, make_printable
 from cli.parser import SERVICE, STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect, service_path
@@ -62,7 +62,7 @@ def main(words: Sequence[str]) -> str:
         reports = [report for report in reports if report.id in stack]
     if given.json:
         return output.as_json(reports if stack else content)
-    return table(reports) if stack or name is None else details(reports[0])
+    return format_table(reports) if stack or name is None else format_details(reports[0])
 
 
 def _chosen_name(client: Client, given: argparse.Namespace) -> str | None:
@@ -84,7 +84,7 @@ def _warn_about_deployments(client: Client, stack: str | None) -> None:
     for problem in problems:
         check, _, name = problem.key.partition("/")
         if check == "deployment" and stack in (None, name):
-            output.warn(printable(f"{problem.what}: {problem.why}. To repair that, {problem.hint}"))
+            output.warn(make_printable(f"{problem.what}: {problem.why}. To repair that, {problem.hint}"))
 
 
 def _note_protection(client: Client) -> None:
@@ -112,13 +112,13 @@ def promote(words: Sequence[str]) -> str:
 # --- all services -----------------------------------------------------------------------------------------------------
 
 
-def table(reports: Sequence[ServiceReport]) -> str:
+def format_table(reports: Sequence[ServiceReport]) -> str:
     """A row for each service. Columns that no service uses are left out."""
     if not reports:
         return "the swarm has no services"
-    columns = [[title, *(printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
+    columns = [[title, *(make_printable(cell(report)) for report in reports)] for title, cell in COLUMNS]
     columns = [column for column in columns if any(column[1:])]
-    return output.table(list(zip(*columns, strict=True)))
+    return output.format_table(list(zip(*columns, strict=True)))
 
 
 def _canary_cell(report: ServiceReport) -> str:
@@ -161,7 +161,7 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
     ("TASKS", _tasks_cell),
     ("ROLLOUT", lambda report: report.rollout.state if report.rollout else ""),
     ("CANARY", _canary_cell),
-    ("NEXT RUN", lambda report: moment(report.schedule.next_run) or "none" if report.schedule else ""),
+    ("NEXT RUN", lambda report: format_time(report.schedule.next_run) or "none" if report.schedule else ""),
     ("HOME NODES", _homes_cell),
     ("SCALING", lambda report: f"{report.scaling.min}-{report.scaling.max}" if report.scaling else ""),
     ("URL", _url_cell),
@@ -172,28 +172,28 @@ COLUMNS: Final[Sequence[tuple[str, Callable[[ServiceReport], str]]]] = (
 # --- one service ------------------------------------------------------------------------------------------------------
 
 
-def details(report: ServiceReport) -> str:
+def format_details(report: ServiceReport) -> str:
     width = max(len(title) for title, _ in SECTIONS) + 2
     return "\n".join(
-        (f"{title}:" if position == 0 else "").ljust(width) + printable(line)
+        (f"{title}:" if position == 0 else "").ljust(width) + make_printable(line)
         for title, lines in SECTIONS
         for position, line in enumerate(lines(report))
     )
 
 
-def _service(report: ServiceReport) -> Iterator[str]:
+def _format_service(report: ServiceReport) -> Iterator[str]:
     yield f"{report.name} ({report.mode}), {report.running_tasks} of {report.desired_tasks} tasks running"
 
 
-def _rollout(report: ServiceReport) -> Iterator[str]:
+def _format_rollout(report: ServiceReport) -> Iterator[str]:
     if (rollout := report.rollout) is not None:
-        yield f"{rollout.state}, started {moment(rollout.started_at)}; up-to-date tasks: {rollout.updated_tasks}"
+        yield f"{rollout.state}, started {format_time(rollout.started_at)}; up-to-date tasks: {rollout.updated_tasks}"
         yield rollout.message
         if rollout.last_failure:
             yield f"last failure: {rollout.last_failure}"
 
 
-def _canary(report: ServiceReport) -> Iterator[str]:
+def _format_canary(report: ServiceReport) -> Iterator[str]:
     if (canary := report.canary) is None:
         return
     if not canary.waiting:
@@ -204,64 +204,69 @@ def _canary(report: ServiceReport) -> Iterator[str]:
     yield f"next: {output.program} promote {report.name}, or docker service rollback {report.name}"
 
 
-def _schedule(report: ServiceReport) -> Iterator[str]:
+def _format_schedule(report: ServiceReport) -> Iterator[str]:
     if (schedule := report.schedule) is None:
         return
     yield schedule.times + (f" ({schedule.zone}), overlap: {schedule.overlap}" if schedule.zone else "")
-    yield f"the swarm starts no runs: {schedule.note}" if schedule.note else f"next run: {moment(schedule.next_run)}"
+    yield (
+        f"the swarm starts no runs: {schedule.note}" if schedule.note else f"next run: {format_time(schedule.next_run)}"
+    )
     if (run := schedule.last_run) is not None:
         how = " by the schedule" if run.scheduled_at else ""
-        end = f"finished {moment(run.finished_at)}" if run.finished_at else "not finished"
+        end = f"finished {format_time(run.finished_at)}" if run.finished_at else "not finished"
         tasks = f"{run.completed_tasks} completed, {run.failed_tasks} failed"
-        yield f"last run: started{how} {moment(run.started_at)}, {end}; {tasks}"
+        yield f"last run: started{how} {format_time(run.started_at)}, {end}; {tasks}"
     if schedule.queued:
-        yield f"queued: {moment(schedule.queued)}"
+        yield f"queued: {format_time(schedule.queued)}"
     if schedule.last_skipped:
-        yield f"last skipped: {moment(schedule.last_skipped)}"
+        yield f"last skipped: {format_time(schedule.last_skipped)}"
 
 
-def _scaling(report: ServiceReport) -> Iterator[str]:
+def _format_scaling(report: ServiceReport) -> Iterator[str]:
     if (scaling := report.scaling) is None:
         return
     targets = ", ".join(f"{name} {percent}%" for name, percent in scaling.targets.items())
     paused = "; paused during an update and at 0 replicas" if scaling.paused else ""
     yield f"{scaling.min} to {scaling.max} tasks at {targets}{paused}"
     if scaling.last_change:
-        yield f"last change: {moment(scaling.last_change)}, {scaling.last_reason}"
+        yield f"last change: {format_time(scaling.last_change)}, {scaling.last_reason}"
 
 
 def route_lines(route: RouteReport | None) -> Iterator[str]:
     if route is not None:
-        yield _route(route)
-        yield from (f"route {named.name}: {_route(named)}" for named in route.named_routes)
+        yield _format_route(route)
+        yield from (f"route {named.name}: {_format_route(named)}" for named in route.named_routes)
         for certificate in route.certificates:
-            yield f"certificate of {certificate.host} ({certificate.tls or route.tls}): {_certificate(certificate)}"
+            yield (
+                f"certificate of {certificate.host} ({certificate.tls or route.tls}): "
+                f"{_format_certificate(certificate)}"
+            )
         yield f"{route.requests} requests, {route.errors} with status 5xx"
         if route.unavailable:
             yield f"requests get a 503: {route.unavailable}"
 
 
-def _route(route: RouteReport | NamedRouteReport) -> str:
+def _format_route(route: RouteReport | NamedRouteReport) -> str:
     return f"{', '.join(route.urls)} -> port {route.port}" + (f" ({', '.join(route.options)})" if route.options else "")
 
 
-def _certificate(certificate: CertificateReport) -> str:
+def _format_certificate(certificate: CertificateReport) -> str:
     states = {"valid": "valid until ", "expired": "expired ", "missing": "none yet"}
-    parts = [states.get(certificate.state, "") + moment(certificate.not_after)]
+    parts = [states.get(certificate.state, "") + format_time(certificate.not_after)]
     if certificate.error:
         parts.append(certificate.error)
     if next_time := certificate.retry_at or certificate.renews_at:
-        parts.append(f"{'next attempt' if certificate.retry_at else 'renewal'} {moment(next_time)}")
+        parts.append(f"{'next attempt' if certificate.retry_at else 'renewal'} {format_time(next_time)}")
     return "; ".join(parts)
 
 
-def _homes(report: ServiceReport) -> Iterator[str]:
+def _format_homes(report: ServiceReport) -> Iterator[str]:
     if (volumes := report.volumes) is not None:
         yield f"shoal.volumes={volumes.policy}" if volumes.policy else "not enforced without the label shoal.volumes"
-        yield from map(_home, volumes.homes)
+        yield from map(_format_home, volumes.homes)
 
 
-def _home(home: HomeReport) -> str:
+def _format_home(home: HomeReport) -> str:
     notes = []
     if home.node_state not in ("", "ready"):
         notes.append(home.node_state)
@@ -270,38 +275,38 @@ def _home(home: HomeReport) -> str:
     return f"slot {home.slot}: {home.node}" + (f" ({', '.join(notes)})" if notes else "")
 
 
-def _task(task: WaitReport) -> str:
+def _format_task(task: WaitReport) -> str:
     return " on ".join(filter(None, (f"slot {task.slot}" if task.slot or not task.node else "task", task.node)))
 
 
-def _waiting(report: ServiceReport) -> Iterator[str]:
+def _format_waiting(report: ServiceReport) -> Iterator[str]:
     for task in report.waiting:
-        yield f"{_task(task)}, since {moment(task.since)}: {task.reason}" + (
+        yield f"{_format_task(task)}, since {format_time(task.since)}: {task.reason}" + (
             f". Hint: {task.hint}" if task.hint else ""
         )
 
 
-def _leaving(report: ServiceReport) -> Iterator[str]:
+def _format_leaving(report: ServiceReport) -> Iterator[str]:
     for task in report.leaving:
-        deadline = f"; stops by {moment(task.deadline)}" if task.deadline else ""
-        yield f"{_task(task)} ({_LEAVES.get(task.cause, task.cause)}): {task.reason}{deadline}"
+        deadline = f"; stops by {format_time(task.deadline)}" if task.deadline else ""
+        yield f"{_format_task(task)} ({_LEAVES.get(task.cause, task.cause)}): {task.reason}{deadline}"
 
 
-def _problems(report: ServiceReport) -> Iterator[str]:
+def _format_problems(report: ServiceReport) -> Iterator[str]:
     for problem in report.problems:
         yield problem.what + (f". Hint: {problem.hint}" if problem.hint else "")
 
 
 SECTIONS: Final[Sequence[tuple[str, Callable[[ServiceReport], Iterator[str]]]]] = (
-    ("Service", _service),
-    ("Rollout", _rollout),
-    ("Canary", _canary),
-    ("Schedule", _schedule),
-    ("Scaling", _scaling),
+    ("Service", _format_service),
+    ("Rollout", _format_rollout),
+    ("Canary", _format_canary),
+    ("Schedule", _format_schedule),
+    ("Scaling", _format_scaling),
     ("HTTP", lambda report: route_lines(report.http)),
-    ("Home nodes", _homes),
-    ("Waiting", _waiting),
-    ("Leaving", _leaving),
-    ("Problems", _problems),
+    ("Home nodes", _format_homes),
+    ("Waiting", _format_waiting),
+    ("Leaving", _format_leaving),
+    ("Problems", _format_problems),
 )
 """A section without lines is left out."""

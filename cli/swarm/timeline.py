@@ -41,20 +41,23 @@ def main(words: Sequence[str]) -> str:
     since = str(since_of(given.since, time.time_ns()) // NS)
     with connect(given, changes=False) as client:
         if given.node:
-            _parameter(client, given.node, "node")
+            _choose_query_parameter(client, given.node, "node")
         if given.service:
             given.service = project.full_name(client, given.service)
-            query[_parameter(client, given.service, "service", "stack")] = given.service
+            query[_choose_query_parameter(client, given.service, "service", "stack")] = given.service
         found = client.get("/swarm/timeline", Timeline, since=since, **query)
     output.warn(*(f"the entries of manager {missing.node} are missing: {missing.reason}" for missing in found.missing))
     if given.json:
         return output.as_json(found)
     output.warn("there are older entries: raise --tail to see them" if found.more else "")
-    rows = [(_local(entry.time), entry.kind, output.printable(_text(entry))) for entry in reversed(found.entries)]
-    return output.table([("TIME", "KIND", "WHAT"), *rows]) if rows else "the timeline has no such entries"
+    rows = [
+        (_format_local_time(entry.time), entry.kind, output.make_printable(_format_entry(entry)))
+        for entry in reversed(found.entries)
+    ]
+    return output.format_table([("TIME", "KIND", "WHAT"), *rows]) if rows else "the timeline has no such entries"
 
 
-def _parameter(client: Client, name: str, *choices: str) -> str:
+def _choose_query_parameter(client: Client, name: str, *choices: str) -> str:
     """The first one for which the timeline knows the name. Raises NotFound."""
     for choice in choices:
         query: dict[str, Any] = {choice: name, "limit": 1}
@@ -63,12 +66,12 @@ def _parameter(client: Client, name: str, *choices: str) -> str:
     raise NotFound(f"the timeline has no entries about a {' or '.join(choices)} named {name}")
 
 
-def _local(moment: str) -> str:
+def _format_local_time(moment: str) -> str:
     return datetime.fromtimestamp(parse_time(moment) // NS).astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
-def _text(entry: TimelineEntryView) -> str:
+def _format_entry(entry: TimelineEntryView) -> str:
     subject = f"{entry.type} {entry.name or entry.id} " if entry.kind == EVENT else ""
-    end = " (ongoing)" if entry.ongoing else f" (until {_local(entry.ended)})" if entry.ended else ""
+    end = " (ongoing)" if entry.ongoing else f" (until {_format_local_time(entry.ended)})" if entry.ended else ""
     reason = f": {entry.reason}" if entry.reason else ""
     return subject + entry.text + reason + end

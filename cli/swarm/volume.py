@@ -21,9 +21,9 @@ from api.types.volumeviews import (
     TransferView,
 )
 from cli import output
-from cli.output import printable
+from cli.output import make_printable
 from cli.parser import NODE, SERVICE, Parser
-from cli.progress import Progress, waiting
+from cli.progress import Progress, show_elapsed_time
 from cli.swarm import volumetext as text
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
@@ -43,7 +43,9 @@ def main(words: Sequence[str]) -> str:
     given = _parser().parse(words)
     run: Callable[[Client, argparse.Namespace], str] = given.run
     try:
-        with connect(given, changes=run not in (_ls, _backups) and not getattr(given, "dry_run", False)) as client:
+        with connect(
+            given, changes=run not in (_list_volumes, _list_backups) and not getattr(given, "dry_run", False)
+        ) as client:
             if getattr(given, "service", ""):
                 given.service = project.full_name(client, given.service)
             # With a repository, the name may be that of a backup without a service.
@@ -69,15 +71,19 @@ def _parser() -> Parser:
         made.set_defaults(run=run)
         return made
 
-    ls = command("ls", _ls, "list volumes with node, size, service, last backup and standby age", "", "shop_db")
+    ls = command(
+        "ls", _list_volumes, "list volumes with node, size, service, last backup and standby age", "", "shop_db"
+    )
     ls.add_argument("service", nargs="?", default="", metavar=SERVICE, help="only the volumes of this service")
     ls.add_argument("--json", action="store_true", help="print JSON")
-    rm = command("rm", remove.volumes, "remove volumes that no service uses, on any node", "shop_data --node w2")
+    rm = command("rm", remove.remove_volumes, "remove volumes that no service uses, on any node", "shop_data --node w2")
     rm.add_argument("names", nargs="+", metavar="VOLUME", help="as listed by volume ls")
     rm.add_argument("--node", default="", metavar=NODE, help="only the copy on this node (default: all copies)")
     remove.add_consent(rm)
     move = command("move", _move, "move a service's volumes to another node, with its task", "shop_db w2")
-    failover = command("failover", _failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db")
+    failover = command(
+        "failover", _run_failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db"
+    )
     adopt = command("adopt", _adopt, "make the volumes on a node the data of a service", "shop_db w2")
     for verb in (move, failover, adopt):
         verb.add_argument("service", metavar=SERVICE, help="name or ID")
@@ -91,8 +97,8 @@ def _parser() -> Parser:
         help="use a volume with another name, such as data.old-TIME; can be repeated",
     )
     failover.add_argument("--force", action="store_true", help="also if the node with the current copy is up")
-    backup = command("backup", _backup, "make a backup now", "shop_db")
-    backups = command("backups", _backups, "list the backups in a repository", "shop_db")
+    backup = command("backup", _run_backup, "make a backup now", "shop_db")
+    backups = command("backups", _list_backups, "list the backups in a repository", "shop_db")
     restore = command(
         "restore",
         _restore,
@@ -142,7 +148,7 @@ def _post(client: Client, path: str, kind: type[T], body: object) -> T:
         return client.post(f"/swarm/volumes{path}", kind, body)
 
 
-def _polled(client: Client, path: str, kind: type[T], **query: object) -> T:
+def _poll_resource(client: Client, path: str, kind: type[T], **query: object) -> T:
     """A new leader may not know a transfer yet."""
     poll = Poll(PATIENCE_S)
     while True:
@@ -154,7 +160,7 @@ def _polled(client: Client, path: str, kind: type[T], **query: object) -> T:
                 raise
 
 
-def _ls(client: Client, given: argparse.Namespace) -> str:
+def _list_volumes(client: Client, given: argparse.Namespace) -> str:
     found = client.get("/swarm/volumes", SwarmVolumes, size=1, service=given.service)
     if given.json:
         return output.as_json(found)
@@ -177,7 +183,7 @@ def _move(client: Client, given: argparse.Namespace) -> str:
     return _with_onward_move(client, given.service, started, result)
 
 
-def _failover(client: Client, given: argparse.Namespace) -> str:
+def _run_failover(client: Client, given: argparse.Namespace) -> str:
     body = TransferBody(
         service=given.service,
         slot=given.slot,
@@ -186,10 +192,10 @@ def _failover(client: Client, given: argparse.Namespace) -> str:
         allow_empty_volumes=given.allow_empty_volumes,
     )
     started = _post(client, "/failover", TransferView, body)
-    loss = text.loss(started, time.time_ns())
+    loss = text.describe_loss(started, time.time_ns())
     if given.dry_run or given.detach:
         return f"{given.service} {'would start' if given.dry_run else 'starts'} on {started.target}. {loss}"
-    output.say(loss)
+    output.print_line(loss)
     _follow(client, started)
     if failure := start_failure(client, given.service, started):
         raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
@@ -242,9 +248,11 @@ def _follow(client: Client, transfer: TransferView) -> None:
     with Progress(sys.stderr) as progress:
         while transfer.state != "done":
             if transfer.state == "failed":
-                raise Unavailable(f"the {transfer.kind} to {transfer.target} failed: {printable(transfer.message)}")
+                raise Unavailable(
+                    f"the {transfer.kind} to {transfer.target} failed: {make_printable(transfer.message)}"
+                )
             progress.show(text.transfer(transfer))
-            transfer = _polled(client, f"/transfers/{transfer.id}", TransferView)
+            transfer = _poll_resource(client, f"/transfers/{transfer.id}", TransferView)
         progress.show("")
 
 
@@ -273,12 +281,12 @@ def _backup_body(given: argparse.Namespace) -> BackupBody:
     )
 
 
-def _backup(client: Client, given: argparse.Namespace) -> str:
+def _run_backup(client: Client, given: argparse.Namespace) -> str:
     follows_labels = not given.volume and not given.repository
     before: dict[str, BackupView] = {}
     if follows_labels and given.name and not given.detach:
-        before = _by_slot(client.get("/swarm/volumes", SwarmVolumes, service=given.name))
-    with waiting(f"backing up {given.name}"):
+        before = _backups_by_slot(client.get("/swarm/volumes", SwarmVolumes, service=given.name))
+    with show_elapsed_time(f"backing up {given.name}"):
         made = _post(client, "/backup", list[SnapshotView], _backup_body(given))
     if made:
         output.warn(made[0].warning)
@@ -287,7 +295,7 @@ def _backup(client: Client, given: argparse.Namespace) -> str:
         return f"the backup has started; {output.program} volume ls shows the progress"
     backups = _own_runs(client, given, before)
     if errors := [f"the backup of {slot} failed: {backup.error}" for slot, backup in backups.items() if backup.error]:
-        raise Unavailable(printable("; ".join(errors)))
+        raise Unavailable(make_printable("; ".join(errors)))
     if not backups or any(
         run.snapshot in ("", before.get(slot, BackupView()).snapshot) for slot, run in backups.items()
     ):
@@ -306,7 +314,7 @@ def _own_runs(client: Client, given: argparse.Namespace, before: Mapping[str, Ba
     started: set[str] = set()
     with Progress(sys.stderr) as progress:
         while True:
-            found = _by_slot(_polled(client, "", SwarmVolumes, service=given.name))
+            found = _backups_by_slot(_poll_resource(client, "", SwarmVolumes, service=given.name))
             if not started:
                 own = [slot for slot in found if slot.rpartition(".")[0] == service]
                 own = [slot for slot in own if not given.slot or slot == f"{service}.{given.slot}"]
@@ -322,7 +330,7 @@ def _is_new_run(now: BackupView, before: BackupView | None) -> bool:
     return before is None or now.running or now.started != before.started or (not now.started and now != before)
 
 
-def _by_slot(found: SwarmVolumes) -> dict[str, BackupView]:
+def _backups_by_slot(found: SwarmVolumes) -> dict[str, BackupView]:
     backups: dict[str, BackupView] = {}
     for row in found.volumes:
         if row.backups:
@@ -332,15 +340,15 @@ def _by_slot(found: SwarmVolumes) -> dict[str, BackupView]:
     return backups
 
 
-def _backups(client: Client, given: argparse.Namespace) -> str:
+def _list_backups(client: Client, given: argparse.Namespace) -> str:
     found = _post(client, "/snapshots", list[SnapshotView], _backup_body(given))
     return output.as_json(found) if given.json else text.snapshot_table(found)
 
 
 def _restore(client: Client, given: argparse.Namespace) -> str:
-    with waiting(f"restoring {given.name}"):
+    with show_elapsed_time(f"restoring {given.name}"):
         restored = _post(client, "/restore", Restored, _backup_body(given))
-    line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
+    line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.transfer is not None:
         output.warn(restored.transfer.warning)
         _follow(client, restored.transfer)

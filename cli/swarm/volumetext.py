@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from api.types.volumeviews import BackupView, CopyProgress, SnapshotView, StandbyView, SwarmVolume, TransferView
 from base.text import human_size
-from cli.output import moment, printable, table
-from cli.swarm.common.times import age
+from cli.output import format_table, format_time, make_printable
+from cli.swarm.common.times import format_age
 
 
 def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
@@ -17,29 +17,35 @@ def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
             each.node,
             human_size(each.size) if each.size >= 0 else "",
             ",".join(each.slots),
-            _backup(each, now),
-            _standby(each.standby, now),
-            _status(each),
+            _format_backup(each, now),
+            _format_standby(each.standby, now),
+            _format_status(each),
         )
         for each in volumes
     ]
-    return table([("VOLUME", "NODE", "SIZE", "SERVICE", "LAST BACKUP", "STANDBY", "STATUS"), *rows])
+    return format_table([("VOLUME", "NODE", "SIZE", "SERVICE", "LAST BACKUP", "STANDBY", "STATUS"), *rows])
 
 
-def _backup(volume: SwarmVolume, now: int) -> str:
+def _format_backup(volume: SwarmVolume, now: int) -> str:
     if volume.backup is None:
         return ""
     if volume.backup.time:
-        return f"{age(volume.backup.time, now)} ago"
+        return f"{format_age(volume.backup.time, now)} ago"
     # A removed service takes the status of its backups along, while its snapshots stay.
     return "none since rename" if set(volume.owners) - set(volume.slots) else "none yet"
 
 
-def _standby(standby: StandbyView | None, now: int) -> str:
-    return "" if standby is None else f"{standby.node}, {age(standby.time, now)} old" if standby.time else "none yet"
+def _format_standby(standby: StandbyView | None, now: int) -> str:
+    return (
+        ""
+        if standby is None
+        else f"{standby.node}, {format_age(standby.time, now)} old"
+        if standby.time
+        else "none yet"
+    )
 
 
-def _status(volume: SwarmVolume) -> str:
+def _format_status(volume: SwarmVolume) -> str:
     notes = [volume.status, transfer(volume.transfer) if volume.transfer is not None else ""]
     if (backup := volume.backup) is not None:
         notes.append(running_backup(backup) if backup.running else backup.error and f"backup failed: {backup.error}")
@@ -48,12 +54,12 @@ def _status(volume: SwarmVolume) -> str:
         if backup.check_error:
             notes.append(f"check failed: {backup.check_error}")
     if (standby := volume.standby) is not None:
-        copying = f"refreshing the standby{_share(standby.progress)}" if standby.progress is not None else ""
+        copying = f"refreshing the standby{_format_progress(standby.progress)}" if standby.progress is not None else ""
         notes.append(f"standby failed: {standby.error}" if standby.error else copying)
     return "; ".join(filter(None, notes))
 
 
-def _share(progress: CopyProgress | None) -> str:
+def _format_progress(progress: CopyProgress | None) -> str:
     return "" if progress is None else f", {human_size(progress.copied_bytes)} of {human_size(progress.total_bytes)}"
 
 
@@ -63,11 +69,11 @@ def running_backup(backup: BackupView) -> str:
         return f"backing up, waiting: {backup.waiting}"
     if progress is not None and progress.copied_bytes >= progress.total_bytes:
         return f"backing up, writing {human_size(progress.total_bytes)} to the repository"
-    return f"backing up{_share(progress)}"
+    return f"backing up{_format_progress(progress)}"
 
 
 def transfer(view: TransferView) -> str:
-    steps = {"copying": f"copying{_share(view.progress)}", "stopping": "stopping the task"}
+    steps = {"copying": f"copying{_format_progress(view.progress)}", "stopping": "stopping the task"}
     if view.kind == "failover":  # nothing can stop a task on a node that is unreachable
         steps["stopping"] = "giving up the old task"
     return f"{view.kind} to {view.target}: {steps.get(view.state, view.state)}" + (
@@ -75,27 +81,28 @@ def transfer(view: TransferView) -> str:
     )
 
 
-def loss(view: TransferView, now: int) -> str:
+def describe_loss(view: TransferView, now: int) -> str:
     return (
-        f"The standby copy is from {moment(view.lost_since)}: writes of the last {age(view.lost_since, now)} are lost."
+        f"The standby copy is from {format_time(view.lost_since)}: writes of the last "
+        f"{format_age(view.lost_since, now)} are lost."
     ) + (f" Warning: {view.warning}." if view.warning else "")
 
 
-def owner(snapshot: SnapshotView) -> str:
+def describe_owner(snapshot: SnapshotView) -> str:
     return f"{snapshot.owner} on {snapshot.node}" if snapshot.owner == "manual" and snapshot.node else snapshot.owner
 
 
-def snapshot(view: SnapshotView) -> str:
-    facts = [owner(view), *([f"{view.files} files", human_size(view.size)] if view.size >= 0 else [])]
-    return printable(f"snapshot {view.id} of {moment(view.time)} ({', '.join(filter(None, facts))})")
+def describe_snapshot(view: SnapshotView) -> str:
+    facts = [describe_owner(view), *([f"{view.files} files", human_size(view.size)] if view.size >= 0 else [])]
+    return make_printable(f"snapshot {view.id} of {format_time(view.time)} ({', '.join(filter(None, facts))})")
 
 
 def snapshot_table(snapshots: Sequence[SnapshotView]) -> str:
     rows = [
         (
-            *(each.id, moment(each.time), each.name, ",".join(each.volumes), owner(each)),
+            *(each.id, format_time(each.time), each.name, ",".join(each.volumes), describe_owner(each)),
             *((human_size(each.size), str(each.files)) if each.size >= 0 else ("", "")),
         )
         for each in snapshots
     ]
-    return table([("SNAPSHOT", "TIME", "NAME", "VOLUMES", "OWNER", "SIZE", "FILES"), *rows])
+    return format_table([("SNAPSHOT", "TIME", "NAME", "VOLUMES", "OWNER", "SIZE", "FILES"), *rows])

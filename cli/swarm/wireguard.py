@@ -7,14 +7,14 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, ShoalError
-from api.types.overview import Problem, ProblemEntry, flattened
+from api.types.overview import Problem, ProblemEntry, flatten_problems
 from api.types.swarm_views import NodeView
 from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
 from cli import output
 from cli.parser import Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 
 PATH: Final = "/swarm/wireguard"
 TIMEOUT_S: Final = 120
@@ -41,9 +41,9 @@ def main(words: Sequence[str]) -> str:
         if given.action == "off" and not given.force:
             _turn_off_if_overlays_work(client)
         elif given.action is not None:
-            switch(client, WireGuardChange(enabled=given.action == "on", subnet=given.subnet, port=given.port))
+            apply_change(client, WireGuardChange(enabled=given.action == "on", subnet=given.subnet, port=given.port))
         status = status_of(client)
-    return output.as_json(status) if given.json else _text(status)
+    return output.as_json(status) if given.json else _format_status(status)
 
 
 def _turn_off_if_overlays_work(client: Client) -> None:
@@ -58,10 +58,10 @@ def _turn_off_if_overlays_work(client: Client) -> None:
     known = set() if before.state == "turning off" else set(_broken_paths(client))
     restoration = WireGuardChange(enabled=True, subnet=before.subnet, port=before.port)
     try:
-        switch(client, WireGuardChange(enabled=False))
+        apply_change(client, WireGuardChange(enabled=False))
         faults = _lasting_faults(client, known) if len(before.nodes) > 1 else []
         if faults:
-            switch(client, restoration)
+            apply_change(client, restoration)
     except KeyboardInterrupt:
         _restore_after_interruption(client, restoration)
         raise
@@ -74,7 +74,7 @@ def _turn_off_if_overlays_work(client: Client) -> None:
 def _restore_after_interruption(client: Client, restoration: WireGuardChange) -> None:
     """One request is enough: the managers finish the change without this command."""
     try:
-        retried(lambda: client.request("POST", PATH, restoration))
+        call_with_retries(lambda: client.request("POST", PATH, restoration))
     except (ShoalError, KeyboardInterrupt):
         command = f"shoal wireguard on --subnet {restoration.subnet} --port {restoration.port}"
         output.warn(f"interrupted: WireGuard may be off, and overlay networks may not work. To restore it: {command}")
@@ -85,7 +85,7 @@ def _restore_after_interruption(client: Client, restoration: WireGuardChange) ->
 def _check_while_off(client: Client) -> None:
     """An earlier command may have been killed before its check. The swarm keeps no record of that, nor of its subnet
     and port, so this only reports. Raises Conflict."""
-    if len(retried(lambda: client.get("/nodes", list[NodeView]))) < 2:
+    if len(call_with_retries(lambda: client.get("/nodes", list[NodeView]))) < 2:
         return
     if faults := _lasting_faults(client, ()):
         summary = "WireGuard is off, but overlay networks do not work. Repair that, or run shoal wireguard on:"
@@ -100,17 +100,19 @@ def _lasting_faults(client: Client, known: Collection[str]) -> list[str]:
         broken, now = _broken_paths(client), poll.elapsed_s
         first_seen = {key: first_seen.get(key, now) for key in broken if key not in known}
         if any(now - since > CONFIRM_S for since in first_seen.values()):
-            return [output.printable(f"{broken[key].what}. Hint: {broken[key].hint}") for key in sorted(first_seen)]
+            return [
+                output.make_printable(f"{broken[key].what}. Hint: {broken[key].hint}") for key in sorted(first_seen)
+            ]
     return []
 
 
 def _broken_paths(client: Client) -> dict[str, ProblemEntry]:
-    problems = flattened(retried(lambda: client.get("/swarm/troubles", list[Problem])))
+    problems = flatten_problems(call_with_retries(lambda: client.get("/swarm/troubles", list[Problem])))
     return {problem.key: problem for problem in problems if problem.key.startswith("overlay/")}
 
 
 def _refuse_with_nat(status: WireGuardStatus) -> None:
-    if behind := [output.printable(node.node) for node in status.nodes if node.behind_nat]:
+    if behind := [output.make_printable(node.node) for node in status.nodes if node.behind_nat]:
         raise Conflict(
             f"without WireGuard, workers behind NAT lose their overlay networks: {', '.join(behind)}. "
             "Remove them first, or pass --force"
@@ -118,15 +120,15 @@ def _refuse_with_nat(status: WireGuardStatus) -> None:
 
 
 def status_of(client: Client) -> WireGuardStatus:
-    return retried(lambda: client.get(PATH, WireGuardStatus))
+    return call_with_retries(lambda: client.get(PATH, WireGuardStatus))
 
 
-def switch(client: Client, change: WireGuardChange) -> None:
+def apply_change(client: Client, change: WireGuardChange) -> None:
     """Waits for all nodes that are up. Raises Conflict if one fails, after undoing a change from `off`."""
     was_off = status_of(client).state == "off"
-    nodes = retried(lambda: client.get("/nodes", list[NodeView]))
+    nodes = call_with_retries(lambda: client.get("/nodes", list[NodeView]))
     were_up = {node.id for node in nodes if node.status.state == "ready"}
-    retried(lambda: client.request("POST", PATH, change))
+    call_with_retries(lambda: client.request("POST", PATH, change))
     poll, phases_seen = Poll(TIMEOUT_S, POLL_S), {""}
     while True:
         status = status_of(client)
@@ -147,12 +149,12 @@ def switch(client: Client, change: WireGuardChange) -> None:
         poll.pause()
     lines = failed or [f"{node.node} has not applied it" for node in status.nodes if node.state == "pending"]
     if was_off:
-        switch(client, WireGuardChange(enabled=False))
+        apply_change(client, WireGuardChange(enabled=False))
     summary = "WireGuard stays off" if was_off else f"WireGuard is {status.state}, but not on all nodes"
-    raise Conflict("\n  ".join([f"{summary}:", *map(output.printable, lines)]))
+    raise Conflict("\n  ".join([f"{summary}:", *map(output.make_printable, lines)]))
 
 
-def _text(status: WireGuardStatus) -> str:
+def _format_status(status: WireGuardStatus) -> str:
     if status.state == "off":
         return "WireGuard is off"
     relay = f"; {status.relay} relays for nodes behind NAT" if status.relay else ""
@@ -165,5 +167,5 @@ def _text(status: WireGuardStatus) -> str:
         )
         for node in status.nodes
     ]
-    table = output.table([("NODE", "ADDRESS", "ENDPOINT", "STATE"), *rows])
+    table = output.format_table([("NODE", "ADDRESS", "ENDPOINT", "STATE"), *rows])
     return f"WireGuard is {status.state}: UDP port {status.port}{relay}\n{table}"

@@ -52,7 +52,7 @@ class AccessPort:
         self.app: App | None = None
         """Set while the daemon serves its API."""
         self._member: SwarmMember | None = None
-        self._tls = tls.ServerTls(tls.Settings(tls.new_context(), self._refusal, has_scopes=True))
+        self._tls = tls.ServerTls(tls.Settings(tls.new_context(), self._why_refused, has_scopes=True))
         self._certified: Certified | None = None
         self._clients: dict[bytes, ApiClient] = {}
         """By certificate, in DER."""
@@ -69,7 +69,7 @@ class AccessPort:
         self._member = member
         try:
             while True:
-                await _until_client(member)
+                await _wait_for_first_client(member)
                 async with alongside(self._keep_confirmed()):
                     while _has_clients(member):
                         await self._apply()
@@ -88,7 +88,7 @@ class AccessPort:
     def problems(self) -> list[str]:
         return [self._failure] if self._failure else []
 
-    def _refusal(self, chain: Sequence[bytes]) -> str:
+    def _why_refused(self, chain: Sequence[bytes]) -> str:
         """A `tls.Refusal`."""
         client = self._clients.get(chain[0]) if chain else None
         if client is None:
@@ -141,9 +141,9 @@ class AccessPort:
                 self._close()
                 return
             self._read_clients(view)
-            settings, certified = self._tls.settings, Certified(authorities[0].root, _hosts(view))
+            settings, certified = self._tls.settings, Certified(authorities[0].root, _server_host_names(view))
             if certified != self._certified:
-                settings = settings._replace(context=_context(certified))
+                settings = settings._replace(context=_make_tls_context(certified))
                 self._certified = certified
             self._follow_leader()
             self._tls.update(settings)  # first, so that a revoked client gets nothing that was held back
@@ -153,7 +153,7 @@ class AccessPort:
                 await self._listen(self.app)
 
     async def _listen(self, app: App) -> None:
-        factory = self._tls.secured(app.protocol_factory())
+        factory = self._tls.wrap_protocol(app.protocol_factory())
         try:
             self._listener = await asyncio.get_running_loop().create_server(factory, None, ACCESS_PORT)
         except OSError as error:
@@ -177,7 +177,7 @@ def _has_clients(member: SwarmMember) -> bool:
     return member.manager is not None and bool(member.manager.store.view().all(ApiClient))
 
 
-async def _until_client(member: SwarmMember) -> None:
+async def _wait_for_first_client(member: SwarmMember) -> None:
     """Without a timer, because most nodes never have one."""
     changed = asyncio.Event()
 
@@ -198,7 +198,7 @@ async def _until_client(member: SwarmMember) -> None:
         member.manager_watchers.discard(changed)
 
 
-def _hosts(view: View) -> frozenset[str]:
+def _server_host_names(view: View) -> frozenset[str]:
     """A client may use any manager: by the address that it was given, or by the manager's own address or name."""
     from manager.access.mutations import is_host  # late: a worker does not load the manager
 
@@ -210,7 +210,7 @@ def _hosts(view: View) -> frozenset[str]:
     return frozenset(filter(is_host, hosts))
 
 
-def _context(certified: Certified) -> ssl.SSLContext:
+def _make_tls_context(certified: Certified) -> ssl.SSLContext:
     from ca.certificates import issue_for_server  # late: a host without a swarm does without its library
 
     own = issue_for_server(certified.root, sorted(certified.hosts), time.time_ns())

@@ -27,13 +27,13 @@ class TlsFiles:
     def load(self) -> tls.ServerTls | None:
         """None without TLS. Raises InvalidArgument."""
         if self._is_used:
-            self._loaded = self._digest()
+            self._loaded = self._digest_files()
             self._server = tls.ServerTls(tls.from_files(*self._paths))
         return self._server
 
     def reload(self) -> bool:
         """Whether changed files are in force now. The connections of revoked clients end."""
-        digest = self._digest()
+        digest = self._digest_files()
         self._failure = ""
         if self._server is None or digest == self._loaded:
             return False
@@ -48,11 +48,11 @@ class TlsFiles:
         return True
 
     def problems(self) -> list[str]:
-        if self._server is None or self._digest() == self._loaded:
+        if self._server is None or self._digest_files() == self._loaded:
             return []
         return [self._failure or "the changed TLS files, with any revocations, wait for a reload (SIGHUP) of shoald"]
 
-    def _digest(self) -> bytes:
+    def _digest_files(self) -> bytes:
         digest = hashlib.sha256()
         for path in filter(None, self._paths):
             with suppress(OSError):  # loading reports it

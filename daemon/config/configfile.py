@@ -52,10 +52,10 @@ def read(path: Path, *, required: bool, refusals: ConfigErrors) -> dict[str, Any
         raise InvalidArgument(f"unable to configure the daemon with file {path}: it is nested too deeply") from None
     if not isinstance(settings, dict):
         raise InvalidArgument(f"unable to configure the daemon with file {path}: it has to be one JSON object")
-    return _checked(path, _flat(path, settings), refusals)
+    return _check_settings(path, _flatten_settings(path, settings), refusals)
 
 
-def _flat(path: Path, settings: dict[str, Any]) -> dict[str, Any]:
+def _flatten_settings(path: Path, settings: dict[str, Any]) -> dict[str, Any]:
     """With today's names, and without null; `proxies` is an object in the file, and three flags."""
     flat: dict[str, Any] = {}
     proxies = settings.get("proxies") or {}
@@ -72,15 +72,15 @@ def _flat(path: Path, settings: dict[str, Any]) -> dict[str, Any]:
     return flat
 
 
-def _checked(path: Path, settings: dict[str, Any], refusals: ConfigErrors) -> dict[str, Any]:
+def _check_settings(path: Path, settings: dict[str, Any], refusals: ConfigErrors) -> dict[str, Any]:
     found = {}
     for key, value in settings.items():
-        with refusals.gathered():
-            found[key] = _typed(path, key, value)
+        with refusals.collect():
+            found[key] = _check_type(path, key, value)
     return found
 
 
-def _typed(path: Path, key: str, value: Any) -> Any:
+def _check_type(path: Path, key: str, value: Any) -> Any:
     if key not in _KINDS:
         raise InvalidArgument(f"{path}: the following directives don't match any configuration option: {key}")
     if isinstance(value, float) and value.is_integer():

@@ -26,7 +26,7 @@ def take(settings: dict[str, Any], refusals: ConfigErrors) -> Defaults:
     return Defaults(**given, program=str(settings.get("runtime", "crun")), runtimes=frozenset(settings["runtimes"]))
 
 
-def _ulimits(given: dict[str, Any] | list[str]) -> tuple[Ulimit, ...]:
+def _parse_ulimits(given: dict[str, Any] | list[str]) -> tuple[Ulimit, ...]:
     found = tuple(_from_flag(text) for text in given) if isinstance(given, list) else _from_file(given)
     for limit in found:
         if limit.name not in RLIMITS:
@@ -43,11 +43,11 @@ def _from_file(given: dict[str, Any]) -> tuple[Ulimit, ...]:
         words = {key.lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
         if words.get("name", name) != name:
             raise InvalidArgument(f"default-ulimits: {name}: Name is {words['name']!r}, and must be the same")
-        found.append(Ulimit(name=name, soft=_limit(name, "Soft", words), hard=_limit(name, "Hard", words)))
+        found.append(Ulimit(name=name, soft=_parse_limit(name, "Soft", words), hard=_parse_limit(name, "Hard", words)))
     return tuple(found)
 
 
-def _limit(name: str, key: str, words: dict[str, Any]) -> int:
+def _parse_limit(name: str, key: str, words: dict[str, Any]) -> int:
     """dockerd takes a missing limit for 0, and no container starts then with a higher soft limit."""
     value = words.get(key.lower())
     if value is None:
@@ -67,14 +67,14 @@ def _from_flag(text: str) -> Ulimit:
     return Ulimit(name=name, soft=numbers[0] or 0, hard=numbers[1] or 0)
 
 
-def _size(given: str | int) -> int:
+def _parse_size(given: str | int) -> int:
     found = size(str(given))
     if found is None:
         raise InvalidArgument(f"default-shm-size: invalid size {given!r} (example: 64m)")
     return found
 
 
-def _profile(given: Any) -> str:
+def _read_seccomp_profile(given: Any) -> str:
     """The matching value of `--security-opt seccomp=`."""
     path = str(given)
     if path in _OWN_PROFILE:
@@ -89,7 +89,7 @@ def _profile(given: Any) -> str:
     return profile
 
 
-def _one_of(key: str, *words: str) -> Callable[[Any], str]:
+def _make_choice_parser(key: str, *words: str) -> Callable[[Any], str]:
     def read(given: Any) -> str:
         if given not in ("", *words):
             raise InvalidArgument(f"{key}: {str(given)!r} is neither {words[0]} nor {words[1]}")
@@ -99,11 +99,11 @@ def _one_of(key: str, *words: str) -> Callable[[Any], str]:
 
 
 _READERS: Mapping[str, Callable[[Any], Any]] = {
-    "default-ulimits": _ulimits,
-    "default-shm-size": _size,
-    "default-ipc-mode": _one_of("default-ipc-mode", "private", "shareable"),
-    "default-cgroupns-mode": _one_of("default-cgroupns-mode", "private", "host"),
-    "seccomp-profile": _profile,
+    "default-ulimits": _parse_ulimits,
+    "default-shm-size": _parse_size,
+    "default-ipc-mode": _make_choice_parser("default-ipc-mode", "private", "shareable"),
+    "default-cgroupns-mode": _make_choice_parser("default-cgroupns-mode", "private", "host"),
+    "seccomp-profile": _read_seccomp_profile,
     "cdi-spec-dirs": lambda given: tuple(str(each) for each in given if each),
 }
 _FIELDS = {

@@ -16,7 +16,7 @@ class ConfigErrors:
         self._words: list[str] = []
 
     @contextlib.contextmanager
-    def gathered(self) -> Iterator[None]:
+    def collect(self) -> Iterator[None]:
         """Keep a refusal raised inside, and go on."""
         try:
             yield
@@ -27,7 +27,7 @@ class ConfigErrors:
         """Replace a setting by the result of `reader`. A refused setting is dropped, so its default counts."""
         if key in settings:
             given = settings.pop(key)
-            with self.gathered():
+            with self.collect():
                 settings[key] = reader(given)
 
     def raise_all(self) -> None:

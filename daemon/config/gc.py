@@ -8,7 +8,7 @@ from api.errors import InvalidArgument
 from api.types.build import CacheLimits
 from base.clock import parse_duration
 from base.text import size
-from daemon.config.options import lowered
+from daemon.config.options import lowercase_keys
 from worker.engine.gc.policy import MARGIN_PERCENT, CacheRule, ImagePolicy
 from worker.tasklogs.retention import Limits
 
@@ -23,7 +23,9 @@ def take_image_policy(settings: dict[str, Any]) -> ImagePolicy:
     threshold = settings.pop("image-gc-threshold", default.threshold_percent)
     if not MARGIN_PERCENT <= threshold <= 100:
         raise InvalidArgument(f"image-gc-threshold: {threshold} is not a percentage from {MARGIN_PERCENT} to 100")
-    return ImagePolicy(enabled, default.max_age_ns if age is None else _duration("image-gc-max-age", age), threshold)
+    return ImagePolicy(
+        enabled, default.max_age_ns if age is None else _parse_duration("image-gc-max-age", age), threshold
+    )
 
 
 def take_task_log_limits(settings: dict[str, Any]) -> Limits:
@@ -32,19 +34,21 @@ def take_task_log_limits(settings: dict[str, Any]) -> Limits:
     most = default.max_bytes if text is None else size(str(text))
     if most is None:
         raise InvalidArgument(f"task-log-max-size: {text!r} is not a size such as 500MB")
-    return Limits(default.max_age_ns if age is None else _duration("task-log-max-age", age), most)
+    return Limits(default.max_age_ns if age is None else _parse_duration("task-log-max-age", age), most)
 
 
 def cache_rules(builder: Any) -> tuple[CacheRule, ...]:
     """From the object `builder` of dockerd's daemon.json. Empty: the build cache is not collected."""
-    gc = lowered(lowered(builder).get("gc"))
+    gc = lowercase_keys(lowercase_keys(builder).get("gc"))
     if not gc or gc.get("enabled") is False:
         return ()
     policy = gc.get("policy") or []
     if not isinstance(policy, list) or not all(isinstance(rule, dict) for rule in policy):
         raise InvalidArgument("builder: gc: policy must be a list of objects")
-    limits = _limits(gc, "default")
-    return tuple(_rule(lowered(rule)) for rule in policy) or (CacheRule(limits if limits != CacheLimits() else None),)
+    limits = _parse_limits(gc, "default")
+    return tuple(_parse_rule(lowercase_keys(rule)) for rule in policy) or (
+        CacheRule(limits if limits != CacheLimits() else None),
+    )
 
 
 def unknown_keys(builder: Any) -> list[str]:
@@ -52,7 +56,7 @@ def unknown_keys(builder: Any) -> list[str]:
     gc = next((value for key, value in builder.items() if key.lower() == "gc"), None)
     if not isinstance(gc, dict):
         return [] if gc is None else ["builder: gc: must be an object"]
-    policy = lowered(gc).get("policy")
+    policy = lowercase_keys(gc).get("policy")
     objects = [(gc, ["enabled", "policy", *(f"default{name}" for name in _LIMITS)])]
     of_rules = ["all", "filter", *(name[0].lower() + name[1:] for name in _LIMITS)]
     if isinstance(policy, list):
@@ -65,22 +69,22 @@ def unknown_keys(builder: Any) -> list[str]:
     ]
 
 
-def _rule(rule: dict[str, Any]) -> CacheRule:
+def _parse_rule(rule: dict[str, Any]) -> CacheRule:
     given, filters, unused_for_ns = rule.get("filter") or [], dict[str, list[str]](), 0
     if not isinstance(given, list):
         raise InvalidArgument('builder: gc: filter must be a list such as ["unused-for=48h"]')
     for text in map(str, given):
         name, _, value = text.replace("==", "=", 1).partition("=")
         if name in ("unused-for", "until"):
-            unused_for_ns = _duration(f"builder: gc: {name}", value)
+            unused_for_ns = _parse_duration(f"builder: gc: {name}", value)
         elif name in _FILTERS:
             filters.setdefault(name, []).extend([value] if value else [])
         else:
             raise InvalidArgument(f"builder: gc: unknown filter {name!r}; use unused-for, {', '.join(_FILTERS)}")
-    return CacheRule(_limits(rule, ""), unused_for_ns, filters)
+    return CacheRule(_parse_limits(rule, ""), unused_for_ns, filters)
 
 
-def _limits(given: dict[str, Any], prefix: str) -> CacheLimits:
+def _parse_limits(given: dict[str, Any], prefix: str) -> CacheLimits:
     def read(name: str) -> int:
         text = given.get(f"{prefix}{name.lower()}") or "0"
         found = size(str(text))
@@ -92,7 +96,7 @@ def _limits(given: dict[str, Any], prefix: str) -> CacheLimits:
     return CacheLimits(reserved=reserved, most=read("MaxUsedSpace"), free=read("MinFreeSpace"))
 
 
-def _duration(key: str, text: Any) -> int:
+def _parse_duration(key: str, text: Any) -> int:
     try:
         found = parse_duration(str(text))
     except ValueError:

@@ -21,7 +21,7 @@ def check(config: NetworkConfig) -> None:
     if config.mtu not in MTUS:
         raise InvalidArgument(f"mtu: must be from {MTUS[0]} to {MTUS[-1]}")
     for base, size in config.pools.bases6:
-        with named("default-address-pools"):
+        with name_keys_in_errors("default-address-pools"):
             make_subnet6(str(next(base.subnets(new_prefix=size))))
     if config.bridge == "none":
         return
@@ -29,27 +29,29 @@ def check(config: NetworkConfig) -> None:
         raise InvalidArgument(f"mtu: must be at least {IPV6_MTU_MIN} with ipv6")
     if config.bip:
         address = IPv4Interface(config.bip)
-        with named("bip, fixed-cidr" if config.fixed_cidr else "bip"):
+        with name_keys_in_errors("bip, fixed-cidr" if config.fixed_cidr else "bip"):
             make_subnet(str(address.network), str(address.ip), config.fixed_cidr)
         _check_gateway("default-gateway", config.default_gateway, address)
     elif not config.bridge:  # otherwise the link may have an address
-        with named("fixed-cidr" if config.fixed_cidr else "default-address-pools"):
+        with name_keys_in_errors("fixed-cidr" if config.fixed_cidr else "default-address-pools"):
             make_subnet(config.fixed_cidr or str(next(config.pools.candidates())))
         if config.fixed_cidr:
-            _check_gateway("default-gateway", config.default_gateway, _first(IPv4Network(config.fixed_cidr)))
+            _check_gateway("default-gateway", config.default_gateway, _first_address(IPv4Network(config.fixed_cidr)))
     if config.bip6:
         address6 = IPv6Interface(config.bip6)
-        with named("bip6, fixed-cidr-v6" if config.fixed_cidr_v6 else "bip6"):
+        with name_keys_in_errors("bip6, fixed-cidr-v6" if config.fixed_cidr_v6 else "bip6"):
             make_subnet6(str(address6.network), str(address6.ip), config.fixed_cidr_v6)
         _check_gateway("default-gateway-v6", config.default_gateway_v6, address6)
     elif config.fixed_cidr_v6:
-        with named("fixed-cidr-v6"):
+        with name_keys_in_errors("fixed-cidr-v6"):
             make_subnet6(config.fixed_cidr_v6)
         if not config.bridge:
-            _check_gateway("default-gateway-v6", config.default_gateway_v6, _first(IPv6Network(config.fixed_cidr_v6)))
+            _check_gateway(
+                "default-gateway-v6", config.default_gateway_v6, _first_address(IPv6Network(config.fixed_cidr_v6))
+            )
 
 
-def _first(network: IPv4Network | IPv6Network) -> IPv4Interface | IPv6Interface:
+def _first_address(network: IPv4Network | IPv6Network) -> IPv4Interface | IPv6Interface:
     return ip_interface(f"{network[1]}/{network.prefixlen}")
 
 
@@ -61,7 +63,7 @@ def _check_gateway(key: str, gateway: str, bridge: IPv4Interface | IPv6Interface
 
 
 @contextmanager
-def named(keys: str) -> Iterator[None]:
+def name_keys_in_errors(keys: str) -> Iterator[None]:
     try:
         yield
     except InvalidArgument as error:

@@ -257,7 +257,7 @@ class Builder(Foreign, frozen=True):
     """Settings of BuildKit: its cache, and the rights of builds."""
 
     def check(self, value: Any) -> None:
-        rights = lowered(lowered(value).get("entitlements"))
+        rights = lowercase_keys(lowercase_keys(value).get("entitlements"))
         if rights.get("network-host") is False:
             raise InvalidArgument(
                 f"{self.key}: entitlements: network-host: False is unsupported: a build gets the host's network if its "
@@ -265,7 +265,7 @@ class Builder(Foreign, frozen=True):
             )
 
 
-def lowered(value: Any) -> dict[str, Any]:
+def lowercase_keys(value: Any) -> dict[str, Any]:
     """An object of daemon.json by keys in lower case; dockerd takes both cases."""
     return {str(key).lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
 

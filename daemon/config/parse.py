@@ -26,7 +26,7 @@ class AddressPool(msgspec.Struct, frozen=True):
     size: int
 
 
-def _called(key: str, read: Callable[[str], object], text: Any) -> str:
+def _validate_with(key: str, read: Callable[[str], object], text: Any) -> str:
     """The text, if `read` can make something of it."""
     try:
         if text:
@@ -36,20 +36,20 @@ def _called(key: str, read: Callable[[str], object], text: Any) -> str:
     return str(text)
 
 
-def number(key: str, value: Any) -> int:
+def parse_number(key: str, value: Any) -> int:
     try:
         return int(value)
     except (TypeError, ValueError, OverflowError):
         raise InvalidArgument(f"{key}: {value!r} is not a whole number") from None
 
 
-def _at_least_one(key: str, value: Any) -> int:
-    if (found := number(key, value)) < 1:
+def _parse_positive(key: str, value: Any) -> int:
+    if (found := parse_number(key, value)) < 1:
         raise InvalidArgument(f"{key}: must be at least 1")
     return found
 
 
-def _level(text: Any) -> str:
+def _parse_level(text: Any) -> str:
     text = {"": "info", "trace": "debug", "panic": "fatal"}.get(text, text)
     if text not in LOG_LEVELS:
         raise InvalidArgument(f"log-level: {text!r} is not one of {', '.join(LOG_LEVELS)}")
@@ -62,11 +62,11 @@ def _format(text: Any) -> str:
     return str(text) or "text"
 
 
-def _path(text: Any) -> Path:
+def _parse_path(text: Any) -> Path:
     return Path(os.path.abspath(text))
 
 
-def _hosts(given: list[Any]) -> tuple[str, ...]:
+def _parse_hosts(given: list[Any]) -> tuple[str, ...]:
     """As for dockerd, an address without a scheme is one for TCP."""
     found = tuple(dict.fromkeys(host if "://" in host else f"tcp://{host}" for host in map(str, given)))
     for host in found:
@@ -74,30 +74,30 @@ def _hosts(given: list[Any]) -> tuple[str, ...]:
     return found
 
 
-def _listener(text: Any) -> str:
+def _parse_listener(text: Any) -> str:
     if text:
         split_host(f"tcp://{text}")
     return str(text)
 
 
-def _labels(given: list[Any]) -> tuple[str, ...]:
+def _parse_labels(given: list[Any]) -> tuple[str, ...]:
     for label in given:
         if "=" not in str(label):
             raise InvalidArgument(f"label: bad attribute format: {label}")
     return tuple(map(str, given))
 
 
-def _resources(given: list[Any]) -> tuple[str, ...]:
+def _parse_resources(given: list[Any]) -> tuple[str, ...]:
     found = tuple(map(str, given))
     genericresource.parse(found)
     return found
 
 
-def _pools(given: list[Any]) -> tuple[AddressPool, ...]:
-    return tuple(map(_pool, given))
+def _parse_pools(given: list[Any]) -> tuple[AddressPool, ...]:
+    return tuple(map(_parse_pool, given))
 
 
-def _pool(item: Any) -> AddressPool:
+def _parse_pool(item: Any) -> AddressPool:
     if isinstance(item, str):
         item = dict(part.partition("=")[::2] for part in item.split(","))
     try:
@@ -112,7 +112,7 @@ def _pool(item: Any) -> AddressPool:
     return AddressPool(base=str(base), size=size)
 
 
-def _subnet(key: str, family: Callable[..., object], text: Any) -> str:
+def _parse_subnet(key: str, family: Callable[..., object], text: Any) -> str:
     """Without its host bits."""
     try:
         return str(family(str(text), strict=False)) if text else ""
@@ -148,10 +148,10 @@ def _network_options(given: Any) -> dict[str, dict[str, str]]:
     return found
 
 
-def _gateways(text: Any) -> tuple[str, ...]:
+def _parse_gateways(text: Any) -> tuple[str, ...]:
     key, found = "host-gateway-ip", tuple(filter(None, str(text).split(",")))
     for address in found:
-        _called(key, ipaddress.ip_address, address)
+        _validate_with(key, ipaddress.ip_address, address)
     if len(found) > len({":" in address for address in found}):
         raise InvalidArgument(f"{key}: one IPv4 and one IPv6 address at most")
     return found
@@ -170,13 +170,15 @@ def _host_reserve(given: Any) -> int:
 
 READERS: Mapping[str, Callable[[Any], Any]] = {
     "host-reserve": _host_reserve,
-    **dict.fromkeys(("data-root", "exec-root", "pidfile", "swarm-root-ca", "tlscacert", "tlscert", "tlskey"), _path),
+    **dict.fromkeys(
+        ("data-root", "exec-root", "pidfile", "swarm-root-ca", "tlscacert", "tlscert", "tlskey"), _parse_path
+    ),
     **{
-        key: partial(_at_least_one, key)
+        key: partial(_parse_positive, key)
         for key in ("max-concurrent-downloads", "max-concurrent-uploads", "max-download-attempts")
     },
     **{
-        key: partial(_called, key, read)
+        key: partial(_validate_with, key, read)
         for key, read in (
             ("bip", ipaddress.IPv4Interface),
             ("bip6", ipaddress.IPv6Interface),
@@ -185,21 +187,21 @@ READERS: Mapping[str, Callable[[Any], Any]] = {
             ("ip", ipaddress.ip_address),
         )
     },
-    "default-address-pools": _pools,
+    "default-address-pools": _parse_pools,
     "default-network-opts": _network_options,
-    "fixed-cidr": partial(_subnet, "fixed-cidr", ipaddress.IPv4Network),
-    "fixed-cidr-v6": partial(_subnet, "fixed-cidr-v6", ipaddress.IPv6Network),
-    "host-gateway-ip": _gateways,
-    "hosts": _hosts,
-    "labels": _labels,
+    "fixed-cidr": partial(_parse_subnet, "fixed-cidr", ipaddress.IPv4Network),
+    "fixed-cidr-v6": partial(_parse_subnet, "fixed-cidr-v6", ipaddress.IPv6Network),
+    "host-gateway-ip": _parse_gateways,
+    "hosts": _parse_hosts,
+    "labels": _parse_labels,
     "log-format": _format,
-    "log-level": _level,
+    "log-level": _parse_level,
     "log-opts": _log_options,
-    "metrics-addr": _listener,
+    "metrics-addr": _parse_listener,
     "mtu": lambda mtu: mtu or 1500,
-    "node-generic-resources": _resources,
+    "node-generic-resources": _parse_resources,
     "swarm-peer-port": _peer_port,
-    "ui": _listener,
+    "ui": _parse_listener,
 }
 """By the key of the setting. Settings without a reader are kept as they are."""
 

@@ -19,7 +19,7 @@ _OF_DOCKERD: Final = ("data-root", "exec-root", "pidfile")
 """They name dockerd's own files, whose format is another."""
 
 
-def underlay(own: dict[str, Any], refusals: ConfigErrors) -> tuple[dict[str, Any], list[str]]:
+def merge_docker_settings(own: dict[str, Any], refusals: ConfigErrors) -> tuple[dict[str, Any], list[str]]:
     """Shoal's own settings over those of dockerd's file and its defaults. Also returns those without effect."""
     theirs = configfile.read(DOCKER_CONFIG_FILE, required=False, refusals=refusals)
     ignored = [key for key in _OF_DOCKERD if theirs.pop(key, None) is not None]

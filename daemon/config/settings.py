@@ -23,7 +23,7 @@ from daemon import version
 from daemon.config import configfile, defaults, gc, networking, replacedocker
 from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL, FOREIGN, Foreign, Option
-from daemon.config.parse import READERS, AddressPool, number, runtime_command
+from daemon.config.parse import READERS, AddressPool, parse_number, runtime_command
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.idmap import SAME, IdMap
@@ -144,13 +144,13 @@ def load(argv: Sequence[str]) -> Config:
     refusals = ConfigErrors()
     settings = configfile.read(path, required=path != DEFAULT_CONFIG_FILE, refusals=refusals)
     flags = {key.replace("_", "-"): value for key, value in given.items()}
-    with refusals.gathered():
+    with refusals.collect():
         if both := sorted(set(settings) & set(flags)):
             raise InvalidArgument(f"given both as a flag and in {path}: {', '.join(both)}")
     settings |= flags
     ignored: list[str] = []
     if settings.get(replacedocker.KEY, path == DEFAULT_CONFIG_FILE and replacedocker.MARKER.exists()):
-        settings, ignored = replacedocker.underlay(settings | {replacedocker.KEY: True}, refusals)
+        settings, ignored = replacedocker.merge_docker_settings(settings | {replacedocker.KEY: True}, refusals)
     config = _read(settings, refusals)
     if not config.ipv6:
         ignored += [
@@ -159,7 +159,7 @@ def load(argv: Sequence[str]) -> Config:
             if value
         ]
     config = replace(config, without_effect=(*config.without_effect, *ignored))
-    with refusals.gathered():
+    with refusals.collect():
         networking.check(network_config(config))
     refusals.raise_all()
     return config
@@ -196,17 +196,17 @@ def network_config(config: Config) -> NetworkConfig:
     )
 
 
-def only_validate(argv: Sequence[str]) -> bool:
+def is_validate_only(argv: Sequence[str]) -> bool:
     return bool(_parser().parse_args(argv).validate)
 
 
-def reloaded(present: Config, read: Config) -> tuple[Config, list[str]]:
+def merge_reloaded(present: Config, read: Config) -> tuple[Config, list[str]]:
     """After SIGHUP: the new settings, and the names of changed settings that wait for a restart."""
     changed = replace(present, **{name: getattr(read, name) for name in RELOADED})
-    return changed, differences(changed, read)
+    return changed, changed_field_names(changed, read)
 
 
-def differences(one: Config, other: Config) -> list[str]:
+def changed_field_names(one: Config, other: Config) -> list[str]:
     """The names of the fields that differ and have an effect."""
     names = (name for name in Config.__struct_fields__ if name != "without_effect")
     return [name for name in names if getattr(one, name) != getattr(other, name)]
@@ -214,7 +214,7 @@ def differences(one: Config, other: Config) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="shoald", description="Container engine and swarm node.")
-    parser.add_argument("-v", "--version", action="version", version=version.banner())
+    parser.add_argument("-v", "--version", action="version", version=version.format_banner())
     parser.add_argument("--config-file", help=f"daemon configuration file (default {DEFAULT_CONFIG_FILE})")
     parser.add_argument("--validate", action="store_const", const=True, help="validate the configuration and exit")
     for option in ALL:
@@ -246,19 +246,19 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     """The configuration from all accepted settings."""
     for option in ALL:
         if option.kind == "number":
-            refusals.read(settings, option.key, partial(number, option.key))
+            refusals.read(settings, option.key, partial(parse_number, option.key))
     idle, builder_gc = _read_builder(settings)
     image_policy = ImagePolicy()
-    with refusals.gathered():
+    with refusals.collect():
         image_policy = gc.take_image_policy(settings)
     task_logs = Limits()
-    with refusals.gathered():
+    with refusals.collect():
         task_logs = gc.take_task_log_limits(settings)
     if _turns_cdi_off(settings.get("features")):
         settings["cdi-spec-dirs"] = []
     for foreign in FOREIGN:
         if foreign.key in settings:
-            with refusals.gathered():
+            with refusals.collect():
                 foreign.check(settings.pop(foreign.key))
                 idle.append(f"{foreign.key}: {foreign.why}")
     idle += _read_exec_opts(settings)
@@ -328,13 +328,13 @@ def _read_runtimes(settings: dict[str, Any], refusals: ConfigErrors) -> None:
     for name, value in given.items():
         if name in ("crun", "runc") and value == {"path": name}:
             continue  # what these names mean without a setting
-        with refusals.gathered():
+        with refusals.collect():
             known[name] = runtime_command(name, value)
     settings["runtimes"] = known
     name = settings.get("default-runtime")
     if name is None:
         return
-    with refusals.gathered():
+    with refusals.collect():
         if "runtime" in settings:
             raise InvalidArgument("default-runtime: conflicts with runtime; set only one")
         if name not in (*given, "runc", "crun"):

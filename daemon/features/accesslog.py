@@ -14,7 +14,7 @@ from api.errors import Internal, ShoalError, Unavailable
 from api.types.accesslog import ACCESS_LOG_SERVICE, AccessEntry, AccessMessage, AccessPage, AccessQuery, AccessRequest
 from api.types.objects import Node, Service
 from base.clock import rfc3339nano
-from daemon.features.nodeservice import Nodes, NodeService, within
+from daemon.features.nodeservice import Nodes, NodeService, run_with_timeout
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class Source:
         if self._failed_s is not None and loop.time() < self._failed_s + RETRY_S:
             return ""
         try:
-            page = await within(PAGE_S, self._read(self._query))
+            page = await run_with_timeout(PAGE_S, self._read(self._query))
         except ShoalError as error:
             known, self._failed_s = self._failed_s is not None, loop.time()
             return "" if known else error.message
@@ -54,7 +54,7 @@ class Source:
         return ""
 
 
-async def merged(
+async def merge_logs(
     sources: Sequence[Source], services: Mapping[str, str], tail: int | None
 ) -> AsyncGenerator[list[AccessMessage], None]:
     """What the nodes have now, with a page of each in memory. `services`: names by id."""
@@ -71,11 +71,11 @@ async def merged(
             first = min(waiting, key=lambda source: source.entries[0].time_ns)
             ready.append((first.name, first.entries.popleft()))
         if tail is None or not any(source.more for source in sources):
-            yield [_message(node, entry, services) for node, entry in ready]
+            yield [_to_message(node, entry, services) for node, entry in ready]
             ready.clear()
 
 
-def _message(node: str, entry: AccessEntry, services: Mapping[str, str]) -> AccessMessage:
+def _to_message(node: str, entry: AccessEntry, services: Mapping[str, str]) -> AccessMessage:
     request = AccessRequest(
         time=rfc3339nano(entry.time_ns),
         service=services.get(entry.service_id, entry.service_id),
@@ -113,19 +113,19 @@ class AccessLogs:
         sources: dict[str, Source] = {}
         tail = query.tail
         while True:
-            nodes, proxies = self._proxies()
+            nodes, proxies = self._list_proxy_nodes()
             for node in proxies:
                 if node.id not in sources:
                     sources[node.id] = Source(node.shown_name, partial(self._read_node, node.id), query)
             services = {service.id: service.spec.name for service in nodes.view.all(Service)}
-            async for messages in merged([sources[node.id] for node in proxies], services, tail):
+            async for messages in merge_logs([sources[node.id] for node in proxies], services, tail):
                 yield messages
             if not follow:
                 return
             tail = None
             await asyncio.sleep(FOLLOW_S)
 
-    def _proxies(self) -> tuple[Nodes, list[Node]]:
+    def _list_proxy_nodes(self) -> tuple[Nodes, list[Node]]:
         from manager.httpproxy.routes import listeners_of  # a host without a swarm does not load the manager
 
         nodes = self._service.require_nodes()

@@ -13,7 +13,7 @@ from api.errors import ShoalError
 from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
 from api.types.objects import Node
 from base.supervise import alongside
-from daemon.features.nodeservice import Nodes, NodeService, within
+from daemon.features.nodeservice import Nodes, NodeService, run_with_timeout
 from worker.tasklogs.search import LogSearcher
 
 if TYPE_CHECKING:
@@ -47,9 +47,9 @@ class SwarmLogSearch:
         """Nodes are read as fast as the caller reads. Needs no leader. `node`: the ID of the only one to ask.
         Raises Unavailable."""
         nodes = self._service.require_nodes()
-        return self._merged(nodes, [asked for asked in nodes.view.all(Node) if node in ("", asked.id)], search)
+        return self._merge_matches(nodes, [asked for asked in nodes.view.all(Node) if node in ("", asked.id)], search)
 
-    async def _merged(
+    async def _merge_matches(
         self, nodes: Nodes, asked: list[Node], search: LogSearch
     ) -> AsyncGenerator[LogSearchMessage, None]:
         queue = asyncio.Queue[LogSearchMessage | None](QUEUED_MAX)
@@ -73,7 +73,7 @@ class SwarmLogSearch:
         self, nodes: Nodes, node: Node, search: LogSearch, queue: asyncio.Queue[LogSearchMessage | None]
     ) -> None:
         empty = LogSearchMessage(node_id=node.id, node=node.shown_name)
-        source = self._searcher.search(search) if node.id == nodes.own_id else _remote(nodes, node, search)
+        source = self._searcher.search(search) if node.id == nodes.own_id else _search_remote(nodes, node, search)
         try:
             async with aclosing(source) as found:
                 async for matches in found:
@@ -84,8 +84,8 @@ class SwarmLogSearch:
             await queue.put(replace(empty, missing=error.message))
 
 
-async def _remote(nodes: Nodes, node: Node, search: LogSearch) -> AsyncGenerator[LogMatches, None]:
+async def _search_remote(nodes: Nodes, node: Node, search: LogSearch) -> AsyncGenerator[LogMatches, None]:
     async with nodes.connect(node, LOG_SEARCH_SERVICE) as stream:
         await stream.send(search)
-        while not (matches := await within(SILENCE_S, stream.receive(LogMatches))).done:
+        while not (matches := await run_with_timeout(SILENCE_S, stream.receive(LogMatches))).done:
             yield matches

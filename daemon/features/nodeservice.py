@@ -95,7 +95,9 @@ class Nodes:
         if node.is_outdated:  # reads pass the release gate, and such a node would treat a reader as an administrator
             raise Unavailable("it runs an older release")
         async with AsyncExitStack() as stack:
-            yield await within(WAIT_S, stack.enter_async_context(self._peers.connect(address_of(node), service)))
+            yield await run_with_timeout(
+                WAIT_S, stack.enter_async_context(self._peers.connect(address_of(node), service))
+            )
 
 
 @dataclass(frozen=True)
@@ -105,7 +107,7 @@ class Responses(Generic[T]):
     results: list[tuple[Node, T]]
     failures: list[tuple[Node, str]]
 
-    def missing(self) -> list[MissingNode]:
+    def missing_nodes(self) -> list[MissingNode]:
         return [MissingNode(node=node.shown_name, reason=reason) for node, reason in self.failures]
 
 
@@ -115,7 +117,7 @@ async def ask_all(asked: Iterable[Node], ask: Callable[[Node], Awaitable[T]], li
 
     async def ask_one(node: Node) -> None:
         try:
-            responses.results.append((node, await within(limit_s, ask(node))))
+            responses.results.append((node, await run_with_timeout(limit_s, ask(node))))
         except ShoalError as error:
             responses.failures.append((node, error.message))
 
@@ -127,7 +129,7 @@ async def ask_all(asked: Iterable[Node], ask: Callable[[Node], Awaitable[T]], li
     return responses
 
 
-async def within(limit_s: float, work: Awaitable[T]) -> T:
+async def run_with_timeout(limit_s: float, work: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(limit_s):
             return await work

@@ -27,7 +27,7 @@ from base.ipc.channel import Channel
 from base.ipc.socketpairs import PairServer
 from base.supervise import OnFailure, TaskOwner
 from daemon.engine import Engine
-from daemon.metrics.families import histogram, histograms
+from daemon.metrics.families import make_histogram, make_histograms
 from daemon.metrics.swarm import swarm_metrics
 from daemon.swarm.swarm import Swarm
 from daemon.system import System
@@ -90,43 +90,43 @@ class Metrics:
     async def _serve(self, connection: socket.socket) -> None:
         line = await Channel.over(connection)
         try:
-            await line.send(await self._text())
+            await line.send(await self._render_text())
         except ConnectionError:
             pass  # the reader is gone
         finally:
             line.close()
 
-    async def _text(self) -> bytes:
+    async def _render_text(self) -> bytes:
         info = await self._system.info()
         metrics = [
             *engine_metrics(info),
             *event_metrics(self._events),
-            *self._work(),
+            *self._duration_metrics(),
             *_background_tasks(),
             *swarm_metrics(self._swarm, self._engine.networks.lag),
         ]
         if self._containers:
-            metrics += container_metrics(await self._usages())
+            metrics += container_metrics(await self._read_usages())
         self._now.metrics = metrics
         return generate_latest(self._registry)
 
-    def _work(self) -> Iterator[Metric]:
+    def _duration_metrics(self) -> Iterator[Metric]:
         """How long things take."""
         pulls, builds = self._engine.registries.pulls, self._engine.builder.builds
-        yield histograms(
+        yield make_histograms(
             "engine_daemon_container_actions_seconds",
             "The number of seconds it takes to process each container action",
             "action",
             self._actions,
         )
-        yield histograms(
+        yield make_histograms(
             "engine_daemon_image_actions_seconds",
             "The number of seconds it takes to process each image action",
             "action",
             {"pull": pulls},
         )
         networks = self._engine.networks
-        yield histograms(
+        yield make_histograms(
             "engine_daemon_network_actions_seconds",
             "The number of seconds it takes to process each network action",
             "action",
@@ -139,11 +139,11 @@ class Metrics:
         yield CounterMetricFamily(
             "engine_daemon_health_checks_failed", "The total number of failed health checks", value=checks.failed
         )
-        yield histogram("shoal_build_duration_seconds", "Build duration in seconds", builds)
+        yield make_histogram("shoal_build_duration_seconds", "Build duration in seconds", builds)
         for what, durations in (("pulls", pulls), ("builds", builds), ("starts", self._engine.containers.starts)):
             yield CounterMetricFamily(f"shoal_{what}_failed", f"The number of {what} that failed", durations.failed)
 
-    async def _usages(self) -> list[dict[str, Any]]:
+    async def _read_usages(self) -> list[dict[str, Any]]:
         """A reading of each running container."""
         limit = asyncio.Semaphore(AT_ONCE)
 

@@ -11,21 +11,21 @@ from prometheus_client.utils import floatToGoString
 from base.histogram import DurationHistogram
 
 
-def histogram(name: str, help_: str, durations: DurationHistogram) -> HistogramMetricFamily:
+def make_histogram(name: str, help_: str, durations: DurationHistogram) -> HistogramMetricFamily:
     """For a single kind of work."""
     found = HistogramMetricFamily(name, help_)
-    found.add_metric([], _buckets(durations), durations.total_s)
+    found.add_metric([], _cumulative_buckets(durations), durations.total_s)
     return found
 
 
-def histograms(name: str, help_: str, label: str, each: Mapping[str, DurationHistogram]) -> HistogramMetricFamily:
+def make_histograms(name: str, help_: str, label: str, each: Mapping[str, DurationHistogram]) -> HistogramMetricFamily:
     """Of several, by the label's value."""
     found = HistogramMetricFamily(name, help_, labels=[label])
     for value, durations in each.items():
-        found.add_metric([value], _buckets(durations), durations.total_s)
+        found.add_metric([value], _cumulative_buckets(durations), durations.total_s)
     return found
 
 
-def _buckets(durations: DurationHistogram) -> list[tuple[str, float]]:
+def _cumulative_buckets(durations: DurationHistogram) -> list[tuple[str, float]]:
     bounds = [*map(floatToGoString, durations.bounds_s), "+Inf"]
     return list(zip(bounds, accumulate(durations.counts), strict=True))

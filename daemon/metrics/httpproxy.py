@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 def http_proxy_metrics(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Metric]:
     yield from _routes(view)
-    yield from _proxies(view, usages)
+    yield from _proxy_metrics(view, usages)
 
 
 def _routes(view: View) -> Iterator[Metric]:
@@ -45,7 +45,7 @@ def _routes(view: View) -> Iterator[Metric]:
     yield from (routes, expiry, failures)
 
 
-def _proxies(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Metric]:
+def _proxy_metrics(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Metric]:
     labels = ["node_id", "node", "service"]
     up = GaugeMetricFamily("shoal_proxy_up", "Whether a node's HTTP proxy works", labels=labels[:2])
     requests = CounterMetricFamily(

@@ -10,8 +10,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from api.errors import ShoalError
 from api.types.objects import Node, Service, SwarmNetwork, TaskState
-from api.types.overview import flattened
-from daemon.metrics.families import histogram
+from api.types.overview import flatten_problems
+from daemon.metrics.families import make_histogram
 from daemon.metrics.httpproxy import http_proxy_metrics
 from daemon.metrics.volumes import volume_metrics
 from daemon.swarm.swarm import Swarm
@@ -56,11 +56,11 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "swarm_manager_leader", "Indicates if this manager node is a leader", value=int(raft.is_leader)
     )
-    yield from _raft(manager, raft)
-    yield from _dispatcher(manager.dispatcher)
-    yield from _usages(manager)
+    yield from _raft_metrics(manager, raft)
+    yield from _dispatcher_metrics(manager.dispatcher)
+    yield from _usage_metrics(manager)
     if raft.is_leader:  # an alert for each problem, and not for each manager
-        yield _problems(manager)
+        yield _problem_metric(manager)
         yield from http_proxy_metrics(manager.store.view(), manager.dispatcher.usages())
         yield from volume_metrics(manager.store.view())
     yield GaugeMetricFamily(
@@ -68,10 +68,10 @@ def swarm_metrics(swarm: Swarm, network_lag: int) -> Iterator[Metric]:
         "The Raft index of this manager's store",
         value=manager.store.view().index,
     )
-    yield from _objects(manager)
+    yield from _object_count_metrics(manager)
 
 
-def _raft(manager: Manager, raft: Status) -> Iterator[Metric]:
+def _raft_metrics(manager: Manager, raft: Status) -> Iterator[Metric]:
     metrics = manager.raft.metrics
     for name, help_, value in (
         ("term", "The current Raft term", raft.term),
@@ -81,25 +81,25 @@ def _raft(manager: Manager, raft: Status) -> Iterator[Metric]:
         yield GaugeMetricFamily(f"shoal_raft_{name}", help_, value=value)
     yield CounterMetricFamily("shoal_raft_proposals", "Raft entries proposed by this manager", value=metrics.proposals)
     yield CounterMetricFamily("shoal_raft_leader_changes", "Leader changes seen by this manager", value=metrics.leaders)
-    yield histogram("swarm_raft_transaction_latency_seconds", "Raft transaction latency", metrics.commits)
-    yield histogram("swarm_raft_snapshot_latency_seconds", "Raft snapshot create latency", metrics.snapshots)
+    yield make_histogram("swarm_raft_transaction_latency_seconds", "Raft transaction latency", metrics.commits)
+    yield make_histogram("swarm_raft_snapshot_latency_seconds", "Raft snapshot create latency", metrics.snapshots)
 
 
-def _dispatcher(dispatcher: Dispatcher) -> Iterator[Metric]:
+def _dispatcher_metrics(dispatcher: Dispatcher) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "shoal_dispatcher_sessions", "Nodes with a dispatcher session on this manager", value=dispatcher.sessions()
     )
     yield CounterMetricFamily(
         "shoal_dispatcher_assignments", "Assignment messages sent to nodes", value=dispatcher.metrics.assignments
     )
-    yield histogram(
+    yield make_histogram(
         "swarm_dispatcher_scheduling_delay_seconds",
         "Scheduling delay is the time a task takes to go from NEW to RUNNING state",
         dispatcher.metrics.delays,
     )
 
 
-def _usages(manager: Manager) -> Iterator[Metric]:
+def _usage_metrics(manager: Manager) -> Iterator[Metric]:
     """Of all nodes, on the leader alone: the others get no reports."""
     labels = ["node_id", "node"]
     cpu = GaugeMetricFamily("shoal_node_cpu_ratio", "CPU usage of a node, from 0 to 1", labels=labels)
@@ -120,17 +120,17 @@ def _usages(manager: Manager) -> Iterator[Metric]:
     yield from (cpu, memory, disk, size)
 
 
-def _problems(manager: Manager) -> Metric:
+def _problem_metric(manager: Manager) -> Metric:
     found = GaugeMetricFamily(
         "shoal_trouble", "The number of current problems, by area and object", labels=["about", "kind", "name"]
     )
-    problems = flattened(manager.problems())
+    problems = flatten_problems(manager.problems())
     for labels, count in Counter((each.about, each.kind, each.name) for each in problems).items():
         found.add_metric(labels, count)
     return found
 
 
-def _objects(manager: Manager) -> Iterator[Metric]:
+def _object_count_metrics(manager: Manager) -> Iterator[Metric]:
     view = manager.store.view()
     nodes = GaugeMetricFamily("swarm_manager_nodes", "The number of nodes", labels=["state"])
     present = Counter(node.status.state.value for node in view.all(Node))
@@ -149,8 +149,8 @@ def _objects(manager: Manager) -> Iterator[Metric]:
     for name, count in (
         ("services", len(view.all(Service))),
         ("networks", len(view.all(SwarmNetwork))),
-        ("secrets", len(view.dependencies("secret"))),
-        ("configs", len(view.dependencies("config"))),
+        ("secrets", len(view.list_dependencies("secret"))),
+        ("configs", len(view.list_dependencies("config"))),
     ):
         help_ = f"The number of {name} in the cluster object store"
         yield GaugeMetricFamily(f"swarm_manager_{name}_total", help_, value=count)

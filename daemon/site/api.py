@@ -118,7 +118,7 @@ class SiteApi:
         await repository.open()
         listed = await repository.site_snapshots()
         if body.key.strip():
-            fingerprint = await asyncio.to_thread(state.fingerprint, body.key.strip())
+            fingerprint = await asyncio.to_thread(state.fingerprint_key, body.key.strip())
             listed = snapshots.with_key(listed, fingerprint)
         return [snapshot_view(snapshot) for snapshot in listed]
 
@@ -156,7 +156,7 @@ class SiteApi:
         if self._restoring.locked():
             raise Conflict("a restore is under way on this manager. If you have just interrupted it, try again")
         async with self._restoring:
-            restore = await Restore.opened(self._manager, self._host, self._volumes, source, body)
+            restore = await Restore.open(self._manager, self._host, self._volumes, source, body)
             if body.dry_run:
                 return await restore.plan()
             return await restore.run()

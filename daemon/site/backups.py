@@ -46,7 +46,7 @@ FETCH_S: Final = 3600.0
 ERROR_MAX: Final = 1000
 
 
-async def while_leading(manager: Manager, host: Host) -> None:
+async def run_while_leading(manager: Manager, host: Host) -> None:
     """Returns when there is nothing to do for this manager. A run ends with the leadership."""
     if not _is_responsible(manager):
         return
@@ -89,7 +89,7 @@ class SiteBackups:
                 changes = Changes()
             await asyncio.sleep(LOOK_S)
 
-    def _repository(self, backup: SiteBackup) -> SiteRepository:
+    def _open_repository(self, backup: SiteBackup) -> SiteRepository:
         source = stored_repository(self._store.view(), backup.settings.location, backup.settings.credentials)
         return SiteRepository(source, self._host.cache, self._show_lock)
 
@@ -111,9 +111,9 @@ class SiteBackups:
         if cluster is None:
             return
         try:
-            listed = await self._repository(backup).site_snapshots()
+            listed = await self._open_repository(backup).site_snapshots()
         except (ShoalError, OSError) as error:  # the next backup reports that
-            log.info("failed to read the site's repository error=%s", _text(error))
+            log.info("failed to read the site's repository error=%s", _format_error(error))
             return
         if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
             await self._change(lambda stored, now: schedule.ended(stored, backup, RunResult(replaced_by=other), now))
@@ -130,7 +130,7 @@ class SiteBackups:
         try:
             result = await self._back_up(began)
         except Exception as error:  # noqa: BLE001 - every failure must end the run, and become a problem
-            result = RunResult(error=_text(error))
+            result = RunResult(error=_format_error(error))
         if result.error:
             log.warning("site backup failed error=%s", result.error)
         await self._change(lambda stored, now: schedule.ended(stored, began, result, now))
@@ -140,7 +140,7 @@ class SiteBackups:
         frozen, now, settings = self._store.copy(), self._store.clock.now_ns(), backup.settings
         view, cluster = frozen.view(), frozen.view().cluster()
         assert cluster is not None
-        repository = self._repository(backup)
+        repository = self._open_repository(backup)
         check_identity(settings.location, settings.repository_id, await repository.find())
         listed = await repository.site_snapshots()
         if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
@@ -157,13 +157,13 @@ class SiteBackups:
                 except (ShoalError, TimeoutError) as error:  # the state and the other builds are still worth a backup
                     log.warning("the site backup lacks a build id=%s error=%s", image, error)
             saved = state.SiteState(level=state.level_of(view), taken_at=now, store=frozen.snapshot(), builds=builds)
-            content = await asyncio.to_thread(state.sealed, saved, settings.key)
+            content = await asyncio.to_thread(state.encrypt_state, saved, settings.key)
             await asyncio.to_thread((directory / STATE).write_bytes, content)
             facts = SiteSnapshot(
                 id="",
                 time=now,
                 owner=cluster.id,
-                key=await asyncio.to_thread(state.fingerprint, settings.key),
+                key=await asyncio.to_thread(state.fingerprint_key, settings.key),
                 ancestors=tuple(backup.ancestors),
                 stated_term=snapshots.term_of(listed, cluster.id, backup.ancestors, backup.term),
                 services=len(services),
@@ -183,12 +183,12 @@ class SiteBackups:
                 result = result._replace(shares=share[1])
                 await repository.check(share)
         except (ShoalError, OSError) as error:
-            return result._replace(checked=True, check_error=_text(error), damaged=isinstance(error, Damaged))
+            return result._replace(checked=True, check_error=_format_error(error), damaged=isinstance(error, Damaged))
         try:
             if not missing:  # otherwise an older snapshot may have the only copy of a build
                 await repository.forget_site(cluster.id, settings.keep)
         except ShoalError as error:
-            return result._replace(checked=True, retention_error=_text(error))
+            return result._replace(checked=True, retention_error=_format_error(error))
         return result._replace(checked=True)
 
     async def _drop_lost_snapshots(self, repository: SiteRepository, backup: SiteBackup) -> None:
@@ -212,7 +212,7 @@ class SiteBackups:
     async def _check(self, repository: SiteRepository, snapshot: str, key: bytes, size: int) -> None:
         """Read the snapshot as a restore does."""
         content = await repository.sealed_state(snapshot)
-        saved, _ = await asyncio.to_thread(state.opened, content, key, self._store.clock)
+        saved, _ = await asyncio.to_thread(state.decrypt_state, content, key, self._store.clock)
         digests = {digest for build in saved.builds.values() for digest in build.layers}
         if not digests:
             return
@@ -233,5 +233,5 @@ def check_identity(location: str, expected: str, found: str | None) -> None:
         )
 
 
-def _text(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     return without_logins(message_of(error))[:ERROR_MAX]

@@ -34,7 +34,7 @@ class Site:
         self._manager = manager
         self._restoring = asyncio.Lock()
 
-    def _host(self) -> Host:
+    def _make_host(self) -> Host:
         from daemon.site.host import Host
 
         return Host(self._config.data_root, self._engine.store, self._images.source.fetch_pinned)
@@ -42,14 +42,14 @@ class Site:
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
         while True:
-            await member.until_manager()
+            await member.wait_until_manager()
             await asyncio.sleep(LOOK_S)
             manager = member.manager
             if manager is not None and manager.store.view().site_backup() is not None:
                 await asyncio.to_thread(importlib.import_module, "daemon.site.backups")
-                from daemon.site.backups import while_leading
+                from daemon.site.backups import run_while_leading
 
-                await while_leading(manager, self._host())
+                await run_while_leading(manager, self._make_host())
 
     async def api(self) -> SiteApi:
         """Raises NotInSwarm on a node that is no manager."""
@@ -57,4 +57,4 @@ class Site:
         await asyncio.to_thread(importlib.import_module, "daemon.site.api")
         from daemon.site.api import SiteApi
 
-        return SiteApi(manager, self._host(), await self._volumes.api(), self._restoring)
+        return SiteApi(manager, self._make_host(), await self._volumes.api(), self._restoring)

@@ -36,7 +36,9 @@ class SiteRepository(Restic):
     async def site_snapshots(self) -> list[SiteSnapshot]:
         """Of all swarms, the oldest first."""
         data = await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"])
-        return sorted(map(_described, decoded_output(data, list[ListedSnapshot])), key=lambda snapshot: snapshot.time)
+        return sorted(
+            map(_to_site_snapshot, decoded_output(data, list[ListedSnapshot])), key=lambda snapshot: snapshot.time
+        )
 
     async def newest_time(self, owner: str) -> int:
         """Of that swarm's snapshots, of the site or of a volume; 0 without any."""
@@ -65,7 +67,7 @@ class SiteRepository(Restic):
             await self._run(["forget", "--quiet", "--prune", "--", *snapshots])
 
 
-def _described(listed: ListedSnapshot) -> SiteSnapshot:
+def _to_site_snapshot(listed: ListedSnapshot) -> SiteSnapshot:
     pairs = [tag.partition("=")[::2] for tag in listed.tags]
     return SiteSnapshot(
         id=listed.id[:8],

@@ -81,7 +81,7 @@ class Restore:
         self._volumes = SiteVolumes(manager, volumes, old, self._successors.ids, self._source, self._owners, host.cache)
 
     @classmethod
-    async def opened(
+    async def open(
         cls, manager: Manager, host: Host, volumes: VolumeApi, source: Repository, body: SiteRestoreBody
     ) -> Restore:
         """Reads the backup's state. Raises a ShoalError for everything that prevents the restore as a whole."""
@@ -94,11 +94,11 @@ class Restore:
         if repository_id is None:
             raise InvalidArgument(f"there is no repository at {source.location}")
         wanted = begun.snapshot if begun is not None else body.snapshot
-        fingerprint = await asyncio.to_thread(state.fingerprint, key)
+        fingerprint = await asyncio.to_thread(state.fingerprint_key, key)
         listed = await repository.site_snapshots()
         snapshot = snapshots.chosen(listed, fingerprint, wanted)
         content = await repository.sealed_state(snapshot.id)
-        saved, old = await asyncio.to_thread(state.opened, content, key, manager.store.clock)
+        saved, old = await asyncio.to_thread(state.decrypt_state, content, key, manager.store.clock)
         if begun is None:
             objects.check_empty(old, new)
             data.check_survivors(old, new)
@@ -127,9 +127,9 @@ class Restore:
     def _named_ids(self) -> list[str]:
         return [successors.old_node(self._old, name).id for name in self._body.nodes]
 
-    async def _survey(self) -> None:
+    async def _survey_data(self) -> None:
         """Raises InvalidArgument if only the user can tell which of two swarms has the site's data."""
-        await self._volumes.survey(self._waiting(), self._swarms)
+        await self._volumes.survey(self._waiting_services(), self._swarms)
         newer = self._volumes.newer_elsewhere
         if newer and not self._body.snapshot and self._manager.store.view().site_restore() is None:
             raise InvalidArgument(
@@ -138,25 +138,25 @@ class Restore:
             )
 
     async def plan(self) -> SiteRestoreView:
-        await self._survey()
-        return self._view()
+        await self._survey_data()
+        return self._build_view()
 
     async def run(self) -> SiteRestoreView:
-        await self._survey()
+        await self._survey_data()
         await self._import_state()
         async with asyncio.TaskGroup() as group:
             builds = group.create_task(self._import_builds(), name="site/builds")
             group.create_task(self._volumes.restore(), name="site/volumes")
-        for service in self._waiting():
-            if not self._volumes.obstacle(service, allow_empty=self._body.allow_empty_volumes):
+        for service in self._waiting_services():
+            if not self._volumes.why_blocked(service, allow_empty=self._body.allow_empty_volumes):
                 nodes, restored = self._volumes.nodes_of(service), self._volumes.restored_for(service)
                 release = ops.ReleaseRestoredService(service_id=service.id, nodes=nodes, restored=restored)
                 await self._manager.execute(release)
         await self._manager.current_view()
         log.info("site restored snapshot=%s", self._snapshot.id)
-        return self._view(builds.result())
+        return self._build_view(builds.result())
 
-    def _waiting(self) -> list[Service]:
+    def _waiting_services(self) -> list[Service]:
         """As in the old swarm. A service that has been released may have written, so its data is never replaced."""
         new, services = self._manager.store.view(), contents.restored_services(self._old)
         begun = new.site_restore()
@@ -194,7 +194,7 @@ class Restore:
         rows: list[tuple[str, bytes]] = []
         for group in list(objects.groups(self._old, new, self._successors, manager.store.clock.now_ns())):
             added = [(TABLE_OF[type(item)].name, encode(item)) for item in group]
-            if rows and not _fit(rows + added):
+            if rows and not _fits_in_transaction(rows + added):
                 await manager.execute(ops.ImportSiteObjects(objects=rows))
                 rows = []
             rows += [row for row in added if row not in rows]  # two services may share a set
@@ -222,11 +222,11 @@ class Restore:
             errors.append(message_of(error))
         return errors[0] if errors else ""
 
-    def _view(self, build_error: str = "") -> SiteRestoreView:
+    def _build_view(self, build_error: str = "") -> SiteRestoreView:
         old, new = self._old, self._manager.store.view()
         services, blocked = contents.restored_services(old), {}
-        for service in self._waiting():
-            if reason := self._volumes.obstacle(service, allow_empty=self._body.allow_empty_volumes):
+        for service in self._waiting_services():
+            if reason := self._volumes.why_blocked(service, allow_empty=self._body.allow_empty_volumes):
                 blocked[service.spec.name] = reason
         for service in services:
             present = new.get(Service, service.id)
@@ -255,5 +255,5 @@ def _pin(old: View, service: Service) -> object:
     return contents.proven_spec(old, service).task_template.pinned_image
 
 
-def _fit(rows: Sequence[tuple[str, bytes]]) -> bool:
+def _fits_in_transaction(rows: Sequence[tuple[str, bytes]]) -> bool:
     return len(rows) <= ACTIONS_MAX and sum(len(content) for _, content in rows) <= ACTIONS_BYTES

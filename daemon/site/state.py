@@ -45,12 +45,12 @@ def level_of(view: View) -> int:
     return max(highest_need(view).level, OLDEST_LEVEL)
 
 
-def sealed(state: SiteState, key: bytes) -> bytes:
+def encrypt_state(state: SiteState, key: bytes) -> bytes:
     """Blocks."""
     return sealing.seal(MAGIC, msgspec.msgpack.encode(state), key)
 
 
-def opened(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
+def decrypt_state(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
     """Blocks. Raises InvalidArgument for a wrong key or damage, and NotSupported for data of a later release."""
     try:
         state = msgspec.msgpack.decode(sealing.unseal(MAGIC, content, key), type=SiteState)
@@ -65,6 +65,6 @@ def opened(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
     return state, store.view()
 
 
-def fingerprint(key: bytes) -> str:
+def fingerprint_key(key: bytes) -> str:
     """Names the key in a snapshot's tags. A guess costs as much to test against it as against the state. Blocks."""
     return sealing.derived_key(key, _FINGERPRINT_SALT)[:8].hex()

@@ -78,7 +78,7 @@ class SiteVolumes:
         names = {service.spec.name for service in waiting}
         new = await self._manager.current_view()
         users = {member.service for members in data.places(self._old).values() for member in members}
-        snapshots, errors = await self._snapshots(users if names else set())
+        snapshots, errors = await self._snapshots_by_service(users if names else set())
         pieces = {}
         present = {
             member
@@ -106,7 +106,10 @@ class SiteVolumes:
                 item.state = PRESENT
             elif item.place.is_directory and piece.source is not None:
                 # It has a backup, so --allow-empty-volumes for another service must not start this one empty.
-                item.state, item.message = FAILED, _fetching(piece, piece.source, new.node_name(item.node_id))
+                item.state, item.message = (
+                    FAILED,
+                    _describe_manual_restore(piece, piece.source, new.node_name(item.node_id)),
+                )
             elif piece.source is not None:
                 # Not from a replica that the user has scaled away since the first attempt, if another has a snapshot.
                 own = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
@@ -122,10 +125,12 @@ class SiteVolumes:
             elif other := data.other_data_of(self._old, item.place, item.members, snapshots, self._owners):
                 item.message = _describe_other_data(other)
         needed = {item.place for item in self._items if item.state != PRESENT}
-        self.newer_elsewhere = list(self._newer(needed, snapshots, swarms))
+        self.newer_elsewhere = list(self._find_newer_data(needed, snapshots, swarms))
         self._check_room(new)
 
-    def _newer(self, needed: Collection[NodePlace], snapshots: Snapshots, swarms: Collection[str]) -> Iterator[str]:
+    def _find_newer_data(
+        self, needed: Collection[NodePlace], snapshots: Snapshots, swarms: Collection[str]
+    ) -> Iterator[str]:
         # Only names count here: a swarm that was restored without its data has other volumes than the one before it.
         by_name = {name: [replace(snapshot, origins={}) for snapshot in listed] for name, listed in snapshots.items()}
         pieces = coverage.of_data(self._old, by_name, self._owners)
@@ -163,7 +168,7 @@ class SiteVolumes:
                     f"after this restore run shoal scale {item.members[0].service}={nodes}"
                 )
 
-    async def _snapshots(self, names: set[str]) -> tuple[dict[str, list[Snapshot]], dict[str, str]]:
+    async def _snapshots_by_service(self, names: set[str]) -> tuple[dict[str, list[Snapshot]], dict[str, str]]:
         """By service name: the snapshots in its repository, or why that cannot be read."""
         listed: dict[Repository, list[Snapshot] | ShoalError] = {}
         snapshots, errors = {}, {}
@@ -176,7 +181,7 @@ class SiteVolumes:
             if repository is None:
                 continue
             if repository not in listed:
-                listed[repository] = await self._listed(repository)
+                listed[repository] = await self._list_snapshots(repository)
             result = listed[repository]
             if isinstance(result, ShoalError):
                 errors[name] = result.message
@@ -184,7 +189,7 @@ class SiteVolumes:
                 snapshots[name], self._repositories[name] = result, repository
         return snapshots, errors
 
-    async def _listed(self, repository: Repository) -> list[Snapshot] | ShoalError:
+    async def _list_snapshots(self, repository: Repository) -> list[Snapshot] | ShoalError:
         try:
             restic = SiteRepository(repository, self._cache)
             if repository != self._site:
@@ -209,11 +214,11 @@ class SiteVolumes:
         """Node and name of the volumes and directories with files: a user has copied them, or the host has survived."""
         if not self._items:
             return set()
-        volumes = (await self._api.volumes("", sizes=False)).volumes
+        volumes = (await self._api.list_volumes("", sizes=False)).volumes
         found = {(row.node_id, row.name) for row in volumes if not row.empty and not row.current}
         paths = sorted({item.place.name for item in self._items if item.place.is_directory})
         for start in range(0, len(paths), PATHS_MAX):
-            rows = (await self._api.directories(PathsBody(paths=paths[start : start + PATHS_MAX]))).volumes
+            rows = (await self._api.list_directories(PathsBody(paths=paths[start : start + PATHS_MAX]))).volumes
             found |= {(row.node_id, row.name) for row in rows}
         return found
 
@@ -250,7 +255,7 @@ class SiteVolumes:
         body = BackupBody(
             name=source.member.service,
             slot=source.member.slot,
-            node=self._target(volume_set, items[0].node_id),
+            node=self._choose_target(volume_set, items[0].node_id),
             repository=repository.location,
             credentials=repository.credentials,
             volumes=[item.place.name for item in missing],
@@ -270,7 +275,7 @@ class SiteVolumes:
             item.state, item.node_id = PRESENT, current.node_id
         return current is not None
 
-    def _target(self, volume_set: VolumeSet | None, successor: str) -> str:
+    def _choose_target(self, volume_set: VolumeSet | None, successor: str) -> str:
         """The node that has the set's other volumes, or the successor, unless the service cannot run there."""
         if volume_set is None:
             return successor
@@ -308,7 +313,7 @@ class SiteVolumes:
                 found.setdefault(item.source.snapshot.id, []).append(item.place.name)
         return found
 
-    def obstacle(self, service: Service, *, allow_empty: bool) -> str:
+    def why_blocked(self, service: Service, *, allow_empty: bool) -> str:
         """Why the service must not start. Nothing lets it start empty while its data may be in a repository."""
         items = self._items_of(service)
         for item in items:
@@ -354,7 +359,7 @@ def _describe_other_data(source: Source) -> str:
     return f"only an earlier volume with this name has a backup, which {command} restores"
 
 
-def _fetching(piece: Piece, source: Source, node: str) -> str:
+def _describe_manual_restore(piece: Piece, source: Source, node: str) -> str:
     """How a user gets a directory back. A restore writes to no path of a host."""
     names = [coverage.name_in_snapshots(use) for use in piece.uses if use.member == source.member]
     name = next(name for name in names if name in source.snapshot.volumes)

@@ -49,7 +49,7 @@ class Interfaces(dict[str, str]):
         ipv4, ipv6 = self.get(name, ""), next(iter(self.ipv6.get(name, ())), "")
         return (ipv6 or ipv4) if self.prefers_ipv6 else (ipv4 or ipv6)
 
-    def towards(self, remotes: Sequence[str]) -> Interfaces:
+    def with_route_to(self, remotes: Sequence[str]) -> Interfaces:
         """For a node that joins through these managers."""
         made = Interfaces(self)
         made.bridges, made.ipv6 = self.bridges, self.ipv6
@@ -64,11 +64,14 @@ class Interfaces(dict[str, str]):
         """The interfaces that may be chosen for a user who names none. A bridge is a candidate only on a host whose
         addresses are all on bridges, and never if it was made for containers. IPv6 addresses count on a host without
         IPv4."""
-        ipv4, ipv6 = self._real(self), self._real({name: found[0] for name, found in self.ipv6.items()})
+        ipv4, ipv6 = (
+            self._without_own_interfaces(self),
+            self._without_own_interfaces({name: found[0] for name, found in self.ipv6.items()}),
+        )
         real = (ipv6 or ipv4) if self.prefers_ipv6 else (ipv4 or ipv6)
         return {name: address for name, address in real.items() if name not in self.bridges} or real
 
-    def _real(self, known: Mapping[str, str]) -> dict[str, str]:
+    def _without_own_interfaces(self, known: Mapping[str, str]) -> dict[str, str]:
         return {
             name: address
             for name, address in known.items()
@@ -82,13 +85,13 @@ def interface_addresses() -> Interfaces:
     for _, name in socket.if_nameindex():
         if (own := address_of(name)) is not None:
             found[name] = str(own.ip)
-    found.ipv6 = _ipv6(IF_INET6.read_text() if IF_INET6.exists() else "")
+    found.ipv6 = _parse_ipv6_addresses(IF_INET6.read_text() if IF_INET6.exists() else "")
     names = (*found, *found.ipv6)
     found.bridges = frozenset(name for name in names if Path(f"/sys/class/net/{name}/bridge").exists())
     return found
 
 
-def _ipv6(text: str) -> dict[str, tuple[str, ...]]:
+def _parse_ipv6_addresses(text: str) -> dict[str, tuple[str, ...]]:
     """From the lines of /proc/net/if_inet6, without addresses for a link, temporary and unusable ones."""
     found: dict[str, tuple[str, ...]] = {}
     for line in text.splitlines():
@@ -116,7 +119,7 @@ def resolve_advertise(text: str, default: str, listen: str, interfaces: Interfac
             host, port = _split(given, "AdvertiseAddr", listen_port)
             address = _to_address(host, interfaces, "AdvertiseAddr")
             if ipaddress.ip_address(address).is_unspecified:
-                raise _neither("AdvertiseAddr", _ADVERTISED)
+                raise _invalid_address_error("AdvertiseAddr", _ADVERTISED)
             return joined(address, port)
     if not ipaddress.ip_address(listen_host).is_unspecified:
         return listen
@@ -148,7 +151,7 @@ def resolve_remote(text: str) -> str:
     return joined(*_split(text, "RemoteAddrs"))
 
 
-def still_there(address: str, interfaces: Interfaces) -> bool:
+def can_listen_on(address: str, interfaces: Interfaces) -> bool:
     """Whether this host can listen on the address part of `host:port`."""
     host, _ = _split(address, "ListenAddr")
     known = ipaddress.ip_address(host)
@@ -183,7 +186,7 @@ def is_literal(text: str) -> bool:
     return True
 
 
-def addressed(
+def choose_addresses(
     listen: str,
     advertise: str,
     default: str,
@@ -201,9 +204,9 @@ def addressed(
         remotes: the managers' addresses.
         present: the node's present addresses. The advertised address stays, unless the user names a new address.
     """
-    interfaces = interfaces.towards(remotes)
+    interfaces = interfaces.with_route_to(remotes)
     bound = resolve_listen(listen, interfaces)
-    if present is not None and not advertise and still_there(present.advertise_addr, interfaces):
+    if present is not None and not advertise and can_listen_on(present.advertise_addr, interfaces):
         advertised, advertise = present.advertise_addr, present.requested_advertise
     else:
         advertised = resolve_advertise(advertise, default, bound, interfaces)
@@ -215,13 +218,13 @@ def addressed(
         remote_managers=list(remotes),
         requested_listen=listen,
         requested_advertise=advertise,
-        advertise_local=still_there(advertised, interfaces),
+        advertise_local=can_listen_on(advertised, interfaces),
         default_advertise=default,
         data_path_addr=resolve_data_path(path, interfaces) or (present.data_path_addr if present is not None else ""),
     )
 
 
-def readdressed(state: NodeState, default: str, interfaces: Interfaces) -> NodeState:
+def refresh_addresses(state: NodeState, default: str, interfaces: Interfaces) -> NodeState:
     """The node's addresses at a new start.
 
     The node has moved if the operator has changed the default address since the last start, or if the advertised
@@ -235,7 +238,7 @@ def readdressed(state: NodeState, default: str, interfaces: Interfaces) -> NodeS
         if state.requested_listen and not is_literal(state.requested_listen):
             bound = resolve_listen(state.requested_listen, interfaces)
         anywhere = joined("0.0.0.0", split(bound)[1])
-        if moved or (local and not still_there(state.advertise_addr, interfaces)):
+        if moved or (local and not can_listen_on(state.advertise_addr, interfaces)):
             advertised = resolve_advertise("", default, anywhere, interfaces)
         elif state.requested_advertise and not is_literal(state.requested_advertise):
             advertised = resolve_advertise(state.requested_advertise, default, bound, interfaces)
@@ -244,7 +247,7 @@ def readdressed(state: NodeState, default: str, interfaces: Interfaces) -> NodeS
     except InvalidArgument as error:
         log.warning("failed to look up the node's address again reason=%s", error)
         return state
-    if advertised != state.advertise_addr and not still_there(bound, interfaces):
+    if advertised != state.advertise_addr and not can_listen_on(bound, interfaces):
         bound = joined(host_of(advertised), split(bound)[1])
     return msgspec.structs.replace(
         state, listen_addr=bound, advertise_addr=advertised, default_advertise=default or state.default_advertise
@@ -254,7 +257,7 @@ def readdressed(state: NodeState, default: str, interfaces: Interfaces) -> NodeS
 def _split(text: str, field: str, default_port: str = str(SWARM_PORT)) -> tuple[str, str]:
     host, port = split(text, default_port)
     if not host or "[" in host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise _neither(field, f"{text!r} is not an IP address or interface with an optional port")
+        raise _invalid_address_error(field, f"{text!r} is not an IP address or interface with an optional port")
     return host, port
 
 
@@ -265,14 +268,14 @@ def _to_address(host: str, interfaces: Interfaces, field: str) -> str:
         pass
     else:
         if address.is_link_local and address.version == 6:
-            raise _neither(field, f"{host!r} is a link-local address")
+            raise _invalid_address_error(field, f"{host!r} is a link-local address")
         return str(address)
     if found := interfaces.address(host):
         return found
-    raise _neither(field, f"{host!r} is neither an IP address nor an interface with one")
+    raise _invalid_address_error(field, f"{host!r} is neither an IP address nor an interface with one")
 
 
-def _neither(field: str, why: str) -> InvalidArgument:
+def _invalid_address_error(field: str, why: str) -> InvalidArgument:
     """With Docker's words where it has some."""
     words = {
         "ListenAddr": "listen address must be an IP address or network interface (with optional port number)",

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 RETRY_S = 0.5
 
 
-async def _until_current(manager: Manager) -> None:
+async def _wait_until_current(manager: Manager) -> None:
     """After a restart the store shows an earlier state for a while, and with it an unlock key that may be gone."""
     while True:
         try:
@@ -42,7 +42,7 @@ class Autolock:
     async def follow(self, manager: Manager, ready: asyncio.Event) -> None:
         """Lock and unlock with the swarm, from the manager's start until cancelled."""
         await ready.wait()
-        await _until_current(manager)
+        await _wait_until_current(manager)
         async with manager.store.watch(("clusters",)) as watch:
             while True:
                 cluster = manager.store.view().cluster()

@@ -16,15 +16,15 @@ def clock_fault(now_ns: int, issued_ns: int, session_error: str) -> str:
         session_error: why the node has no session with a manager; empty if it has one.
     """
     if now_ns < issued_ns - BACKDATE_NS:
-        finding = f"is behind: the node's certificate was issued at {_time(issued_ns)} and is not valid yet"
+        finding = f"is behind: the node's certificate was issued at {_format_time(issued_ns)} and is not valid yet"
     elif "certificate is not yet valid" in session_error:
         finding = "is behind, or a manager's is ahead: the manager's certificate is not valid yet"
     elif "certificate has expired" in session_error:
         finding = "may be ahead: by it, the manager's certificate has expired"
     else:
         return ""
-    return f"this host's clock ({_time(now_ns)}) {finding}. {SET_CLOCK}"
+    return f"this host's clock ({_format_time(now_ns)}) {finding}. {SET_CLOCK}"
 
 
-def _time(time_ns: int) -> str:
+def _format_time(time_ns: int) -> str:
     return rfc3339nano(time_ns - time_ns % 1_000_000_000)

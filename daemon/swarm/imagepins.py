@@ -63,7 +63,7 @@ class ImagePins:
         image, own_id = spec.task_template.container_spec.image, self._member.identity.node_id
         name, current = local_images.parsed(image), _pin_of(before, image)
         if local and not read_back and (chosen := spec.task_template.container_spec.labels.get(IMAGE_ID_LABEL)):
-            build: PinnedImage | None = self._chosen(image, chosen)
+            build: PinnedImage | None = self._pin_chosen_build(image, chosen)
         else:
             build = local_images.local_build(self._store.index, image, own_id)
         is_edit = read_back and not local and current is not None
@@ -91,13 +91,13 @@ class ImagePins:
         if pin is None:
             return pins.with_pin(spec, None), []
         login = auth or _stored_login(before, name)
-        if pin.name and name is not None and ask_registry and await self._in_registry(name, login):
+        if pin.name and name is not None and ask_registry and await self._is_in_registry(name, login):
             warning = f"image {image} is in a registry, so tasks run the registry's image and not the local build. "
-            differs = pin != current and await self._differs(name, login, pin)
+            differs = pin != current and await self._differs_from_registry(name, login, pin)
             return pins.with_pin(spec, None), [warning + "Push the build, or give it another name"] if differs else []
         return pins.with_pin(spec, pin), []
 
-    def _chosen(self, image: str, chosen: str) -> PinnedImage:
+    def _pin_chosen_build(self, image: str, chosen: str) -> PinnedImage:
         """A rollback names a build that may be on other nodes only, and whose platforms only its old pin knows."""
         index, manager, name = self._store.index, self._member.manager, local_images.parsed(image)
         is_newest = index.references.get(str(name)) == chosen
@@ -134,7 +134,7 @@ class ImagePins:
         record = index.images[image_id]
         return not record.for_tasks and record.tagged_ns > current.named_at
 
-    async def _in_registry(self, name: Reference, auth: str) -> bool:
+    async def _is_in_registry(self, name: Reference, auth: str) -> bool:
         if os.environ.get(PREFER_LOCAL) == "1":
             return False
         try:
@@ -143,7 +143,7 @@ class ImagePins:
         except TimeoutError:
             return False
 
-    async def _differs(self, name: Reference, auth: str, build: PinnedImage) -> bool:
+    async def _differs_from_registry(self, name: Reference, auth: str, build: PinnedImage) -> bool:
         """Whether the registry's image is known to be another one. A loaded image is often the registry's own."""
         try:
             async with asyncio.timeout(REGISTRY_S):
@@ -152,7 +152,7 @@ class ImagePins:
             return False
         return config != self._store.index.configs.get(build.id)
 
-    async def stored(self, spec: ServiceSpec) -> None:
+    async def on_spec_stored(self, spec: ServiceSpec) -> None:
         pin, manager = spec.task_template.pinned_image, self._member.manager
         if pin is None or manager is None:
             return
@@ -161,8 +161,8 @@ class ImagePins:
             record = self._store.index.images.get(each)
             if record is not None and not record.for_tasks:
                 await self._store.amend(each, pinned_as=tuple(dict.fromkeys([*record.pinned_as, pin.name])))
-        nodes = placement.available(manager.store.view())
-        keepers = placement.keepers(pin, nodes)
+        nodes = placement.available_nodes(manager.store.view())
+        keepers = placement.choose_keepers(pin, nodes)
         for node in nodes:
             if node.id in keepers and node.id != own_id:
                 self._owner.spawn(self._notify(address_of(node)), name="notify")

@@ -30,7 +30,7 @@ class SwarmImages:
         self.source = TaskImageSource(engine.store, engine.registries, pull_from_peers=config.pull_from_peers)
         self._replication = Replication(engine.store, self.source)
         self._pins: ImagePinner | None = None
-        engine.store.needed_by_services = self._pinned
+        engine.store.needed_by_services = self._pinned_images
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
@@ -58,13 +58,13 @@ class SwarmImages:
             raise Unavailable("this manager is starting or stopping; try again in a moment")
         return await self._pins.pin(spec, before, auth, local=local, read_back=read_back, scaling=scaling)
 
-    async def stored(self, spec: ServiceSpec) -> None:
+    async def on_spec_stored(self, spec: ServiceSpec) -> None:
         if self._pins is not None:
-            await self._pins.stored(spec)
+            await self._pins.on_spec_stored(spec)
 
-    async def needed(self) -> Collection[str]:
+    async def needed_images(self) -> Collection[str]:
         """As `Replication.needed`; outside of a swarm, no image is needed."""
         return await self._replication.needed() if is_member(self._directory) else ()
 
-    async def _pinned(self) -> Collection[str]:
+    async def _pinned_images(self) -> Collection[str]:
         return await self._replication.pinned() if is_member(self._directory) else ()

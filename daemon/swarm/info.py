@@ -23,13 +23,13 @@ def swarm_info(member: SwarmMember, state: str, error: str) -> SwarmInfo:
     if member.manager is not None:
         info.control_available = True
         info.nodes, info.managers = member.manager.counts()
-        info.warnings = risks(info.managers) or msgspec.UNSET
+        info.warnings = warn_about_manager_count(info.managers) or msgspec.UNSET
         cluster = member.manager.store.view().cluster()
         info.cluster = cluster_info(cluster, signers(cluster)) if cluster is not None else None
     return info
 
 
-def risks(managers: int) -> list[str]:
+def warn_about_manager_count(managers: int) -> list[str]:
     """The warnings of `docker info` about the number of managers."""
     if managers == 2:
         return [

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from api.errors import Conflict, Internal, InvalidArgument, NotInSwarm, ShoalError, Unauthorized, Unavailable
 from api.rpc.swarm_methods import DISPATCHER_ATTACH, DISPATCHER_DETACH
-from api.rules.pools import chosen
+from api.rules.pools import parse_pool_settings
 from api.server.backends import NOT_A_MANAGER, WORKER_NOT_A_MANAGER
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.dispatch import AttachRequest, AttachResponse, DetachRequest
@@ -30,13 +30,13 @@ from ca.certificates import read_root
 from ca.identity import Identity
 from daemon.config.settings import Config
 from daemon.swarm import state as files
-from daemon.swarm.addresses import addressed, interface_addresses, resolve_remote
+from daemon.swarm.addresses import choose_addresses, interface_addresses, resolve_remote
 from daemon.swarm.info import swarm_info
 from daemon.swarm.node import MemberService, SwarmMember
-from daemon.swarm.restore import completed, found_again
+from daemon.swarm.restore import found_again, was_completed
 from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
-from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, shown, step
+from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, next_phase, to_local_node_state
 from manager.cluster import logarchive
 from manager.cluster.bootstrap import init_cluster
 from manager.cluster.recovery import force_new_cluster
@@ -114,16 +114,16 @@ class Membership:
         """Return to this node's swarm. A manager waits for its role, which needs no other node, so that its first
         client is not told to found a swarm. `docker info` shows failures."""
         self._sealer = KeySealer(self._directory / "certificates")
-        if files.half_made(self._directory) and not completed(self._directory, self._sealer):
+        if files.is_half_made(self._directory) and not was_completed(self._directory, self._sealer):
             log.info("removing the state of an incomplete join or leave")
-            self._wipe()
+            self._wipe_state()
         if not files.holds_anything(self._directory):
             return
         try:
             returning = await self._take_up()
         except Unauthorized:
             log.warning("this manager is locked: it waits for `docker swarm unlock`")
-            self._happened(Event.FILES_LOCKED)
+            self._apply_event(Event.FILES_LOCKED)
         except (ShoalError, OSError, ValueError) as error:
             self._give_up(error)
         else:
@@ -137,11 +137,11 @@ class Membership:
 
     def _give_up(self, reason: Exception) -> None:
         """Nothing is removed: the user can put back the file, or a backup."""
-        self._happened(Event.FILES_LOST, LOST.format(reason))
+        self._apply_event(Event.FILES_LOST, LOST.format(reason))
         log.error("failed to rejoin the swarm: %s", self._error)
 
     def _resume(self, state: NodeState, identity: Identity) -> asyncio.Task[None]:
-        self._happened(Event.RETURN)
+        self._apply_event(Event.RETURN)
         self._member = self._make(state, identity)
         return self._owner.spawn(self._come_back(self._member), name="come-back")
 
@@ -151,13 +151,13 @@ class Membership:
                 return  # the user has left the swarm meanwhile
             try:
                 await member.start(again=True)
-                self._happened(Event.STARTED)
+                self._apply_event(Event.STARTED)
             except (ShoalError, OSError) as error:
                 log.error("failed to start as a swarm node error=%s", error)
-                self._happened(Event.FAILED, str(error))
+                self._apply_event(Event.FAILED, str(error))
 
-    def _happened(self, event: Event, error: str = "") -> None:
-        self._phase, self._error = step(self._phase, event), error
+    def _apply_event(self, event: Event, error: str = "") -> None:
+        self._phase, self._error = next_phase(self._phase, event), error
 
     async def announce_stop(self, *, host_ends: bool) -> None:
         if self._member is not None:
@@ -208,13 +208,13 @@ class Membership:
 
     async def attach(self, request: AttachRequest) -> AttachResponse:
         """Attach a standalone container of this node to one of the swarm's networks."""
-        return await self._agent().ask(DISPATCHER_ATTACH, request)
+        return await self._get_agent().ask(DISPATCHER_ATTACH, request)
 
     async def detach(self, ids: Sequence[str]) -> None:
         """Release such attachments."""
-        await self._agent().ask(DISPATCHER_DETACH, DetachRequest(ids=list(ids)))
+        await self._get_agent().ask(DISPATCHER_DETACH, DetachRequest(ids=list(ids)))
 
-    def _agent(self) -> Agent:
+    def _get_agent(self) -> Agent:
         if self._member is None:
             raise NotInSwarm(NOT_IN_SWARM)
         return self._member.agent
@@ -226,19 +226,19 @@ class Membership:
                 member = await self._force_new_cluster(self._member, request)
             else:
                 self._require(Event.ENTER)
-                member = await self._found(request)
+                member = await self._create_swarm(request)
         try:
             await member.wait_ready(OWN_MANAGER_S)
             if member.manager is not None:
-                await member.manager.settled()
+                await member.manager.wait_until_settled()
         except Unavailable as error:  # the swarm exists all the same, and `docker info` shows the fault
             log.warning("this node cannot reach its own manager reason=%s", error)
         return member.identity.node_id
 
-    async def _found(self, request: SwarmInit) -> SwarmMember:
-        wire = chosen(request.default_addr_pool or (), request.subnet_size, request.data_path_port)
-        availability = _availability(request.availability)
-        state = self._addresses(request, path=request.data_path_addr)
+    async def _create_swarm(self, request: SwarmInit) -> SwarmMember:
+        wire = parse_pool_settings(request.default_addr_pool or (), request.subnet_size, request.data_path_port)
+        availability = _availability_or_default(request.availability)
+        state = self._choose_own_addresses(request, path=request.data_path_addr)
         root = read_root(self._config.swarm_root_ca) if self._config.swarm_root_ca is not None else None
         founding = init_cluster(request.spec, state.advertise_addr, self._clock, root, wire, availability)
         return await self._enter(self._make(state, founding.identity), lambda member: member.start(founding))
@@ -247,7 +247,7 @@ class Membership:
         """Make this manager the swarm's only manager. Nodes, services and networks stay as the manager knows them."""
         if member.identity.role != "manager":
             raise NotInSwarm(WORKER_NOT_A_MANAGER)
-        state = self._addresses(request, present=member.state)
+        state = self._choose_own_addresses(request, present=member.state)
         known = {*member.state.remote_managers, *(addr for _, addr in member.remote_managers())}
         known.add(member.state.moved_from or member.state.advertise_addr)
         if member.manager is not None and (rival := member.manager.rival_addr()):
@@ -268,7 +268,7 @@ class Membership:
             raise
         fresh.commit()
         self._member = fresh
-        self._happened(Event.FORCED_NEW_CLUSTER)
+        self._apply_event(Event.FORCED_NEW_CLUSTER)
         return fresh
 
     async def join(self, request: SwarmJoin) -> None:
@@ -283,13 +283,13 @@ class Membership:
             remotes = [resolve_remote(addr) for addr in request.remote_addrs]
             if not remotes:
                 raise InvalidArgument("RemoteAddrs: the address of at least one manager is required")
-            availability = _availability(request.availability)
-            state = self._addresses(request, path=request.data_path_addr, remotes=remotes)
+            availability = _availability_or_default(request.availability)
+            state = self._choose_own_addresses(request, path=request.data_path_addr, remotes=remotes)
             identity = await self._obtain(remotes, request.join_token, availability)
             member = await self._enter(self._make(state, identity), lambda member: member.start())
         await member.wait_ready()
         if member.manager is not None:
-            await member.manager.settled()
+            await member.manager.wait_until_settled()
 
     async def leave(self, *, force: bool) -> None:
         """Leave the swarm, and remove the containers of the swarm's tasks from this node."""
@@ -306,20 +306,20 @@ class Membership:
                 self._member = None
             elif not force:
                 raise Unavailable(LOCKED_LEAVE if self._phase is Phase.LOCKED else self._error)
-            self._happened(Event.LEAVE)
-            self._wipe()
+            self._apply_event(Event.LEAVE)
+            self._wipe_state()
             await self._remove_tasks()
 
     def _require(self, request: Event) -> None:
         """Raises NotInSwarm when the request does not fit the phase."""
-        step(self._phase, request)
+        next_phase(self._phase, request)
 
     def info(self) -> SwarmInfo:
         """The Swarm part of `docker info`."""
         if self._member is None:
-            return SwarmInfo(local_node_state=shown(self._phase), error=self._error)
+            return SwarmInfo(local_node_state=to_local_node_state(self._phase), error=self._error)
         awaited = self._phase is Phase.ENTERED and not self._member.ready
-        state = shown(self._phase, awaited=awaited, lost_log=self._member.lost_log)
+        state = to_local_node_state(self._phase, awaited=awaited, lost_log=self._member.lost_log)
         fault = self._member.problem if awaited else self._member.fault or self._member.session_fault
         return swarm_info(self._member, state, self._error or fault)
 
@@ -340,7 +340,7 @@ class Membership:
             self._config.swarm_peer_port,
         )
 
-    def _addresses(
+    def _choose_own_addresses(
         self,
         request: SwarmInit | SwarmJoin,
         *,
@@ -348,24 +348,24 @@ class Membership:
         remotes: Sequence[str] = (),
         present: NodeState | None = None,
     ) -> NodeState:
-        """As `addressed`, on this host."""
+        """As `choose_addresses`, on this host."""
         requested, default = (request.listen_addr, request.advertise_addr), self._config.swarm_default_advertise_addr
-        return addressed(*requested, default, interface_addresses(), path=path, remotes=remotes, present=present)
+        return choose_addresses(*requested, default, interface_addresses(), path=path, remotes=remotes, present=present)
 
     async def _enter(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
-        self._wipe()
+        self._wipe_state()
         files.begin(self._directory)
-        self._happened(Event.ENTER)
+        self._apply_event(Event.ENTER)
         try:
             await start(member)
             member.commit()
         except BaseException:
             await member.stop()
-            self._happened(Event.FAILED)
-            self._wipe(keep_logs=False)  # this attempt made the log, and no client was ever answered from it
+            self._apply_event(Event.FAILED)
+            self._wipe_state(keep_logs=False)  # this attempt made the log, and no client was ever answered from it
             raise
         self._member = member
-        self._happened(Event.STARTED)
+        self._apply_event(Event.STARTED)
         return member
 
     async def _obtain(self, remotes: list[str], token: str, availability: str) -> Identity:
@@ -382,13 +382,13 @@ class Membership:
         if others and member.manager is not None and not member.agent.identity_holder:  # a clone leaves only itself
             try:
                 async with asyncio.timeout(LEAVE_S):
-                    await _resigned(member.manager)
+                    await _resign_leadership(member.manager)
             except (ShoalError, TimeoutError) as error:
                 log.warning(
                     "left the swarm without confirmation from the other managers error=%s", str(error) or "timed out"
                 )
 
-    def _wipe(self, *, keep_logs: bool = True) -> None:
+    def _wipe_state(self, *, keep_logs: bool = True) -> None:
         files.remove(self._directory, logarchive.move_out if keep_logs else None)
         self._sealer.remove()
 
@@ -397,13 +397,13 @@ def _other_managers(member: SwarmMember) -> list[str]:
     return [addr for _, addr in member.remote_managers() if addr != member.state.advertise_addr]
 
 
-def _availability(given: str) -> str:
+def _availability_or_default(given: str) -> str:
     if given not in ("", "active", "pause", "drain"):
         raise InvalidArgument(f'invalid Availability: "{given}"')
     return given or "active"
 
 
-async def _resigned(manager: Manager) -> None:
+async def _resign_leadership(manager: Manager) -> None:
     """On a slow link, the leader's first tries to hand over may fail."""
     while True:
         try:

@@ -42,7 +42,7 @@ from daemon.swarm.clockcheck import clock_fault
 from daemon.swarm.clones import CLONED, original_manager
 from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
-from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
+from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, must_rejoin
 from manager.cluster.bootstrap import Bootstrap
 from manager.cluster.logfiles import LOG_FILE
 from manager.cluster.recovery import fault_of_log, lay_log_aside, retire_log
@@ -153,14 +153,14 @@ class SwarmMember:
             directory=directory,
             clock=clock,
             rng=rng,
-            heard=self._heard,
+            heard=self._on_session_message,
             usage=self._usage,
             spare=spare,
             check=SessionGuard(identity.node_id, lambda: self.manager, self.connect, clock).check,
             lease_file=spare.with_name("lease"),
             accept_peer=self.peers.accept_relayed,
         )
-        self._renewer = Renewer(identity, self._renew, self._renewed, clock, rng)
+        self._renewer = Renewer(identity, self._renew, self._on_certificate_renewed, clock, rng)
 
     @property
     def manager(self) -> Manager | None:
@@ -172,7 +172,7 @@ class SwarmMember:
         for watcher in self.manager_watchers:
             watcher.set()
 
-    async def until_manager(self) -> None:
+    async def wait_until_manager(self) -> None:
         """Returns at once on a manager."""
         changed = asyncio.Event()
         self.manager_watchers.add(changed)
@@ -223,7 +223,7 @@ class SwarmMember:
         """Two managers with one Raft id could vote twice in a term: the later one stays off while the other runs."""
         while True:
             if not self._original:
-                await self.until_manager()
+                await self.wait_until_manager()
             await asyncio.sleep(CLONE_CHECK_S)
             if not self._original and not (self.manager is not None and self.agent.identity_holder):
                 continue
@@ -341,7 +341,7 @@ class SwarmMember:
             return addr
         return own_manager_address(self.state.listen_addr, addr, interface_addresses())
 
-    def _heard(self, message: SessionMessage) -> None:
+    def _on_session_message(self, message: SessionMessage) -> None:
         self._renewer.role_wanted(message.role)
         self._role_heard = message.role
         self._settled.set()
@@ -381,7 +381,7 @@ class SwarmMember:
         own = [self.state.advertise_addr] if self.manager is not None else []
         return [*own, *self.state.remote_managers]
 
-    async def _renewed(self, identity: Identity) -> None:
+    async def _on_certificate_renewed(self, identity: Identity) -> None:
         self._identities.save(identity)
         self.identity = identity
         if self.manager is not None:
@@ -413,7 +413,7 @@ class SwarmMember:
 
     def _rejoin_if_wanted(self) -> None:
         """A manager whose log is lost, or whose member Raft has removed, may be wanted without a new certificate."""
-        if rejoins(self._log, self.identity.role, self._role_heard):
+        if must_rejoin(self._log, self.identity.role, self._role_heard):
             self._keep_trying()
 
     def _keep_trying(self) -> None:

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from api.errors import Conflict, InvalidArgument, Upstream
 from api.server.hijack import RawStream
-from api.server.http import Route, hijack, integer
+from api.server.http import Route, hijack, query_integer
 from api.types.container import ContainerInspect
 from worker.engine.syscalls import netns
 
@@ -27,7 +27,7 @@ CHUNK_BYTES: Final = 64 * 1024
 
 def routes(inspect: Callable[[str], Awaitable[ContainerInspect]]) -> list[Route]:
     async def connect(request: web.Request) -> web.StreamResponse:
-        port = integer(request, "port", 0) or 0
+        port = query_integer(request, "port", 0) or 0
         if not 0 < port < 1 << 16:
             raise InvalidArgument(f"invalid port {port}: it must be between 1 and 65535")
         reader, writer = await _open(await inspect(request.match_info["name"]), port)

@@ -13,15 +13,15 @@ from api.errors import Internal, ShoalError, Unauthorized
 from base.clock import Clock
 from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, Identity, IdentityStore
-from daemon.swarm.addresses import address_towards, addressed, interface_addresses, readdressed
+from daemon.swarm.addresses import address_towards, choose_addresses, interface_addresses, refresh_addresses
 from daemon.swarm.state import NodeState, read_state, repair_state, settle, write_state
-from manager.cluster.recovery import addresses
+from manager.cluster.recovery import read_manager_addresses
 from worker.agent.storage import known_managers
 
 log = logging.getLogger(__name__)
 
 
-def completed(directory: Path, sealer: KeySealer) -> bool:
+def was_completed(directory: Path, sealer: KeySealer) -> bool:
     """Whether a membership with the mark of a half-made membership was complete at the daemon's end. Removes the mark
     from a complete membership."""
     try:
@@ -49,7 +49,7 @@ async def found_again(directory: Path, sealer: KeySealer, clock: Clock, default:
         state = await _addresses_again(directory, sealer, clock, identity, default)
         log.warning("recreated state.json addr=%s managers=%s", state.advertise_addr, state.remote_managers)
         write_state(directory, state)
-    now = readdressed(state, default, interface_addresses())
+    now = refresh_addresses(state, default, interface_addresses())
     if now != state:
         if identity.role == "manager" and now.advertise_addr != state.advertise_addr:
             now = replace(now, moved_from=state.moved_from or state.advertise_addr)
@@ -69,9 +69,9 @@ async def _addresses_again(
     managers, the records of tasks have the managers'."""
     own, others = "", await known_managers(directory)
     if identity.role == "manager":
-        own, members = await asyncio.to_thread(addresses, directory, clock, sealer)
+        own, members = await asyncio.to_thread(read_manager_addresses, directory, clock, sealer)
         others = members or others
     listen = f"0.0.0.0:{own.rpartition(':')[2]}" if own else ""
     own = own or next(filter(None, map(address_towards, others)), "")
     remotes = [addr for addr in others if addr != own]
-    return addressed(listen, own, default, interface_addresses(), remotes=remotes)
+    return choose_addresses(listen, own, default, interface_addresses(), remotes=remotes)

@@ -58,13 +58,13 @@ def write_state(directory: Path, state: NodeState) -> None:
 
 def read_state(directory: Path) -> NodeState | None:
     """None when this node is in no swarm, or neither copy can be read."""
-    return next((state for _, state in _readable(directory)), None)
+    return next((state for _, state in _iter_readable_states(directory)), None)
 
 
 def repair_state(directory: Path) -> None:
     """Have both copies be the one that can be read, or neither be there: what can't be read is set aside."""
     file = _state_file(directory)
-    for content, _ in _readable(directory):
+    for content, _ in _iter_readable_states(directory):
         file.repair(content, STATE_MODE)
         return
     for path in file:
@@ -72,7 +72,7 @@ def repair_state(directory: Path) -> None:
             log.warning("set aside an unreadable file file=%s kept=%s", path, set_aside(path).name)
 
 
-def _readable(directory: Path) -> Iterator[tuple[bytes, NodeState]]:
+def _iter_readable_states(directory: Path) -> Iterator[tuple[bytes, NodeState]]:
     for content in _state_file(directory).contents():
         with suppress(msgspec.MsgspecError):
             yield content, msgspec.json.decode(content, type=NodeState)
@@ -94,7 +94,7 @@ def begin(directory: Path) -> None:
     write_durably(directory / MARK, b"")
 
 
-def half_made(directory: Path) -> bool:
+def is_half_made(directory: Path) -> bool:
     return (directory / MARK).exists()
 
 

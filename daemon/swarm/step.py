@@ -83,7 +83,7 @@ _SHOWN = {
 }
 
 
-def step(phase: Phase, event: Event) -> Phase:
+def next_phase(phase: Phase, event: Event) -> Phase:
     """The phase after an event. Raises NotInSwarm for a request that does not fit the phase.
 
     A start's outcome may come after the user has left the swarm: the phase stays.
@@ -93,7 +93,7 @@ def step(phase: Phase, event: Event) -> Phase:
     return _NEXT[phase].get(event, phase)
 
 
-def shown(phase: Phase, *, awaited: bool = False, lost_log: bool = False) -> str:
+def to_local_node_state(phase: Phase, *, awaited: bool = False, lost_log: bool = False) -> str:
     """`LocalNodeState` in `docker info`.
 
     Args:
@@ -167,7 +167,7 @@ def manager_steps(event: RoleEvent, log: RaftLog) -> tuple[Action, ...]:
     return _MANAGER[event][log]
 
 
-def rejoins(log: RaftLog, certified: str, wanted: str) -> bool:
+def must_rejoin(log: RaftLog, certified: str, wanted: str) -> bool:
     """Whether the node joins the managers as a new member, without a new certificate.
 
     The managers may want a manager back before the node has heard of a demotion: then no new certificate comes.

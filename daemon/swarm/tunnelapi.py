@@ -52,7 +52,10 @@ class TunnelApi:
     async def reach(self, container_id: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """A connection on which only this container can be asked for."""
         app = App(
-            [Route(route.method, route.path, self._guarded(route.handler, container_id)) for route in self._routes],
+            [
+                Route(route.method, route.path, self._restrict_to_container(route.handler, container_id))
+                for route in self._routes
+            ],
             server_name="Shoal",
         )
         app.authz = self._authz
@@ -65,12 +68,12 @@ class TunnelApi:
         for app in list(self._apps):
             await app.close()
 
-    def _guarded(self, handler: Handler, container_id: str) -> Handler:
-        async def guarded(request: web.Request) -> web.StreamResponse:
+    def _restrict_to_container(self, handler: Handler, container_id: str) -> Handler:
+        async def guarded_handler(request: web.Request) -> web.StreamResponse:
             requested = request.match_info.get("name") or self._execs.inspect(request.match_info["id"]).container_id
             if requested != container_id:
                 raise Forbidden("this connection is for another container")
             request[LINGER_S] = LINGER_MAX_S
             return await handler(request)
 
-        return guarded
+        return guarded_handler

@@ -20,7 +20,7 @@ import aiohttp
 import msgspec
 
 from api.client import uiuser
-from api.client.aio import AsyncClient, pieces
+from api.client.aio import AsyncClient, iter_body
 from api.errors import Forbidden, NotFound, ShoalError, Unauthorized, Unavailable
 from api.server.errormap import status_of
 from api.wire import versions
@@ -29,10 +29,10 @@ from base.ipc.socketpairs import PairServer
 from base.supervise import alongside
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
-from daemon.ui.feed import feed
+from daemon.ui.feed import stream_feed
 from daemon.ui.sessions import Session, Sessions
 from daemon.ui.stacks import StackFile, Stacks
-from daemon.ui.terminal import shell
+from daemon.ui.terminal import run_shell
 from daemon.ui.wire import ApiRequest, Head
 
 log = logging.getLogger(__name__)
@@ -54,7 +54,7 @@ class UiBackend:
         """
         Args:
             path: the unix socket of the daemon that is shown.
-            cli_user: see `stackcli.stack`.
+            cli_user: see `stackcli.run_docker_stack`.
         """
         self.sessions = Sessions(time.monotonic)
         self._api = AsyncClient(path)
@@ -94,7 +94,7 @@ class UiBackend:
         what = request.what
         if isinstance(what, wire.Key):
             secret = self.sessions.open(what.key, request.host)
-            log.info("page opened %s", _who(request, self._find(secret, request.host)))
+            log.info("page opened %s", _describe_user(request, self._find(secret, request.host)))
             await _reply(line, secret.encode())
             return
         session = self._find(request.secret, request.host)
@@ -111,43 +111,43 @@ class UiBackend:
         if isinstance(what, wire.Call) and not _is_allowed(what):
             raise Forbidden(f"the web UI does not allow {what.method} /{what.path}")
         # The audit log has users' addresses and the commands that they ran.
-        if read_only and (_changes(what) or (isinstance(what, wire.Call) and what.path == "audit")):
+        if read_only and (_is_change(what) or (isinstance(what, wire.Call) and what.path == "audit")):
             raise Forbidden("the web UI is read-only")
         if is_reader and isinstance(what, wire.ReadStack):
             raise Forbidden("the reader role does not allow reading Compose files")
         if isinstance(what, wire.SessionInfo):
             await _reply(line, msgspec.json.encode({"ReadOnly": read_only, "Reader": is_reader}))
         elif isinstance(what, wire.Feed):
-            await _while_wanted(line, self._feed(line))
-        elif isinstance(what, wire.Call) and _changes(what):
-            await self._change(what, _who(request, session), line)
+            await _run_until_disconnect(line, self._serve_feed(line))
+        elif isinstance(what, wire.Call) and _is_change(what):
+            await self._change(what, _describe_user(request, session), line)
         elif isinstance(what, wire.Call):
-            await _while_wanted(line, self._read(what, line))
+            await _run_until_disconnect(line, self._read(what, line))
         elif isinstance(what, wire.Terminal):
             if not is_allowed("GET", f"{what.place}/logs"):
                 raise NotFound(f"invalid terminal target: {what.place}")
-            log.info("page terminal %s in=%s", _who(request, session), what.place)
-            await self._shell(what, line)
+            log.info("page terminal %s in=%s", _describe_user(request, session), what.place)
+            await self._serve_shell(what, line)
         else:
-            await self._stack(what, request.user or session.user, _who(request, session), line)
+            await self._run_stack_request(what, request.user or session.user, _describe_user(request, session), line)
 
-    async def _stack(self, what: wire.StackRequest, user: str, who: str, line: Channel) -> None:
+    async def _run_stack_request(self, what: wire.StackRequest, user: str, who: str, line: Channel) -> None:
         """A plan ends when the browser leaves. A change is carried to its end, because half of it would be worse."""
         name, stacks = what.name, self._stacks
         if STACK.fullmatch(name) is None:  # it becomes a word of a command
             raise NotFound("page not found")
         if isinstance(what, wire.ReadStack):
-            await _reply_with(line, partial(stacks.file, name))
+            await _reply_with(line, partial(stacks.read_file, name))
         elif isinstance(what, wire.ReadRevision):
             await _reply_with(line, partial(stacks.changes, name, what.number))
         elif isinstance(what, wire.RollBack):
             if what.confirmed is None:
-                await _while_wanted(line, _reply_with(line, partial(stacks.plan_rollback, name, what.revision)))
+                await _run_until_disconnect(line, _reply_with(line, partial(stacks.plan_rollback, name, what.revision)))
             else:
                 log.info("page stack %s rollback=%s", who, name)
                 await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.confirmed, user))
         elif what.verb == "plan":
-            await _while_wanted(line, _reply_with(line, partial(self._plan, what)))
+            await _run_until_disconnect(line, _reply_with(line, partial(self._plan, what)))
         else:
             log.info("page stack %s %s=%s", who, what.verb, name)
             if what.verb == "remove":
@@ -170,17 +170,17 @@ class UiBackend:
             raise Unauthorized(f"This session has no access: {refusal}.")
         return session
 
-    async def _feed(self, line: Channel) -> None:
+    async def _serve_feed(self, line: Channel) -> None:
         await line.send(Head(kind="application/x-ndjson"))
         try:
-            await feed(self._api, line.send)
+            await stream_feed(self._api, line.send)
         except* ConnectionError:
             pass  # the browser is gone
 
     async def _read(self, call: wire.Call, line: Channel) -> None:
         async with self._api.request(call.method, call.path, query=call.query) as response:
             if self._read_only and call.path == "swarm/alerts" and response.status == 200:
-                await _reply(line, _without_comments(b"".join([piece async for piece in pieces(response)])))
+                await _reply(line, _without_comments(b"".join([piece async for piece in iter_body(response)])))
                 return
             await line.send(Head(status=response.status, kind=response.content_type))
             await _copy(response, line)
@@ -192,10 +192,10 @@ class UiBackend:
             await line.send(Head(status=response.status, kind=response.content_type))
             await _copy(response, line)
 
-    async def _shell(self, terminal: wire.Terminal, line: Channel) -> None:
+    async def _serve_shell(self, terminal: wire.Terminal, line: Channel) -> None:
         await line.send(Head())
         try:
-            await shell(self._api, terminal.place, line, terminal.size)
+            await run_shell(self._api, terminal.place, line, terminal.size)
         except ShoalError as error:
             await line.send(error.message)
         await line.send(b"")
@@ -230,14 +230,14 @@ async def _reply_with(line: Channel, work: Callable[[], Awaitable[object]]) -> N
 async def _copy(response: aiohttp.ClientResponse, line: Channel) -> None:
     """A daemon that ends meanwhile leaves the body without its end."""
     try:
-        async for piece in pieces(response):
+        async for piece in iter_body(response):
             await line.send(piece)
     except Unavailable as error:
         raise ConnectionResetError(error.message) from None
     await line.send(b"")
 
 
-async def _while_wanted(line: Channel, work: Coroutine[Any, Any, None]) -> None:
+async def _run_until_disconnect(line: Channel, work: Coroutine[Any, Any, None]) -> None:
     """Work until the web UI's server hangs up, because the browser has left."""
     async with alongside(work) as doing, alongside(line.ended()) as left:
         await asyncio.wait([doing, left], return_when=asyncio.FIRST_COMPLETED)
@@ -245,7 +245,7 @@ async def _while_wanted(line: Channel, work: Coroutine[Any, Any, None]) -> None:
         doing.result()
 
 
-def _changes(what: object) -> bool:
+def _is_change(what: object) -> bool:
     return isinstance(what, wire.ChangeStack | wire.RollBack | wire.Terminal) or (
         isinstance(what, wire.Call) and what.method not in ("GET", "HEAD")
     )
@@ -256,6 +256,6 @@ def _is_allowed(call: wire.Call) -> bool:
     return is_allowed(method, call.path) and QUERY.fullmatch(call.query) is not None
 
 
-def _who(request: ApiRequest, session: Session) -> str:
+def _describe_user(request: ApiRequest, session: Session) -> str:
     """For the log. The user's name is quoted: a client chose the name, and could write more fields with it."""
     return f"user={shlex.quote(request.user or session.user)} session={session.name} from={shlex.quote(request.peer)}"

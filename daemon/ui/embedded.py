@@ -48,7 +48,7 @@ class EmbeddedUi:
         use."""
         if not self._config.ui:
             return
-        from daemon.servernames import LOOPBACK, certified  # late: most daemons do without
+        from daemon.servernames import LOOPBACK, names_in_certificate  # late: most daemons do without
         from daemon.ui.backend import UiBackend
 
         config = self._config
@@ -61,7 +61,7 @@ class EmbeddedUi:
         if config.tls or config.tlsverify:
             clients = config.tlscacert if config.tlsverify else None
             tls.from_files(config.tlscert, config.tlskey, clients)  # the process reads them too, but cannot refuse
-            self._certified = certified(pem.read(config.tlscert, pem.CERTIFICATE))
+            self._certified = names_in_certificate(pem.read(config.tlscert, pem.CERTIFICATE))
             options = {"certificate": str(config.tlscert), "key": str(config.tlskey), "authorities": str(clients or "")}
         elif address not in LOOPBACK:
             log.warning("the web UI is served without TLS, so an eavesdropper can hijack a session address=%s", address)
@@ -72,7 +72,7 @@ class EmbeddedUi:
         names = [*self._names, address, *self._certified]
         server.start(await open_sockets(address, port), {"names": names, **options})
         self._backend, self._server = backend, server
-        log.info("page address=%s", self._address())
+        log.info("page address=%s", self._format_url())
 
     def reload_tls(self) -> None:
         """The server can read files only at its start. Its connections end, and the sessions stay."""
@@ -83,13 +83,13 @@ class EmbeddedUi:
         if self._backend is None:
             raise NotFound("this daemon serves no web UI: start it with --ui ADDRESS:PORT, or use `shoal open`")
         key = self._backend.sessions.new_key(user, Grant(is_reader, refusal))
-        return UiKey(address=self._address(), key=key, reader=is_reader)
+        return UiKey(address=self._format_url(), key=key, reader=is_reader)
 
-    def _address(self) -> str:
-        from daemon.servernames import found_at
+    def _format_url(self) -> str:
+        from daemon.servernames import choose_link_host
 
         _, address, port = split_host(f"tcp://{self._config.ui}")
         own = "::1" if address == "::" else next(iter(interface_addresses().candidates.values()), "127.0.0.1")
-        address = found_at(address, own, self._certified)
+        address = choose_link_host(address, own, self._certified)
         scheme = "https" if self._config.tls or self._config.tlsverify else "http"
         return f"{scheme}://{f'[{address}]' if ':' in address else address}:{port}/"

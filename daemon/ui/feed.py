@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import msgspec
 
-from api.client.aio import AsyncClient, pieces
+from api.client.aio import AsyncClient, iter_body
 from api.errors import Unavailable
 from api.types.container import TASK_ID_LABEL
 
@@ -34,7 +34,7 @@ EVENTS = {
 Send = Callable[[bytes], Awaitable[None]]
 
 
-async def feed(api: AsyncClient, send: Send) -> None:
+async def stream_feed(api: AsyncClient, send: Send) -> None:
     """Until cancelled, or `send` raises: the browser is gone."""
     turn = asyncio.Lock()
 
@@ -43,12 +43,12 @@ async def feed(api: AsyncClient, send: Send) -> None:
             await send(data)
 
     async with asyncio.TaskGroup() as group:
-        group.create_task(_overview(api, send_whole))
-        group.create_task(_events(api, send_whole))
+        group.create_task(_stream_overview(api, send_whole))
+        group.create_task(_stream_events(api, send_whole))
         group.create_task(_past_events(api, send_whole))
 
 
-async def _overview(api: AsyncClient, send: Send) -> None:
+async def _stream_overview(api: AsyncClient, send: Send) -> None:
     """Send the swarm's overview, again and again: the daemon may restart, and the host may join or leave a swarm."""
     reported = b""
     while True:
@@ -56,24 +56,24 @@ async def _overview(api: AsyncClient, send: Send) -> None:
             async with api.request("GET", "swarm/picture") as response:
                 if response.status == 200:
                     reported = b""
-                    async for lines in _whole_lines(pieces(response)):
+                    async for lines in _whole_lines(iter_body(response)):
                         await send(lines)
                     continue
-                state = _line("Alone", msgspec.json.decode(await response.read())["message"])
+                state = _encode_line("Alone", msgspec.json.decode(await response.read())["message"])
         except Unavailable as error:
-            state = _line("Lost", error.message)
+            state = _encode_line("Lost", error.message)
         if state != reported:
             await send(state)
             reported = state
         await asyncio.sleep(AGAIN_S)
 
 
-async def _events(api: AsyncClient, send: Send) -> None:
+async def _stream_events(api: AsyncClient, send: Send) -> None:
     query = "filters=" + urllib.parse.quote(msgspec.json.encode(EVENTS).decode())
     while True:
         try:
             async with api.request("GET", "events", query=query) as response:
-                async for lines in _whole_lines(pieces(response)):
+                async for lines in _whole_lines(iter_body(response)):
                     await send(b"".join(b'{"Event":%b}\n' % line for line in lines.splitlines()))
         except Unavailable:
             pass  # `_picture` reports the lost connection
@@ -86,14 +86,14 @@ async def _past_events(api: AsyncClient, send: Send) -> None:
     query = urllib.parse.urlencode({"filters": filters, "since": 1, "until": f"{time.time():.6f}"})
     try:
         async with api.request("GET", "events", query=query) as response:
-            body = b"".join([piece async for piece in pieces(response)]) if response.status == 200 else b""
+            body = b"".join([piece async for piece in iter_body(response)]) if response.status == 200 else b""
     except Unavailable:
         return
     if lines := [line for line in body.splitlines() if TASK_ID_LABEL.encode() not in line]:
         await send(b'{"Past":[%b]}\n' % b",".join(lines[-PAST_MAX:]))
 
 
-def _line(name: str, text: str) -> bytes:
+def _encode_line(name: str, text: str) -> bytes:
     return msgspec.json.encode({name: text}) + b"\n"
 
 

@@ -65,7 +65,7 @@ class RollbackBody(Api):
     confirmed: str | None = None
 
 
-def _policy(document: bytes) -> str:
+def _content_security_policy(document: bytes) -> str:
     """What a browser may load and run: files of the web UI, and the scripts within its document."""
     own = (sha256(script).digest() for script in re.findall(rb"<script>(.*?)</script>", document, re.DOTALL))
     scripts = " ".join(["'self'", *(f"'sha256-{b64encode(digest).decode()}'" for digest in own)])
@@ -101,17 +101,17 @@ class UiServer:
         self._dial = dial
         self._secure = secure
         self._files = files
-        self._safe = {**SAFE, "Content-Security-Policy": _policy(files["index.html"])}
+        self._safe = {**SAFE, "Content-Security-Policy": _content_security_policy(files["index.html"])}
         routes = [
-            Route("GET", "/", partial(self._file, "index.html")),
+            Route("GET", "/", partial(self._serve_file, "index.html")),
             Route("GET", "/page/{name}", self._named_file),
             Route("POST", "/session", self._open),
-            Route("GET", "/session", self._session),
-            Route("GET", "/feed", self._feed),
-            Route("GET", "/terminal/{kind:containers|tasks}/{id}", self._terminal),
+            Route("GET", "/session", self._serve_session),
+            Route("GET", "/feed", self._serve_feed),
+            Route("GET", "/terminal/{kind:containers|tasks}/{id}", self._serve_terminal),
             Route("GET", "/stacks/{name}", self._stack_file),
-            Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._stack),
-            Route("GET", "/stacks/{name}/revisions/{number}", self._revision),
+            Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._serve_stack),
+            Route("GET", "/stacks/{name}/revisions/{number}", self._serve_revision),
             Route("POST", "/stacks/{name}/rollback", self._roll_back),
             *(Route(method, "/api/{path:.+}", self._call) for method in ("GET", "POST", "DELETE")),
         ]
@@ -121,9 +121,9 @@ class UiServer:
         await self.app.close()
 
     async def _named_file(self, request: web.Request) -> web.StreamResponse:
-        return await self._file(request.match_info["name"], request)
+        return await self._serve_file(request.match_info["name"], request)
 
-    async def _file(self, name: str, request: web.Request) -> web.StreamResponse:
+    async def _serve_file(self, name: str, request: web.Request) -> web.StreamResponse:
         if name not in self._files:
             raise NotFound("page not found")
         request[HEADERS].update(self._safe)
@@ -135,49 +135,49 @@ class UiServer:
         key = (await read_json(request, SessionRequest)).key
         async with self._forward(request, wire.Key(key)) as (head, line):
             if head.error:
-                return _refused(head)
+                return _error_response(head)
             secret = (await line.receive(bytes)).decode()
         response = web.Response(status=204)
         response.set_cookie(
-            self._cookie(request), secret, path="/", httponly=True, samesite="Strict", secure=self._secure or None
+            self._cookie_name(request), secret, path="/", httponly=True, samesite="Strict", secure=self._secure or None
         )
         return response
 
-    async def _session(self, request: web.Request) -> web.StreamResponse:
-        return await self._response(request, wire.SessionInfo())
+    async def _serve_session(self, request: web.Request) -> web.StreamResponse:
+        return await self._relay_response(request, wire.SessionInfo())
 
-    async def _feed(self, request: web.Request) -> web.StreamResponse:
-        return await self._response(request, wire.Feed())
+    async def _serve_feed(self, request: web.Request) -> web.StreamResponse:
+        return await self._relay_response(request, wire.Feed())
 
     async def _call(self, request: web.Request) -> web.StreamResponse:
         """A request to the daemon's API."""
         _check_header(request)
         body = await read_body(request) if request.method not in ("GET", "HEAD") else b""
         path, query = request.match_info["path"], request.rel_url.raw_query_string
-        return await self._response(request, wire.Call(request.method, path, query, body))
+        return await self._relay_response(request, wire.Call(request.method, path, query, body))
 
     async def _stack_file(self, request: web.Request) -> web.StreamResponse:
-        return await self._response(request, wire.ReadStack(request.match_info["name"]))
+        return await self._relay_response(request, wire.ReadStack(request.match_info["name"]))
 
-    async def _stack(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_stack(self, request: web.Request) -> web.StreamResponse:
         """Plan, deploy or remove a stack."""
         _check_header(request)
         wanted = await read_json(request, StackBody)
         name, verb = request.match_info["name"], request.match_info["verb"]
         what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed, wanted.services)
-        return await self._response(request, what)
+        return await self._relay_response(request, what)
 
-    async def _revision(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_revision(self, request: web.Request) -> web.StreamResponse:
         what = wire.ReadRevision(request.match_info["name"], request.match_info["number"])
-        return await self._response(request, what)
+        return await self._relay_response(request, what)
 
     async def _roll_back(self, request: web.Request) -> web.StreamResponse:
         _check_header(request)
         wanted = await read_json(request, RollbackBody)
         what = wire.RollBack(request.match_info["name"], wanted.revision, wanted.confirmed)
-        return await self._response(request, what)
+        return await self._relay_response(request, what)
 
-    async def _terminal(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_terminal(self, request: web.Request) -> web.StreamResponse:
         """Open a shell in a container of this host, or of a task. A websocket can't have the web UI's header, so the
         Origin header is checked instead."""
         origin = request.headers.get("Origin", "")
@@ -186,10 +186,10 @@ class UiServer:
         path = f"{request.match_info['kind']}/{request.match_info['id']}"
         async with self._forward(request, wire.Terminal(path, request.query.get("size", ""))) as (head, line):
             if head.error:
-                return _refused(head)
+                return _error_response(head)
             screen = web.WebSocketResponse(heartbeat=30)
             await screen.prepare(request)
-            async with alongside(_show(line, screen)) as showing, alongside(_hear(line, screen)) as hearing:
+            async with alongside(_show(line, screen)) as showing, alongside(_relay_input(line, screen)) as hearing:
                 await asyncio.wait([showing, hearing], return_when=asyncio.FIRST_COMPLETED)
         await screen.close()
         return screen
@@ -204,7 +204,7 @@ class UiServer:
         who = identify(request.transport, Role.ADMIN)
         if who.role is Role.NONE:
             raise Forbidden(f"access denied: {who.refusal or 'the client certificate names an unknown role'}")
-        secret = request.cookies.get(self._cookie(request), "")
+        secret = request.cookies.get(self._cookie_name(request), "")
         try:
             line = await Channel.over(await self._dial())
         except OSError as error:
@@ -219,13 +219,13 @@ class UiServer:
         finally:
             line.close()
 
-    async def _response(self, request: web.Request, what: wire.What) -> web.StreamResponse:
+    async def _relay_response(self, request: web.Request, what: wire.What) -> web.StreamResponse:
         """The backend's response, as it arrives."""
         _check_header(request)
         request[HEADERS].update(self._safe)
         async with self._forward(request, what) as (head, line):
             if head.error:
-                return _refused(head)
+                return _error_response(head)
             if head.status == 204:
                 return web.Response(status=204)
             response = web.StreamResponse(status=head.status)
@@ -237,7 +237,7 @@ class UiServer:
                 await response.write(piece)
         return response
 
-    def _cookie(self, request: web.Request) -> str:
+    def _cookie_name(self, request: web.Request) -> str:
         """The cookie's name. It contains the port, because browsers share cookies between the ports of a host.
 
         Browsers accept a name that begins with `__Host-` only over TLS and from this very host.
@@ -252,13 +252,13 @@ async def _show(line: Channel, screen: web.WebSocketResponse) -> None:
         await (screen.send_str(message) if isinstance(message, str) else screen.send_bytes(message))
 
 
-async def _hear(line: Channel, screen: web.WebSocketResponse) -> None:
+async def _relay_input(line: Channel, screen: web.WebSocketResponse) -> None:
     async for message in screen:
         if message.type in (WSMsgType.BINARY, WSMsgType.TEXT):
             await line.send(message.data)
 
 
-def _refused(head: Head) -> web.Response:
+def _error_response(head: Head) -> web.Response:
     return web.json_response({"message": head.error}, status=head.status)
 
 

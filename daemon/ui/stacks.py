@@ -26,8 +26,8 @@ import msgspec
 
 from api.client.aio import AsyncClient
 from api.client.client import Client
-from api.client.stackcli import FILE, has_compose, shoal, stack
-from api.client.stackplan import dry_run, evaluate, lines
+from api.client.stackcli import FILE, has_compose, run_docker_stack, run_shoal
+from api.client.stackplan import dry_run, evaluate, format_plan
 from api.client.target import Target
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable, Upstream
 from api.rules import confirmedplan, revisiondiff
@@ -73,7 +73,7 @@ class Stacks:
     """Of the daemon at `socket`."""
 
     def __init__(self, socket: str, api: AsyncClient, user: int | None = None) -> None:
-        """`user`: see `stackcli.stack`."""
+        """`user`: see `stackcli.run_docker_stack`."""
         self._user = user
         self._socket = Path(socket)
         self._api = api
@@ -81,23 +81,23 @@ class Stacks:
         self._probes = Pool("compose-probes", 1)
         self._running = 0
 
-    async def file(self, name: str) -> StackFile:
+    async def read_file(self, name: str) -> StackFile:
         """The compose file of the latest deployment from the web UI; empty if there was none."""
         configs = await self._source_configs(name)
         latest = max(configs, key=lambda config: config.created_at, default=None)
         text = base64.b64decode(latest.spec["Data"]).decode() if latest is not None else ""
         try:
-            return StackFile(file=text, fallback=await self._fallback(name))
+            return StackFile(file=text, fallback=await self._fallback_reason(name))
         except Conflict as error:
             return StackFile(file=text, refusal=error.message)
 
-    async def _fallback(self, name: str) -> str:
+    async def _fallback_reason(self, name: str) -> str:
         """Why `shoal deploy` cannot run; empty if it can. Raises Conflict if no other command may take its place."""
         if not re.fullmatch("[a-z0-9][a-z0-9_-]*", name):
             return "Compose allows no capital letters or dots in a name"
         if await self._probes.run(has_compose, self._socket, self._user):
             return ""
-        history = await self._history(name, specs=True)
+        history = await self._fetch_history(name, specs=True)
         # The labels stay when a user clears the history, and the history when a user removes the services.
         if history.revisions or any(LOCATION_LABEL in spec.labels for spec in history.present):
             raise Conflict(
@@ -106,55 +106,57 @@ class Stacks:
             )
         return WITHOUT_COMPOSE
 
-    async def _history(self, name: str, *, specs: bool = False) -> StackHistory:
+    async def _fetch_history(self, name: str, *, specs: bool = False) -> StackHistory:
         return await self._api.call("GET", f"swarm/stacks/{name}/revisions", StackHistory, query=f"specs={int(specs)}")
 
     async def changes(self, name: str, number: str) -> list[revisiondiff.Change]:
         """What `shoal history NAME NUMBER` prints. Raises NotFound."""
-        revisions = (await self._history(name, specs=True)).revisions
+        revisions = (await self._fetch_history(name, specs=True)).revisions
         revision = next((each for each in revisions if str(each.number) == number), None)
         if revision is None:
             raise NotFound(f"{name} has no revision {number}")
         earlier = revisiondiff.good_before(revisions, revision.number)
-        changes = revisiondiff.changes(earlier[-1].services if earlier else [], revision.services, show_values=False)
+        changes = revisiondiff.list_changes(
+            earlier[-1].services if earlier else [], revision.services, show_values=False
+        )
         not_deployed = revision.failure.not_deployed if revision.failure is not None else []
         return [change for change in changes if change.service not in not_deployed]
 
     async def plan(self, name: str, wanted: StackFile) -> Plan:
         """Raises as `deploy`."""
         _check(name, wanted.file)
-        if fallback := await self._fallback(name):
+        if fallback := await self._fallback_reason(name):
             changes = await self._run(partial(self._plan, name, wanted.file))
-            shown = [_warning(fallback), *(changes or ["nothing would change"])]
-            return Plan(lines=shown, digest=confirmedplan.digest(changes))
+            shown = [_fallback_warning(fallback), *(changes or ["nothing would change"])]
+            return Plan(lines=shown, digest=confirmedplan.digest_plan(changes))
         return await self._dry_run([*DEPLOY, name], wanted.file)
 
     async def _dry_run(self, words: Sequence[str], text: str = "") -> Plan:
-        *shown, digest = await self._shoal([*words, "--dry-run"], text, plan="")
+        *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="")
         return Plan(lines=shown, digest=digest)
 
     def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
         with Client(Target(f"unix://{self._socket}")) as client:
             changes = dry_run(client, ["--prune", "-c", "-", name], text, self._user, cancelled)
-            return list(lines(changes, evaluate(client, changes)))
+            return list(format_plan(changes, evaluate(client, changes)))
 
     async def deploy(self, name: str, wanted: StackFile, author: str = "", confirmed: str | None = None) -> list[str]:
         """Services that are no longer in the file are removed. Returns the output. `author` goes into the history.
         `confirmed`: the digest of the only plan that may be carried out.
 
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
-        many commands are running, or if this one does not finish; Conflict as `_fallback`.
+        many commands are running, or if this one does not finish; Conflict as `_fallback_reason`.
         """
         _check(name, wanted.file)
         output = []
-        if await self._fallback(name):
+        if await self._fallback_reason(name):
             if confirmed is not None:  # docker stack deploy takes no lock, so this is the latest possible check
                 confirmedplan.require(confirmed, await self._run(partial(self._plan, name, wanted.file)), name)
             await self._run(
-                partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
+                partial(run_docker_stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
             )
         else:
-            output = await self._shoal([*DEPLOY, name], wanted.file, author, confirmed)
+            output = await self._run_shoal([*DEPLOY, name], wanted.file, author, confirmed)
         try:
             await self._keep(name, wanted.file)
         except ShoalError as error:
@@ -166,40 +168,40 @@ class Stacks:
     async def plan_rollback(self, name: str, revision: int) -> Plan:
         """`revision`: 0 lets the command choose. Raises as `roll_back`."""
         await self._refuse_during_deployment(name, "rolled back", SERVICE_ROLLBACK)
-        return await self._dry_run(_rollback(name, revision))
+        return await self._dry_run(_rollback_arguments(name, revision))
 
     async def roll_back(self, name: str, revision: int, confirmed: str, author: str) -> list[str]:
         """Returns the output. Raises InvalidArgument with the command's error message; Conflict during a deployment."""
         await self._refuse_during_deployment(name, "rolled back", SERVICE_ROLLBACK)
-        return await self._shoal(_rollback(name, revision), author=author, plan=confirmed)
+        return await self._run_shoal(_rollback_arguments(name, revision), author=author, plan=confirmed)
 
     async def _refuse_during_deployment(self, name: str, undone: str, advice: str = "") -> None:
         """The command would wait for the lock, and its user would not see why."""
         with contextlib.suppress(NotSupported):  # managers of 0.2.0 have no locks
-            if lock := (await self._history(name)).lock:
+            if lock := (await self._fetch_history(name)).lock:
                 raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
 
     async def remove(self, name: str, author: str, services: Sequence[str] | None = None) -> None:
         """Its volumes stay. An absent stack is no error. `services`: those that the user has seen; nothing is removed
         if the stack has others by now. Raises as `roll_back`."""
-        confirmed = None if services is None else confirmedplan.digest(sorted(services))
+        confirmed = None if services is None else confirmedplan.digest_plan(sorted(services))
         await self._refuse_during_deployment(name, "removed")
         query = "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
         try:
             # The time limit is for a deployment that has begun just now.
-            await self._shoal(["rm", name, "--timeout=1"], author=author, plan=confirmed)
+            await self._run_shoal(["rm", name, "--timeout=1"], author=author, plan=confirmed)
         except InvalidArgument:
             for kind in ("services", "secrets", "configs", "networks"):
                 if await self._api.call("GET", kind, list[object], query=query):
                     raise
 
-    async def _shoal(
+    async def _run_shoal(
         self, words: Sequence[str], text: str = "", author: str = "", plan: str | None = None
     ) -> list[str]:
         if plan is not None and not re.fullmatch("[0-9a-f]{0,64}", plan):  # it becomes a variable of the command
             raise InvalidArgument("invalid Confirmed: it must be the Digest of a plan")
         author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
-        return await self._run(partial(shoal, self._socket, words, text, author, plan, self._user))
+        return await self._run(partial(run_shoal, self._socket, words, text, author, plan, self._user))
 
     async def close(self) -> None:
         """Wait until the commands of cancelled calls have exited."""
@@ -239,11 +241,11 @@ class Stacks:
         return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
 
 
-def _rollback(name: str, revision: int) -> list[str]:
+def _rollback_arguments(name: str, revision: int) -> list[str]:
     return ["rollback", name, *([str(revision)] if revision else [])]
 
 
-def _warning(fallback: str) -> str:
+def _fallback_warning(fallback: str) -> str:
     return f"warning: docker stack deploy reads this file, and does not keep services with their data: {fallback}"
 
 

@@ -18,7 +18,7 @@ SIZE = re.compile(r"(\d{1,4})x(\d{1,4})")
 SHELL = 'for s in bash ash sh; do command -v "$s" >/dev/null && exec "$s"; done'
 
 
-async def shell(api: AsyncClient, path: str, line: Channel, size: str) -> None:
+async def run_shell(api: AsyncClient, path: str, line: Channel, size: str) -> None:
     """Run the shell until it ends or the browser disconnects. `path`: `containers/ID` or `tasks/ID`. Raises
     the daemon's error."""
     first = SIZE.fullmatch(size)

@@ -41,8 +41,8 @@ class AccessApi:
                 name=client.id,
                 role=client.role,
                 address=client.address,
-                created_at=_time(client.meta.created_at),
-                expires_at=_time(client.suspended_expiry or client.expires_at),
+                created_at=_format_time(client.meta.created_at),
+                expires_at=_format_time(client.suspended_expiry or client.expires_at),
                 expired=(client.suspended_expiry or client.expires_at) <= now,
                 suspended=bool(client.suspended_expiry),
                 stack=client.stack,
@@ -52,5 +52,5 @@ class AccessApi:
         ]
 
 
-def _time(ns: int) -> str:
+def _format_time(ns: int) -> str:
     return rfc3339nano(ns - ns % NS)

@@ -79,7 +79,7 @@ def _check_scope(body: ClientBody) -> None:
         raise InvalidArgument(f"Stack and Grants need the role {STACK}")
 
 
-def _checked(grants: Iterable[str]) -> list[str]:
+def _validate_grants(grants: Iterable[str]) -> list[str]:
     unique = sorted(set(grants))
     if len(unique) > GRANTS_MAX:
         raise InvalidArgument(f"a certificate can have up to {GRANTS_MAX} grants")
@@ -114,7 +114,7 @@ def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
             expires_at=batch.now + life_ns,
             address=body.address,
             stack=body.stack,
-            grants=_checked(body.grants),
+            grants=_validate_grants(body.grants),
         )
     )
     return IssuedCertificate(certificate=certificate.decode(), ca_certificate=authority.root.certificate_pem.decode())
@@ -133,7 +133,7 @@ def _change_grants(operation: ops.ChangeGrants, batch: Batch) -> None:
         raise InvalidArgument(f"{client.id} has the role {client.role}: only a stack's certificate has grants")
     if unknown := set(body.deny) - set(client.grants):
         raise InvalidArgument(f"{client.id} has no grant {min(unknown)[:80]!r}: shoal access ls lists its grants")
-    batch.put(replace(client, grants=_checked({*client.grants, *body.allow} - set(body.deny))))
+    batch.put(replace(client, grants=_validate_grants({*client.grants, *body.allow} - set(body.deny))))
 
 
 def _resume(operation: ops.ResumeClient, batch: Batch) -> None:

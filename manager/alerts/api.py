@@ -43,7 +43,7 @@ class AlertsApi:
     async def add(self, name: str, body: ReceiverBody) -> None:
         validate.check_name(name)
         await self._leader.execute(
-            ops.AddAlertReceiver(name=name, destination=validate.destination(body), replace=body.replace)
+            ops.AddAlertReceiver(name=name, destination=validate.parse_destination(body), replace=body.replace)
         )
 
     async def remove(self, name: str) -> None:
@@ -69,7 +69,7 @@ class AlertsApi:
             heartbeat_error=settings.heartbeat_error,
             receivers=[self._view_of(receiver) for receiver in view.all(AlertReceiver)],
             silences=[
-                SilenceView(target=silence.target, until=_time(silence.until), comment=silence.comment)
+                SilenceView(target=silence.target, until=_format_time(silence.until), comment=silence.comment)
                 for silence in settings.silences
                 if silence.until > now
             ],
@@ -82,7 +82,7 @@ class AlertsApi:
             type=receiver.destination.type,
             open=list(dict.fromkeys(incident.problem.key for incident in shared.open + own.open)),
             queued=len(shared.queue + own.queue),
-            last_delivery=_time(max(shared.delivered_at, own.delivered_at)),
+            last_delivery=_format_time(max(shared.delivered_at, own.delivered_at)),
             error=shared.error or (own.error if own.queue else ""),
         )
 
@@ -94,15 +94,15 @@ class AlertsApi:
             raise Conflict("this swarm is a rehearsal, so it sends nothing to the site's receivers")
         message = decide.new_message(TEST, [], origin_of(view, self._node_id), self._store.clock.now_ns())
         receivers = [find_receiver(view, name)] if name else view.all(AlertReceiver)
-        attempts = [self._test(receiver, message) for receiver in receivers]
+        attempts = [self._send_test_message(receiver, message) for receiver in receivers]
         if not name and view.is_site and (heartbeat := settings_of(view).heartbeat) is not None:
-            attempts.append(_attempt("heartbeat", senders.beat(heartbeat)))
+            attempts.append(_try_delivery("heartbeat", senders.send_heartbeat(heartbeat)))
         if not attempts:
             raise Conflict("there is no receiver to test: shoal alerts add creates one")
         return await asyncio.gather(*attempts)
 
-    async def _test(self, receiver: AlertReceiver, message: Message) -> DeliveryResult:
-        result = await _attempt(receiver.id, senders.send(receiver.destination, message))
+    async def _send_test_message(self, receiver: AlertReceiver, message: Message) -> DeliveryResult:
+        result = await _try_delivery(receiver.id, senders.send(receiver.destination, message))
         state = self._view_of(receiver)
         # The test bypasses the queue, and the leader may have another path to the receiver.
         if not result.error and state.queued and state.error:
@@ -111,7 +111,7 @@ class AlertsApi:
         return result
 
 
-async def _attempt(name: str, sending: Awaitable[str | None]) -> DeliveryResult:
+async def _try_delivery(name: str, sending: Awaitable[str | None]) -> DeliveryResult:
     try:
         error = await sending
     except senders.DeliveryError as failure:
@@ -119,5 +119,5 @@ async def _attempt(name: str, sending: Awaitable[str | None]) -> DeliveryResult:
     return DeliveryResult(name=name, error=error or "")
 
 
-def _time(ns: int) -> str:
+def _format_time(ns: int) -> str:
     return rfc3339nano(ns - ns % NS) if ns else ""

@@ -21,12 +21,12 @@ from api.rules.logins import without_logins
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service
-from api.types.overview import DEGRADED, DOWN, FAULT, Problem, ProblemEntry, flattened
+from api.types.overview import DEGRADED, DOWN, FAULT, Problem, ProblemEntry, flatten_problems
 from base.clock import NS, rfc3339nano
-from manager.alerts.formats import title
+from manager.alerts.formats import format_title
 from manager.problems.outages import is_down
 from manager.problems.starttimes import StartTimes
-from manager.spec.checks import CHECKS, Entry, check_of, damage_first, key
+from manager.spec.checks import CHECKS, Entry, check_of, damage_first, problem_key
 from manager.store.view import View
 
 REPEAT_NS: Final = 24 * 3600 * NS
@@ -48,16 +48,18 @@ class Origin(NamedTuple):
     manager: str
 
 
-def unsilenced(view: View, silences: Iterable[Silence], problems: Sequence[Problem], now: int) -> list[Problem]:
+def select_unsilenced_faults(
+    view: View, silences: Iterable[Silence], problems: Sequence[Problem], now: int
+) -> list[Problem]:
     """The faults that may be sent now. The silence of a cause also covers its consequences."""
     targets = {silence.target for silence in silences if now < silence.until}
 
     def is_sent(problem: ProblemEntry) -> bool:
         service = view.get(Service, problem.id) if problem.kind == "service" else None
         stack = service.spec.labels.get(STACK_LABEL) if service is not None else None
-        names = (ALL, problem.key, check_of(problem), key(check_of(problem), problem.name), problem.name, stack)
+        names = (ALL, problem.key, check_of(problem), problem_key(check_of(problem), problem.name), problem.name, stack)
         # The key of a service's main route also stands for its named routes.
-        if check_of(problem) in ("http-errors", "site-down") and key(check_of(problem), problem.id) in targets:
+        if check_of(problem) in ("http-errors", "site-down") and problem_key(check_of(problem), problem.id) in targets:
             return False
         return problem.severity == FAULT and targets.isdisjoint(names)
 
@@ -67,14 +69,14 @@ def unsilenced(view: View, silences: Iterable[Silence], problems: Sequence[Probl
 def update_starts(view: View, faults: Sequence[Problem]) -> dict[str, int]:
     """By key, for the faults that are about one update: when it began. A service's next update has the same key."""
     starts = {}
-    for fault in flattened(faults):
+    for fault in flatten_problems(faults):
         service = view.get(Service, fault.id) if check_of(fault) in ("update", "update-stalled") else None
         if service is not None and service.update_status is not None:
             starts[fault.key] = service.update_status.started_at
     return starts
 
 
-def planned(
+def queue_due_messages(
     view: View,
     mailbox: Mailbox,
     faults: Sequence[Problem],
@@ -88,7 +90,7 @@ def planned(
     """The mailbox with the messages that are due.
 
     Args:
-        faults: from `unsilenced`.
+        faults: from `select_unsilenced_faults`.
         starts: from `update_starts`.
         left_to_leader: for a manager without a leader, the leader's open faults. It will resolve them.
     """
@@ -114,24 +116,26 @@ def planned(
     # A message cannot have told of a later update. A start from a clock that is ahead waits, or it would repeat.
     known -= {name for name in known if incidents[name].sent_at < starts.get(name, 0) <= now}
     known |= elsewhere
-    risen = {fault.key for fault in flattened(faults) if _has_risen(fault, incidents.get(fault.key))}
+    risen = {fault.key for fault in flatten_problems(faults) if _has_risen(fault, incidents.get(fault.key))}
     known -= risen
-    if risen or any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
-        firing = [root for root in faults if any(fault.key not in known for fault in flattened([root]))]
+    if risen or any(
+        fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flatten_problems(faults)
+    ):
+        firing = [root for root in faults if any(fault.key not in known for fault in flatten_problems([root]))]
         firing = firing[: max(OPEN_MAX - len(known), 0)]
-        for fault in flattened(firing):
-            summary = replace(Problem(**asdict(_shortened(fault))), why="", hint="", consequences=[])
+        for fault in flatten_problems(firing):
+            summary = replace(Problem(**asdict(_shorten_problem(fault))), why="", hint="", consequences=[])
             if fault.key not in elsewhere:
                 incidents[fault.key] = Incident(problem=summary, sent_at=now)
-        messages += _messages(FIRING, firing, origin, now)
+        messages += _build_messages(FIRING, firing, origin, now)
 
     resolutions = []
-    for message in _messages(RESOLVED, resolved, origin, now):
+    for message in _build_messages(RESOLVED, resolved, origin, now):
         ends = {problem.key: times.last_seen(problem.key) for problem in message.problems}
         known_ends = {name: end for name, end in ends.items() if end}
         resolutions.append(replace(message, ended=known_ends, still_open=_still_open(view, incidents, times, now)))
 
-    queue = _bounded(mailbox.queue + resolutions + messages) if resolutions or messages else mailbox.queue
+    queue = _trim_queue(mailbox.queue + resolutions + messages) if resolutions or messages else mailbox.queue
     return replace(mailbox, open=list(incidents.values()), queue=queue)
 
 
@@ -175,32 +179,32 @@ def _still_open(view: View, incidents: Mapping[str, Incident], times: StartTimes
         if times.gone_ns(name) and _is_still_down(view, incident.problem, now):
             problem = replace(problem, what=f"{problem.name} has no running task")
         problems.append(problem)
-    sentences = dict.fromkeys(_shortened(problem).what for problem in damage_first(problems))
+    sentences = dict.fromkeys(_shorten_problem(problem).what for problem in damage_first(problems))
     return list(sentences)[:STILL_OPEN_MAX]
 
 
-def _shortened(problem: Entry) -> Entry:
+def _shorten_problem(problem: Entry) -> Entry:
     """Also without what an error quotes: a receiver gets no more than a reader."""
     what, hint = (without_logins(text)[:TEXT_MAX] for text in (problem.what, problem.hint))
     why = problem_reason(problem.key, problem.why)[:TEXT_MAX]
     return replace(problem, what=what, why=why, hint=hint)
 
 
-def _messages(status: str, problems: list[Problem], origin: Origin, now: int) -> list[Message]:
+def _build_messages(status: str, problems: list[Problem], origin: Origin, now: int) -> list[Message]:
     """A cause with too many consequences for one message is repeated in the next."""
     parts: list[list[Problem]] = []
     for root in problems:
-        consequences = [_shortened(consequence) for consequence in damage_first(root.consequences)]
+        consequences = [_shorten_problem(consequence) for consequence in damage_first(root.consequences)]
         for start in range(0, max(len(consequences), 1), PROBLEMS_MAX):
-            group = replace(_shortened(root), consequences=consequences[start : start + PROBLEMS_MAX])
-            if not parts or len(flattened([*parts[-1], group])) > PROBLEMS_MAX:
+            group = replace(_shorten_problem(root), consequences=consequences[start : start + PROBLEMS_MAX])
+            if not parts or len(flatten_problems([*parts[-1], group])) > PROBLEMS_MAX:
                 parts.append([])
             parts[-1].append(group)
     return [new_message(status, part, origin, now) for part in parts]
 
 
 def new_message(status: str, problems: list[Problem], origin: Origin, now: int) -> Message:
-    content = f"{origin} {now} {status} {[problem.key for problem in flattened(problems)]}"
+    content = f"{origin} {now} {status} {[problem.key for problem in flatten_problems(problems)]}"
     return Message(
         id=hashlib.sha256(content.encode()).hexdigest()[:24],
         status=status,
@@ -211,17 +215,19 @@ def new_message(status: str, problems: list[Problem], origin: Origin, now: int) 
     )
 
 
-def _bounded(queue: list[Message]) -> list[Message]:
+def _trim_queue(queue: list[Message]) -> list[Message]:
     queue = queue[-QUEUE_MAX:]
     while len(queue) > 1 and len(msgspec.msgpack.encode(queue)) > QUEUE_BYTES:
         queue = queue[1:]
     return queue
 
 
-def without(mailbox: Mailbox, message: Message) -> Mailbox:
+def without_message(mailbox: Mailbox, message: Message) -> Mailbox:
     return replace(mailbox, queue=[queued for queued in mailbox.queue if queued.id != message.id])
 
 
-def delivered(mailbox: Mailbox, message: Message, error: str, now: int) -> Mailbox:
+def record_delivery(mailbox: Mailbox, message: Message, error: str, now: int) -> Mailbox:
     """`error`: about recipients that did not get it."""
-    return replace(without(mailbox, message), error=error, delivered_at=now, delivered_title=title(message))
+    return replace(
+        without_message(mailbox, message), error=error, delivered_at=now, delivered_title=format_title(message)
+    )

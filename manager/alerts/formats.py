@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.alerts import FIRING, RESOLVED, TEST, Destination, Message
-from api.types.overview import DOWN, ProblemEntry, complete, flattened
+from api.types.overview import DOWN, ProblemEntry, flatten_problems, with_consequence_entries
 from manager.spec.checks import DAMAGE, check_of, damage_first
 
 TITLE_MAX: Final = 180
@@ -33,18 +33,20 @@ class Request(NamedTuple):
     body: bytes
 
 
-def title(message: Message) -> str:
+def format_title(message: Message) -> str:
     """The damage first, then the causes, as far as they fit."""
     if message.title:
         return message.title
     if message.status == TEST:
-        return _line(f"[{message.swarm}] Test message")
-    damage = [problem for problem in flattened(message.problems) if check_of(problem) in DAMAGE]
+        return _to_printable_line(f"[{message.swarm}] Test message")
+    damage = [problem for problem in flatten_problems(message.problems) if check_of(problem) in DAMAGE]
     # A service without a route has no such check: the problem of its tasks says that it is down.
     named = {problem.id for problem in damage}
     consequences = (each for problem in message.problems for each in problem.consequences)
     damage += [each for each in consequences if each.level == DOWN and each.kind == "service" and each.id not in named]
-    first, *others = dict.fromkeys(_summary(message, each) for each in damage_first([*damage, *message.problems]))
+    first, *others = dict.fromkeys(
+        _format_summary(message, each) for each in damage_first([*damage, *message.problems])
+    )
     heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
     while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:
         heading += f"; {others.pop(0)}"
@@ -55,21 +57,23 @@ def title(message: Message) -> str:
         heading += f". Still open: {message.still_open[0][:STILL_OPEN_TITLE_MAX]}"
     if len(message.still_open) > 1:
         heading += " (and others)"
-    return _line(heading)
+    return _to_printable_line(heading)
 
 
-def _summary(message: Message, problem: ProblemEntry) -> str:
+def _format_summary(message: Message, problem: ProblemEntry) -> str:
     if message.status == RESOLVED and problem.why:
         return f"{problem.what} (ended because {problem.why})"
     return problem.what
 
 
-def text(message: Message, *, brief: bool = False) -> str:
+def format_text(message: Message, *, brief: bool = False) -> str:
     """`brief`: without the reasons of consequences."""
     lines = ["This receiver gets the faults of the swarm.", ""] if message.status == TEST else []
     for problem in message.problems:
-        lines.append(f"Resolved: {_summary(message, problem)}" if message.status == RESOLVED else _sentence(problem))
-        lines += [f"  - {entry.what if brief else _sentence(entry)}" for entry in problem.consequences]
+        lines.append(
+            f"Resolved: {_format_summary(message, problem)}" if message.status == RESOLVED else _format_problem(problem)
+        )
+        lines += [f"  - {entry.what if brief else _format_problem(entry)}" for entry in problem.consequences]
         if problem.hint:
             lines.append(f"  Hint: {problem.hint}")
         if problem.level and message.status == FIRING:
@@ -78,31 +82,33 @@ def text(message: Message, *, brief: bool = False) -> str:
         lines.append(f"  Check: {', '.join(dict.fromkeys(map(check_of, group)))}")
         # A cause may be noticed later than its consequences.
         began = min((entry.since for entry in group if entry.since), default="")
-        lines.append(f"  Began: {_moment(began)}")
+        lines.append(f"  Began: {_format_time(began)}")
         if problem.key in message.ended:
-            lines.append(f"  Ended: {_moment(message.ended[problem.key])}")
+            lines.append(f"  Ended: {_format_time(message.ended[problem.key])}")
         lines.append("")
     if message.still_open:
         lines += [f"Still open: {what}" for what in message.still_open[:STILL_OPEN_LINES_MAX]]
         if len(message.still_open) > STILL_OPEN_LINES_MAX:
             lines.append("Still open: further faults, which shoal alerts lists")
         lines.append("")
-    return "\n".join(map(_line, [*lines, f"Reported by {message.manager} at {_moment(message.time)}"]))
+    return "\n".join(
+        map(_to_printable_line, [*lines, f"Reported by {message.manager} at {_format_time(message.time)}"])
+    )
 
 
-def _sentence(problem: ProblemEntry) -> str:
+def _format_problem(problem: ProblemEntry) -> str:
     return f"{problem.what}: {problem.why}" if problem.why else problem.what
 
 
-def _moment(time: str) -> str:
+def _format_time(time: str) -> str:
     return f"{time[:10]} {time[11:19]} UTC"
 
 
-def _line(value: str) -> str:
+def _to_printable_line(value: str) -> str:
     return "".join(char if char.isprintable() else " " for char in value)
 
 
-def _fitted(full: str, brief: str) -> str:
+def _fit_to_chat_limit(full: str, brief: str) -> str:
     for value in (full, brief):
         if len(value.encode()) <= CHAT_BYTES:
             return value
@@ -112,27 +118,34 @@ def _fitted(full: str, brief: str) -> str:
 def request(type_: str, message: Message) -> Request:
     """For the receivers that speak HTTP."""
     if type_ == "slack":
-        return _slack(message)
+        return _build_slack_request(message)
     if type_ == "ntfy":
-        return _ntfy(message)
+        return _build_ntfy_request(message)
     # Each key gets a resolution of its own, so a program finds each among the problems.
-    body = replace(message, title=title(message), text=text(message), problems=complete(message.problems))
+    body = replace(
+        message,
+        title=format_title(message),
+        text=format_text(message),
+        problems=with_consequence_entries(message.problems),
+    )
     return Request(_JSON, msgspec.json.encode(body))
 
 
-def _slack(message: Message) -> Request:
-    full, brief = (_escaped(f"{title(message)}\n{text(message, brief=brief)}") for brief in (False, True))
-    body = {"text": _fitted(full, brief), "mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
+def _build_slack_request(message: Message) -> Request:
+    full, brief = (
+        _escape_for_slack(f"{format_title(message)}\n{format_text(message, brief=brief)}") for brief in (False, True)
+    )
+    body = {"text": _fit_to_chat_limit(full, brief), "mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
     return Request(_JSON, msgspec.json.encode(body))
 
 
-def _escaped(value: str) -> str:
+def _escape_for_slack(value: str) -> str:
     """Slack's links and mentions need `<`. Other chats with this format also act on a bare @channel."""
     return html.escape(_MENTION.sub("@\u200b", value), quote=False)
 
 
-def _ntfy(message: Message) -> Request:
-    heading = title(message)
+def _build_ntfy_request(message: Message) -> Request:
+    heading = format_title(message)
     if not heading.isascii() or "=?" in heading or "\\" in heading:  # ntfy decodes RFC 2047
         heading = f"=?UTF-8?B?{base64.b64encode(heading.encode()).decode()}?="
     headers = {
@@ -141,15 +154,15 @@ def _ntfy(message: Message) -> Request:
         "Priority": "high" if message.status == FIRING else "default",
         "Tags": "rotating_light" if message.status == FIRING else "white_check_mark",
     }
-    return Request(headers, _fitted(text(message), text(message, brief=True)).encode())
+    return Request(headers, _fit_to_chat_limit(format_text(message), format_text(message, brief=True)).encode())
 
 
-def email(destination: Destination, message: Message) -> EmailMessage:
+def build_email(destination: Destination, message: Message) -> EmailMessage:
     mail = EmailMessage(SMTP)
-    mail["Subject"] = title(message).replace("=?", "= ?")  # or it would be decoded, to any characters
+    mail["Subject"] = format_title(message).replace("=?", "= ?")  # or it would be decoded, to any characters
     mail["From"], mail["To"] = destination.sender, ", ".join(destination.recipients)
     mail["Date"] = format_datetime(datetime.fromisoformat(message.time))
     mail["Message-ID"] = f"<{message.id}@{destination.sender.rpartition('@')[2]}>"
     mail["Auto-Submitted"] = "auto-generated"
-    mail.set_content(text(message), cte="quoted-printable")
+    mail.set_content(format_text(message), cte="quoted-printable")
     return mail

@@ -27,7 +27,7 @@ from manager.alerts.relay import Relay
 from manager.alerts.senders import DeliveryError
 from manager.problems.alertproblems import settings_of
 from manager.problems.problemlist import ProblemList
-from manager.spec.checks import check_of, key
+from manager.spec.checks import check_of, problem_key
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -116,12 +116,12 @@ class Notifier:
         problems = [root for root in await self._problem_list.look() if (check_of(root) == "no-leader") == leaderless]
         view, now = self._store.view(), self._store.clock.now_ns()
         settings = settings_of(view)
-        faults = decide.unsilenced(view, settings.silences, problems, now)
+        faults = decide.select_unsilenced_faults(view, settings.silences, problems, now)
         for receiver in view.all(AlertReceiver):
             plan = partial(
-                decide.planned,
+                decide.queue_due_messages,
                 view,
-                faults=[fault for fault in faults if fault.key != key("alerts", receiver.id)],
+                faults=[fault for fault in faults if fault.key != problem_key("alerts", receiver.id)],
                 left_to_leader=receiver.mailbox.open if leaderless else (),
                 times=self._problem_list.start_times,
                 origin=origin_of(view, self._node_id),
@@ -142,26 +142,26 @@ class Notifier:
             try:
                 complaint = await self._send(receiver, message)
             except DeliveryError as error:
-                await self._failed(receiver, message, str(error))
+                await self._handle_failed_delivery(receiver, message, str(error))
                 failures += 1
                 await self._pause(receiver, backoff(failures, RETRY_S, RETRY_MAX_S))
             else:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
                 now, failures = self._store.clock.now_ns(), 0
-                await self._record(name, partial(decide.delivered, message=message, error=complaint, now=now))
+                await self._record(name, partial(decide.record_delivery, message=message, error=complaint, now=now))
 
     async def _send(self, receiver: AlertReceiver, message: Message) -> str:
         if self._relay is not None:
             return await self._relay.deliver(receiver, message)
         return await senders.deliver(receiver.destination, message)
 
-    async def _failed(self, receiver: AlertReceiver, message: Message, error: str) -> None:
+    async def _handle_failed_delivery(self, receiver: AlertReceiver, message: Message, error: str) -> None:
         if error != self._mailboxes.get(receiver).error:
             log.warning("failed to send an alert receiver=%s reason=%s", receiver.id, error)
             await self._record(receiver.id, lambda mailbox: replace(mailbox, error=error))
         if self._store.clock.now_ns() - parse_time(message.time) > EXPIRY_NS:
             log.error("dropping an alert receiver=%s id=%s reason=%s", receiver.id, message.id, error)
-            await self._record(receiver.id, partial(decide.without, message=message))
+            await self._record(receiver.id, partial(decide.without_message, message=message))
 
     async def _pause(self, receiver: AlertReceiver, seconds: float) -> None:
         """Ends early when the user corrects or removes the receiver."""
@@ -179,7 +179,7 @@ class Notifier:
             await asyncio.sleep(RETRY_S)
 
 
-async def heartbeats(store: Store, confirm_quorum: Callable[[], Awaitable[object]]) -> None:
+async def send_heartbeats(store: Store, confirm_quorum: Callable[[], Awaitable[object]]) -> None:
     """On the leader. An outside monitor notices when these stop.
 
     No other manager sends them for the leader. They are the one signal that does not depend on the relay, and a leader
@@ -196,7 +196,7 @@ async def heartbeats(store: Store, confirm_quorum: Callable[[], Awaitable[object
         await confirm_quorum()
         last, last_s, error = settings.heartbeat, now_s, ""
         try:
-            await senders.beat(last)
+            await senders.send_heartbeat(last)
         except DeliveryError as failure:
             error = str(failure)
         if error != settings.heartbeat_error:

@@ -58,7 +58,7 @@ def _remove(operation: ops.RemoveAlertReceiver, batch: Batch) -> None:
 
 
 def _update(operation: ops.UpdateAlertSettings, batch: Batch) -> None:
-    _put(batch, validate.changed(settings_of(batch.view), operation.change))
+    _put(batch, validate.apply_settings_change(settings_of(batch.view), operation.change))
 
 
 def _silence(operation: ops.AddSilence, batch: Batch) -> None:

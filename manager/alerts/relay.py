@@ -35,8 +35,8 @@ class Relay:
         """As `senders.deliver`. Managers try one after the other, so that the receiver gets the message once. Each
         failure counts, because a receiver may also refuse one manager's address."""
         names_by_error: dict[str, list[str]] = {}
-        for node in self._senders(receiver):
-            response = await self._attempt(node, receiver, message)
+        for node in self._rank_senders(receiver):
+            response = await self._try_delivery_through(node, receiver, message)
             if response is None:
                 continue
             if response.delivered:
@@ -46,7 +46,7 @@ class Relay:
         errors = [f"{error} (tried from {', '.join(names)})" for error, names in names_by_error.items()]
         raise DeliveryError("; ".join(errors))
 
-    def _senders(self, receiver: AlertReceiver) -> list[Node]:
+    def _rank_senders(self, receiver: AlertReceiver) -> list[Node]:
         """The last sender first, so that not every message waits for a manager without a path. Then the leader."""
         view = self._store.view()
         ready = [view.get(Node, self._node_id) or Node(id=self._node_id)]
@@ -56,7 +56,9 @@ class Relay:
         last = self._last_senders.get(receiver.id)
         return sorted(ready, key=lambda node: (node.id != last, node.id != self._node_id, node.shown_name))
 
-    async def _attempt(self, node: Node, receiver: AlertReceiver, message: Message) -> DeliverResponse | None:
+    async def _try_delivery_through(
+        self, node: Node, receiver: AlertReceiver, message: Message
+    ) -> DeliverResponse | None:
         """None if that manager cannot be reached, or its release lacks the method."""
         if node.id == self._node_id or node.manager_status is None:
             return await _deliver_here(receiver, message)

@@ -41,7 +41,7 @@ async def deliver(destination: Destination, message: Message) -> str:
     """As `send`, but nothing in one message can block the later ones: if it is refused, its title is sent alone, and
     then a fixed text. A receiver that refuses even that is broken, so the message can wait for its repair."""
     bare = replace(message, problems=[], ended={}, still_open=[])
-    for attempt in (message, replace(bare, title=formats.title(message))):
+    for attempt in (message, replace(bare, title=formats.format_title(message))):
         with suppress(Refused):
             return await send(destination, attempt)
     return await send(destination, replace(bare, title="A message was refused: shoal alerts lists the problems"))
@@ -54,11 +54,11 @@ async def send(destination: Destination, message: Message) -> str:
         return ""
     try:
         async with asyncio.timeout(MAIL_TIMEOUT_S):
-            return await _THREADS.run(_mail, destination, message)
+            return await _THREADS.run(_send_mail, destination, message)
     except (OSError, UnicodeError) as error:
         if _is_about_message(error):
-            raise Refused(_described(error)) from None
-        raise DeliveryError(_described(error)) from None
+            raise Refused(_describe_failure(error)) from None
+        raise DeliveryError(_describe_failure(error)) from None
 
 
 def _is_about_message(error: Exception) -> bool:
@@ -70,7 +70,7 @@ def _is_about_message(error: Exception) -> bool:
     return isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= 500
 
 
-async def beat(destination: Destination) -> None:
+async def send_heartbeat(destination: Destination) -> None:
     """Raises DeliveryError."""
     _check(await request(destination, "GET", formats.Request({}, b"")))
 
@@ -84,7 +84,7 @@ def _check(status: int) -> None:
 async def request(destination: Destination, method: str, content: formats.Request) -> int:
     """The response's status. Follows no redirect: the address is a credential, and a redirected POST loses its body."""
     try:
-        tls = await _THREADS.run(_tls, destination) if destination.url.startswith("https:") else True
+        tls = await _THREADS.run(_make_tls_context, destination) if destination.url.startswith("https:") else True
         async with (
             proxies.session(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session,
             session.request(
@@ -98,18 +98,20 @@ async def request(destination: Destination, method: str, content: formats.Reques
         ):
             return response.status
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise DeliveryError(_described(error)) from None
+        raise DeliveryError(_describe_failure(error)) from None
 
 
-def _tls(destination: Destination) -> ssl.SSLContext:
+def _make_tls_context(destination: Destination) -> ssl.SSLContext:
     return client_context(destination.ca_pem or None)
 
 
-def _mail(destination: Destination, message: Message) -> str:
+def _send_mail(destination: Destination, message: Message) -> str:
     url = urlsplit(destination.url)
     host, port, here = url.hostname or "", url.port or SMTP_PORTS[url.scheme], socket.gethostname()
     if url.scheme == "smtps":
-        server: smtplib.SMTP = smtplib.SMTP_SSL(host, port, here, timeout=TIMEOUT_S, context=_tls(destination))
+        server: smtplib.SMTP = smtplib.SMTP_SSL(
+            host, port, here, timeout=TIMEOUT_S, context=_make_tls_context(destination)
+        )
     else:
         server = smtplib.SMTP(host, port, here, timeout=TIMEOUT_S)
     with closing(server):
@@ -120,16 +122,18 @@ def _mail(destination: Destination, message: Message) -> str:
             server.ehlo_or_helo_if_needed()
             if not server.has_extn("starttls"):
                 raise DeliveryError("the server does not offer STARTTLS; smtp+plain:// sends without encryption")
-            server.starttls(context=_tls(destination))
+            server.starttls(context=_make_tls_context(destination))
         if url.username:
             server.login(unquote(url.username), unquote(url.password or ""))
-        refused = server.send_message(formats.email(destination, message), destination.sender, destination.recipients)
+        refused = server.send_message(
+            formats.build_email(destination, message), destination.sender, destination.recipients
+        )
         with suppress(OSError):  # the message is accepted
             server.quit()
     return f"the server refused {len(refused)} of {len(destination.recipients)} recipients" if refused else ""
 
 
-def _described(error: BaseException) -> str:
+def _describe_failure(error: BaseException) -> str:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         error = error.certificate_error
     elif isinstance(error, aiohttp.ClientConnectorError):

@@ -42,10 +42,10 @@ def check_name(name: str) -> None:
         raise InvalidArgument("invalid receiver name: use up to 63 letters, digits, _, . and -, but not 'heartbeat'")
 
 
-def destination(body: ReceiverBody) -> Destination:
+def parse_destination(body: ReceiverBody) -> Destination:
     if body.type not in TYPES:
         raise InvalidArgument(f"invalid receiver type: choose from {', '.join(TYPES)}")
-    url = _url(body.url, _SMTP if body.type == "smtp" else _HTTP)
+    url = _parse_url(body.url, _SMTP if body.type == "smtp" else _HTTP)
     if body.type == "smtp":
         _check_mail(url, body)
     elif body.sender or body.recipients:
@@ -53,11 +53,15 @@ def destination(body: ReceiverBody) -> Destination:
     elif body.type == "ntfy" and not url.path.strip("/"):
         raise InvalidArgument("the URL of ntfy must end with the topic")
     return Destination(
-        type=body.type, url=body.url, sender=body.sender, recipients=body.recipients, ca_pem=_roots(body.ca_certificate)
+        type=body.type,
+        url=body.url,
+        sender=body.sender,
+        recipients=body.recipients,
+        ca_pem=_check_ca_certificates(body.ca_certificate),
     )
 
 
-def _url(text: str, schemes: Collection[str]) -> SplitResult:
+def _parse_url(text: str, schemes: Collection[str]) -> SplitResult:
     try:
         url = urlsplit(text)
         # Raises a ValueError now for a host name that could not be looked up at the first delivery.
@@ -85,7 +89,7 @@ def _check_mail(url: SplitResult, body: ReceiverBody) -> None:
         raise InvalidArgument("invalid email address: expected one like ops@example.com, without a display name")
 
 
-def _roots(text: str) -> str:
+def _check_ca_certificates(text: str) -> str:
     try:
         if len(text) <= ROOTS_BYTES_MAX:
             return read_roots(text.encode()).decode() if text else ""
@@ -94,15 +98,15 @@ def _roots(text: str) -> str:
     raise InvalidArgument(f"the CA file must have certificates in PEM format, and at most {ROOTS_BYTES_MAX} bytes")
 
 
-def changed(settings: AlertSettings, body: SettingsBody) -> AlertSettings:
+def apply_settings_change(settings: AlertSettings, body: SettingsBody) -> AlertSettings:
     if body.name is not None:
-        settings = replace(settings, name=_text("name", body.name) or AlertSettings().name)
+        settings = replace(settings, name=_check_text("name", body.name) or AlertSettings().name)
     if body.delay_seconds is not None:
-        settings = replace(settings, delay_s=_seconds("delay", body.delay_seconds, 1, 3600))
+        settings = replace(settings, delay_s=_check_seconds("delay", body.delay_seconds, 1, 3600))
     if body.heartbeat_seconds is not None:
-        settings = replace(settings, heartbeat_s=_seconds("heartbeat interval", body.heartbeat_seconds, 2, 86400))
+        settings = replace(settings, heartbeat_s=_check_seconds("heartbeat interval", body.heartbeat_seconds, 2, 86400))
     if body.heartbeat_url:
-        _url(body.heartbeat_url, _HTTP)
+        _parse_url(body.heartbeat_url, _HTTP)
     if body.heartbeat_url is not None:
         heartbeat = Destination(url=body.heartbeat_url) if body.heartbeat_url else None
         settings = replace(settings, heartbeat=heartbeat, heartbeat_error="")
@@ -116,22 +120,22 @@ def silence(view: View, body: SilenceBody, now: int) -> Silence:
     stacks = {service.spec.labels.get(STACK_LABEL, ALL) for service in services}
     ids = {node.id for node in nodes} | {service.id for service in services}
     ids |= {receiver.id for receiver in view.all(AlertReceiver)}
-    check, _, rest = _text("target", body.target).partition("/")
+    check, _, rest = _check_text("target", body.target).partition("/")
     # The keys of `label` name objects of any kind.
     is_key = check in CHECKS and (not rest or rest in names or rest.partition("/")[0] in ids or check == "label")
     if not is_key and body.target not in {ALL, *names, *stacks}:
         raise InvalidArgument(f"{body.target!r} is no node, stack, service, check or key of a problem, and not '{ALL}'")
-    until = now + _seconds("duration", body.seconds, 1, SILENCE_MAX_S) * NS
-    return Silence(target=body.target, until=until, comment=_text("comment", body.comment))
+    until = now + _check_seconds("duration", body.seconds, 1, SILENCE_MAX_S) * NS
+    return Silence(target=body.target, until=until, comment=_check_text("comment", body.comment))
 
 
-def _seconds(field: str, value: int, least: int, most: int) -> int:
+def _check_seconds(field: str, value: int, least: int, most: int) -> int:
     if not least <= value <= most:
         raise InvalidArgument(f"invalid {field}: expected {least} to {most} seconds")
     return value
 
 
-def _text(field: str, value: str) -> str:
+def _check_text(field: str, value: str) -> str:
     if len(value) > TEXT_MAX or not value.isprintable():
         raise InvalidArgument(f"invalid {field}: expected at most {TEXT_MAX} printable characters")
     return value

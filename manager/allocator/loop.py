@@ -61,10 +61,10 @@ class Allocator:
             await self.allocate()
             while True:
                 batch = await watch.next(RETRY_S if self._waiting else None)
-                if self._waiting or batch.rescan or any(map(self._matters, batch.changes)):
+                if self._waiting or batch.rescan or any(map(self._is_relevant_change, batch.changes)):
                     await self.allocate()
 
-    def _matters(self, change: Change) -> bool:
+    def _is_relevant_change(self, change: Change) -> bool:
         if change.table == "tasks":
             if change.new is not None and change.new.status.state is TaskState.NEW:
                 return change.old is None or self._starved
@@ -74,7 +74,7 @@ class Allocator:
         if change.table == "nodes":
             return change.old is None or (self._starved and change.new is None)
         if change.table == "services" and change.old is not None and change.new is not None:
-            return self._starved or _requested(change.old) != _requested(change.new)
+            return self._starved or _allocation_inputs_of(change.old) != _allocation_inputs_of(change.new)
         return True
 
     async def allocate(self) -> None:
@@ -85,7 +85,7 @@ class Allocator:
     def _tick(self, batch: Batch) -> bool:
         self._starved = False
         self._lacking.clear()
-        networks = self._networks(batch)
+        networks = self._allocate_networks(batch)
         self._of_nodes = nets.of_nodes(networks)
         view = batch.view
         self._unchecked |= dict.fromkeys(self._held.update(view.by_id(Service), view.by_id(Task)))
@@ -98,13 +98,13 @@ class Allocator:
             if len(batch.actions) > written:
                 return True  # `reuse.record` may write the same nodes
         ingress_id = ingress.id if ingress is not None else ""
-        services = self._services(batch, ingress_id, addresses)
+        services = self._allocate_services(batch, ingress_id, addresses)
         ready = [task for task in view.tasks_in_state(TaskState.NEW) if task.service_id in services]
         for task in ready:
             if batch.full:
                 break
-            with batch.isolated(task.service_id):
-                self._task(batch, task, services[task.service_id], ingress_id, addresses)
+            with batch.isolate_errors(task.service_id):
+                self._allocate_task(batch, task, services[task.service_id], ingress_id, addresses)
         for service_id, why in self._lacking.items():
             for task in view.tasks_of_service(service_id):
                 if task.status.state is TaskState.NEW and task.desired_state <= TaskState.RUNNING and not batch.full:
@@ -115,7 +115,7 @@ class Allocator:
 
     # --- networks and nodes -------------------------------------------------------------------------------------
 
-    def _networks(self, batch: Batch) -> list[SwarmNetwork]:
+    def _allocate_networks(self, batch: Batch) -> list[SwarmNetwork]:
         """All networks, with networks allocated in this transaction. The ingress network is made with the swarm, and
         not again after its removal by a user."""
         known = {network.id: network for network in batch.view.all(SwarmNetwork)}
@@ -123,7 +123,7 @@ class Allocator:
         pools = address_pools(cluster.wire) if cluster is not None else nets.DEFAULT_POOLS
         missing = not any(network.spec.ingress for network in known.values())
         if missing and cluster is not None and not cluster.ingress_removed:
-            made = SwarmNetwork(id=swarm_id(), spec=nets.ingress(cluster.wire))
+            made = SwarmNetwork(id=swarm_id(), spec=nets.make_ingress_spec(cluster.wire))
             known[made.id] = made
         removed_ingress = cluster.ingress_removed if cluster is not None else 0
         self._last_vni = max(self._last_vni, removed_ingress, batch.view.highest_vni)
@@ -131,7 +131,7 @@ class Allocator:
             if network.allocated:
                 continue
             others = [other for other in known.values() if other.id != network.id]
-            with batch.isolated(network.id) as attempt:
+            with batch.isolate_errors(network.id) as attempt:
                 outcome = nets.allocate_network(network, others, batch.view.all(Node), self._last_vni, pools)
             if attempt.failed:
                 continue
@@ -165,7 +165,7 @@ class Allocator:
 
     # --- services and tasks -------------------------------------------------------------------------------------
 
-    def _services(self, batch: Batch, ingress_id: str, addresses: Addresses) -> dict[str, Service]:
+    def _allocate_services(self, batch: Batch, ingress_id: str, addresses: Addresses) -> dict[str, Service]:
         """The services with a complete endpoint, also those completed in this transaction. Only those that have changed
         or have NEW tasks are read."""
         known = dict(batch.view.by_id(Service))
@@ -180,13 +180,13 @@ class Allocator:
             if (service := known.get(service_id)) is None:
                 self._unchecked.pop(service_id, None)
                 continue
-            with batch.isolated(service_id):
+            with batch.isolate_errors(service_id):
                 if without_mesh and on_ingress(service.spec):
                     self._lacking[service.id] = "no ingress network for its published ports"
                     continue  # a failed update may bring published ports back: its tasks wait for an ingress network
                 wanted = nets.wanted_networks(service, ingress_id, self._of_nodes)
                 if not ports.is_allocated(service) or not nets.has_virtual_ips(service, wanted):
-                    allocated = self._allocated(service, known, wanted, addresses)
+                    allocated = self._allocate_endpoint(service, known, wanted, addresses)
                     if allocated is None:
                         continue
                     known[service.id] = service = allocated
@@ -197,7 +197,7 @@ class Allocator:
                     done[service.id] = service
         return done
 
-    def _allocated(
+    def _allocate_endpoint(
         self, service: Service, known: dict[str, Service], wanted: Collection[str], addresses: Addresses
     ) -> Service | None:
         """The service with its endpoint; None if any part of the endpoint cannot be allocated."""
@@ -220,7 +220,7 @@ class Allocator:
             return None
         return msgspec.structs.replace(service, endpoint=with_vips)
 
-    def _task(self, batch: Batch, task: Task, service: Service, ingress_id: str, addresses: Addresses) -> None:
+    def _allocate_task(self, batch: Batch, task: Task, service: Service, ingress_id: str, addresses: Addresses) -> None:
         promoted = service.canary.promoted_spec if service.canary is not None else None
         if promoted is not None and task.spec.networks == promoted.task_template.networks:  # not a canary task
             spec = msgspec.structs.replace(service.spec, task_template=promoted.task_template)
@@ -249,6 +249,6 @@ def _hold(batch: Batch, task: Task, why: str) -> None:
         batch.put(msgspec.structs.replace(task, status=status))
 
 
-def _requested(service: Service) -> object:
+def _allocation_inputs_of(service: Service) -> object:
     """The parts of a service served by this allocator."""
     return service.spec.endpoint_spec, service.spec.task_template.networks, on_ingress(service.spec)

@@ -46,7 +46,7 @@ INGRESS = NetworkSpec(
 )
 
 
-def ingress(wire: Wire) -> NetworkSpec:
+def make_ingress_spec(wire: Wire) -> NetworkSpec:
     """The ingress network of a new swarm, with a subnet from the user's address pools, if any."""
     if wire.pools in ([], [CLOUD_POOL]):  # a /24 would be too small for many nodes and their tasks
         return INGRESS
@@ -84,7 +84,7 @@ def allocate_network(
     others, nodes = list(others), list(nodes)
     taken = [IPv4Network(pool.subnet) for other in others for pool in other.pools]
     reserved = [IPv4Network(f"{node.status.addr}/24", strict=False) for node in nodes if _is_ipv4(node.status.addr)]
-    requested_pools = networks6.four(network.spec) or [IPAMPool()]
+    requested_pools = networks6.ipv4_pools_of(network.spec) or [IPAMPool()]
     named = (IPv4Network(pool.subnet) for pool in requested_pools if pool.subnet)
     free = _find_free_subnets(pools_from, chain(taken, reserved, named), nodes)
     pools: list[IPAMPool] = []
@@ -217,13 +217,13 @@ class Addresses:
 
     def with_pair(self, network_id: str, address: str) -> list[str]:
         """A taken address, and on a network with IPv6 its IPv6 address."""
-        return [address, *networks6.pair(self._networks[network_id], address)]
+        return [address, *networks6.paired_ipv6_addresses(self._networks[network_id], address)]
 
     def take_this(self, network_id: str, address: str) -> str:
         """The requested address, with its prefix length. Raises InvalidArgument, Conflict, Unavailable."""
         network = self._networks[network_id]
         requested = parse_address("IPv4Address", address)
-        own = next((pool for pool in map(IPv4Network, _subnets(network)) if requested in pool), None)
+        own = next((pool for pool in map(IPv4Network, _subnets_of(network)) if requested in pool), None)
         if own is None or requested in (own.network_address, own.broadcast_address):
             raise InvalidArgument(f"address {address} is in no subnet of network {network.spec.name}")
         if address in self._used[network_id] or (network_id, address) in self._held:
@@ -241,7 +241,7 @@ class Addresses:
         network = self._networks[network_id]
         used = self._used[network_id]
         unsafe: dict[str, int] = {}
-        for number, prefix in _numbers(network.pools, self._last.get(network_id, 0)):
+        for number, prefix in _iter_address_numbers(network.pools, self._last.get(network_id, 0)):
             address = str(IPv4Address(number))
             if address in used or (network_id, address) in self._held:
                 continue
@@ -260,11 +260,11 @@ class Addresses:
         return f"{reclaimed}/{unsafe[reclaimed]}"
 
 
-def _subnets(network: SwarmNetwork) -> list[str]:
+def _subnets_of(network: SwarmNetwork) -> list[str]:
     return [pool.subnet for pool in network.pools]
 
 
-def _numbers(pools: Sequence[IPAMPool], last: int) -> Iterator[tuple[int, int]]:
+def _iter_address_numbers(pools: Sequence[IPAMPool], last: int) -> Iterator[tuple[int, int]]:
     """(address, prefix length) of all possible addresses, beginning behind `last`."""
     spans: list[tuple[int, int, int]] = []
     for pool in pools:

@@ -46,7 +46,7 @@ def is_allocated(service: Service) -> bool:
     """Whether the endpoint fulfils the spec."""
     wanted = service.spec.endpoint_spec or EndpointSpec()
     endpoint = service.endpoint
-    return endpoint is not None and endpoint.mode == wanted.mode and wanted.granted_by(endpoint.ports)
+    return endpoint is not None and endpoint.mode == wanted.mode and wanted.is_granted_by(endpoint.ports)
 
 
 def allocate(service: Service, taken: Set[Port]) -> Endpoint | Exhausted:
@@ -60,7 +60,7 @@ def allocate(service: Service, taken: Set[Port]) -> Endpoint | Exhausted:
         number = port.published_port
         if not number and not port.on_host:
             old = before.get((port.name, port.protocol, port.target_port))
-            number = _pick(port.protocol, old.published_port if old is not None else 0, used)
+            number = _pick_free_port(port.protocol, old.published_port if old is not None else 0, used)
             if not number:
                 return Exhausted(port.protocol)
         if number:
@@ -74,7 +74,7 @@ def _had(service: Service) -> list[PortConfig]:
     return service.endpoint.ports if service.endpoint is not None else []
 
 
-def _pick(protocol: str, preferred: int, used: Set[Port]) -> int:
+def _pick_free_port(protocol: str, preferred: int, used: Set[Port]) -> int:
     """A free port of the range, 0 for none."""
     candidates: tuple[int, ...] = (preferred, *range(DYNAMIC_MIN, DYNAMIC_MAX + 1))
     for number in candidates:

@@ -51,11 +51,11 @@ class Reuse:
 
     def is_safe(self, network_id: str, address: str) -> bool:
         """Whether no node may still send to an earlier holder of this unused address."""
-        return not self._behind(network_id, address)
+        return not self._find_lagging_nodes(network_id, address)
 
     def reclaim(self, network_id: str, addresses: Sequence[str]) -> str | Reserved:
         """Of unused addresses that are not safe, the one that was freed first, unless it is better to wait."""
-        behind = {address: self._behind(network_id, address) for address in addresses}
+        behind = {address: self._find_lagging_nodes(network_id, address) for address in addresses}
         away = {
             address: [node for node, waited_for in lagging if not waited_for] for address, lagging in behind.items()
         }
@@ -79,7 +79,7 @@ class Reuse:
             if stale != node.stale_addresses:
                 batch.put(replace(node, stale_addresses=stale))
 
-    def _behind(self, network_id: str, address: str) -> list[tuple[Node, bool]]:
+    def _find_lagging_nodes(self, network_id: str, address: str) -> list[tuple[Node, bool]]:
         """The nodes that may still send to the address's last holder, and whether each is worth waiting for."""
         use = self._uses.get((network_id, address))
         if use is None:

@@ -44,7 +44,7 @@ class Scale(NamedTuple):
     """Percent, by `cpu` and `memory`."""
 
 
-def scale(labels: Mapping[str, str]) -> Scale | None:
+def parse_scale_policy(labels: Mapping[str, str]) -> Scale | None:
     """None without the label. Raises InvalidArgument."""
     text = labels.get(SCALE)
     if text is None:
@@ -68,7 +68,7 @@ def scale(labels: Mapping[str, str]) -> Scale | None:
 
 def check_scale(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a wrong label, and for a service without a number of tasks to change."""
-    policy = scale(spec.labels)
+    policy = parse_scale_policy(spec.labels)
     if policy is None:
         return
     if spec.mode.is_job or spec.mode.on_each_node or cron.of_labels(spec.labels) is not None:
@@ -78,9 +78,9 @@ def check_scale(spec: ServiceSpec) -> None:
 
 
 def of_labels(labels: Mapping[str, str]) -> Scale | None:
-    """As `scale`; None also for a wrong label, which an older release let pass."""
+    """As `parse_scale_policy`; None also for a wrong label, which an older release let pass."""
     try:
-        return scale(labels)
+        return parse_scale_policy(labels)
     except InvalidArgument:
         return None
 
@@ -95,7 +95,7 @@ def _whole_of(template: TaskSpec) -> dict[str, int]:
     }
 
 
-def counted(spec: ServiceSpec, before: ServiceSpec | None) -> ServiceSpec:
+def keep_replica_count(spec: ServiceSpec, before: ServiceSpec | None) -> ServiceSpec:
     """A user's spec that names no number of tasks leaves the number as it is, so that a stack can be deployed again.
 
     Args:
@@ -188,7 +188,7 @@ def next_step(policy: Scale, count: int, looks: Sequence[Sample]) -> tuple[int, 
     return None
 
 
-def scaled(service: Service, count: int, why: str, now: int) -> Service:
+def with_replica_count(service: Service, count: int, why: str, now: int) -> Service:
     """The service with another number of tasks. A rollback keeps this number, if the spec before was scaled, too."""
     before = service.previous_spec
     if before is not None and of_labels(before.labels) is not None:

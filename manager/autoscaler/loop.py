@@ -88,14 +88,14 @@ class Scaler:
                 seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
                 found = autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)
             if found is not None:
-                await self._scale(service, *found)
+                await self._scale_service(service, *found)
 
-    async def _scale(self, service: Service, count: int, why: str) -> None:
+    async def _scale_service(self, service: Service, count: int, why: str) -> None:
         def change(batch: Batch) -> None:
             now = batch.view.get(Service, service.id)
             if now is not None and now.spec == service.spec and autoscaling.may_scale(now):
-                with batch.isolated(service.id):
-                    batch.put(autoscaling.scaled(now, count, why, batch.now))
+                with batch.isolate_errors(service.id):
+                    batch.put(autoscaling.with_replica_count(now, count, why, batch.now))
                     log.info("autoscaled service=%s to %d tasks: %s", service.spec.name, count, why)
 
         await self._store.update(Component.ORCHESTRATOR, change)

@@ -17,7 +17,7 @@ from ca.certificates import create_root, issue, issue_renewal, key_pem, new_key
 from ca.identity import Identity
 from ca.tokens import new_tokens
 from manager.controlapi import validate
-from manager.controlapi.defaults import filled
+from manager.controlapi.defaults import with_defaults
 from manager.controlapi.rootca import check_external
 from manager.spec.versionkey import initial_key
 
@@ -42,7 +42,7 @@ def init_cluster(
 
     Raises InvalidArgument or NotSupported for a wrong spec; nothing is written anywhere.
     """
-    spec = filled(spec)
+    spec = with_defaults(spec)
     validate.swarm_spec(spec)
     now = clock.now_ns()
     root = root or create_root(now)

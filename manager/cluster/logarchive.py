@@ -24,15 +24,15 @@ log = logging.getLogger(__name__)
 def set_aside(state_dir: Path) -> None:
     """Rename the log, if there is one. Durable on return."""
     path = state_dir / LOG_FILE
-    parts = [part for part in PARTS if _part(path, part).exists()]
+    parts = [part for part in PARTS if _path_with_suffix(path, part).exists()]
     if not parts:
         return
     aside = _free_name(state_dir)
     for name, suffix in ((raftkeys.FILE, KEYS), (LOCK_FILE, LOCK)):
-        _keep(MirroredFile.beside(state_dir / CERTIFICATES, name), _part(aside, suffix))
+        _keep(MirroredFile.beside(state_dir / CERTIFICATES, name), _path_with_suffix(aside, suffix))
     # The database goes first: without the other files it would be an older log without any sign of its age.
     for part in parts:
-        _part(path, part).rename(_part(aside, part))
+        _path_with_suffix(path, part).rename(_path_with_suffix(aside, part))
     sync_directory(state_dir)
     log.warning("raft log set aside; it holds the swarm's secrets, delete it when it is not needed file=%s", aside)
 
@@ -45,8 +45,8 @@ def move_out(state_dir: Path) -> None:
         if target.exists():
             target = _free_name(state_dir.parent)
         for suffix in (KEYS, LOCK, *reversed(PARTS)):  # the database goes last, so that a crash leaves work to find
-            if _part(aside, suffix).exists():
-                _part(aside, suffix).rename(_part(target, suffix))
+            if _path_with_suffix(aside, suffix).exists():
+                _path_with_suffix(aside, suffix).rename(_path_with_suffix(target, suffix))
         sync_directory(state_dir.parent)
         log.warning("raft log of the former swarm kept file=%s", target)
 
@@ -68,7 +68,7 @@ def _free_name(directory: Path) -> Path:
     return aside_name(directory / LOG_FILE, "unused")
 
 
-def _part(path: Path, suffix: str) -> Path:
+def _path_with_suffix(path: Path, suffix: str) -> Path:
     return path.with_name(path.name + suffix)
 
 

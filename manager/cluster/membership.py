@@ -84,17 +84,17 @@ class Membership:
         return roles == dict.fromkeys(members, "manager") and not has_learner and not self._changing.locked()
 
     async def _keep(self) -> None:
-        await self._step("clean-up", self._settle_former())
+        await self._try_step("clean-up", self._settle_former())
         for node in self._store.view().all(Node):
             if node.manager_status is not None and node.spec.role == "worker":
-                await self._step("demotion", self._demote(node, node.manager_status))
-        await self._step("clean-up", self._remove_abandoned_joins())
+                await self._try_step("demotion", self._demote(node, node.manager_status))
+        await self._try_step("clean-up", self._remove_abandoned_joins())
         named = {node.manager_status.raft_id for node in self._store.view().all(Node) if node.manager_status}
         for raft_id, member in self._raft.status().members.items():
             if raft_id not in named:
-                await self._step("removal", self.remove(raft_id))
+                await self._try_step("removal", self.remove(raft_id))
             elif member.learner and member.recent_active:
-                await self._step("promotion", self._promote(raft_id))
+                await self._try_step("promotion", self._promote(raft_id))
 
     async def _remove_abandoned_joins(self) -> None:
         """A host that the leader cannot reach gives up its join, and forgets its identity. Its entry would stay for
@@ -121,7 +121,7 @@ class Membership:
         except TimeoutError:
             raise errors.Unavailable(f"raft member {raft_id:x} has not caught up yet") from None
 
-    async def _step(self, what: str, step: Awaitable[None]) -> None:
+    async def _try_step(self, what: str, step: Awaitable[None]) -> None:
         """A failed step is tried again at the next look; only lost leadership ends the loop."""
         try:
             await step
@@ -132,7 +132,7 @@ class Membership:
 
     # --- for the control API ------------------------------------------------------------------------------------
 
-    def safe_to_remove(self, raft_id: int) -> bool:
+    def is_safe_to_remove(self, raft_id: int) -> bool:
         """Whether the remaining voters have a majority of reachable members."""
         members = self._raft.status().members
         rest = [member for other, member in members.items() if other != raft_id and not member.learner]
@@ -141,7 +141,7 @@ class Membership:
     async def remove(self, raft_id: int) -> None:
         """Take a member out of Raft; a former member is fine."""
         with suppress(errors.NotFound):
-            await self._in_turn(lambda: self._raft.remove(raft_id))
+            await self._retry_membership_change(lambda: self._raft.remove(raft_id))
 
     # --- operations ---------------------------------------------------------------------------------------------
 
@@ -189,9 +189,9 @@ class Membership:
                 raft_id=raft_id, addr=operation.addr, rejoined_at=rejoined_at, joined_level=operation.level
             )
             await self._set_manager_status(operation.node_id, status)
-            await self._in_turn(lambda: self._raft.add_learner(raft_id, operation.addr))
+            await self._retry_membership_change(lambda: self._raft.add_learner(raft_id, operation.addr))
         log.info("manager joins node=%s raft_id=%x addr=%s", operation.node_id, raft_id, operation.addr)
-        return RaftJoinResponse(raft_id=raft_id, peers=self._peers())
+        return RaftJoinResponse(raft_id=raft_id, peers=self._list_peers())
 
     async def leave(self, operation: ops.LeaveMember) -> None:
         """Take a leaving manager out. The leader hands over first: NotLeader sends the caller to the next leader."""
@@ -199,7 +199,7 @@ class Membership:
         if node is None or node.manager_status is None:
             return
         raft_id = node.manager_status.raft_id
-        if not self.safe_to_remove(raft_id):
+        if not self.is_safe_to_remove(raft_id):
             raise errors.Conflict("can't remove member from the raft: this would result in a loss of quorum")
         if raft_id == self._raft.raft_id:
             await self._raft.transfer_leadership()
@@ -216,7 +216,7 @@ class Membership:
         self._refuse_clone(node.id, status, operation.addr)
         member = self._raft.status().members.get(status.raft_id)
         if member is not None and member.addr != operation.addr:
-            await self._in_turn(lambda: self._raft.update_addr(status.raft_id, operation.addr))
+            await self._retry_membership_change(lambda: self._raft.update_addr(status.raft_id, operation.addr))
         await self._set_manager_status(node.id, msgspec.structs.replace(status, addr=operation.addr))
         log.info("manager moved node=%s addr=%s", node.id, operation.addr)
 
@@ -236,7 +236,7 @@ class Membership:
                 f"manager {node_id} still responds at {status.addr}, so it has not moved to {addr}"
             )
 
-    async def _in_turn(self, change: Callable[[], Awaitable[None]]) -> None:
+    async def _retry_membership_change(self, change: Callable[[], Awaitable[None]]) -> None:
         """Try a change until its turn: Raft makes a single change at a time, and each takes a round trip."""
         for _ in range(TURNS):
             try:
@@ -251,7 +251,7 @@ class Membership:
 
     async def _demote(self, node: Node, status: ManagerStatus) -> None:
         """Raft first: only then is the node notified, and stops (manager/cluster/roles.py)."""
-        if not self.safe_to_remove(status.raft_id):
+        if not self.is_safe_to_remove(status.raft_id):
             return
         if status.raft_id == self._raft.raft_id:
             await self._raft.transfer_leadership()
@@ -282,7 +282,7 @@ class Membership:
 
         await self._store.update(Component.MANAGER, change)
 
-    def _peers(self) -> list[RaftPeer]:
+    def _list_peers(self) -> list[RaftPeer]:
         nodes = {node.manager_status.raft_id: node.id for node in self._store.view().all(Node) if node.manager_status}
         return [
             RaftPeer(raft_id=raft_id, node_id=nodes.get(raft_id, ""), addr=member.addr)

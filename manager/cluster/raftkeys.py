@@ -57,7 +57,7 @@ class RaftKeys:
         if not self._keys:
             if log_exists:
                 raise Unavailable(f"{self._file.first} is missing: the raft log cannot be read without its key")
-            self._write([self._new(1)])
+            self._write([self._generate_key(1)])
         elif len(set(self._file.contents())) > 1 or not all(path.exists() for path in self._file):
             with suppress(OSError):  # a full disk is no obstacle: a good copy exists
                 self._write(self._keys)
@@ -68,7 +68,7 @@ class RaftKeys:
         newest = self._keys[-1]
         if self._clock.now_ns() - newest.created < ROTATE_AGE_NS:
             return False
-        fresh = self._new(newest.number + 1)
+        fresh = self._generate_key(newest.number + 1)
         self._write([*self._keys, fresh])
         self.ring.add(fresh.number, fresh.key)
         return True
@@ -83,7 +83,7 @@ class RaftKeys:
         if len(in_use) + 1 < len(self._keys):
             self._write([*in_use, self._keys[-1]])
 
-    def _new(self, number: int) -> _Key:
+    def _generate_key(self, number: int) -> _Key:
         return _Key(number=number, created=self._clock.now_ns(), key=os.urandom(KEY_BYTES))
 
     def _read(self) -> list[_Key]:
@@ -93,7 +93,7 @@ class RaftKeys:
         damage: Exception | None = None
         for stored in self._file.contents():
             try:
-                found = {key.number: key for key in self._unwrapped(stored)} | found
+                found = {key.number: key for key in self._unwrap_keys(stored)} | found
             except msgspec.MsgspecError as error:
                 damage = error
             except Unauthorized as error:
@@ -104,7 +104,7 @@ class RaftKeys:
             raise Internal(f"{self._file.first}: {damage}")
         return sorted(found.values(), key=lambda key: key.number)
 
-    def _unwrapped(self, stored: bytes) -> list[_Key]:
+    def _unwrap_keys(self, stored: bytes) -> list[_Key]:
         content = msgspec.json.decode(stored, type=_File)
         if content.wrapped not in (PLAIN, LOCKED) or content.format != 1:
             raise Internal(f"{self._file.first}: keys wrapped by {content.wrapped!r} are not known to this version")

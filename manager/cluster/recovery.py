@@ -74,7 +74,7 @@ def retire_log(state_dir: Path) -> None:
     raftkeys.forget(state_dir / CERTIFICATES)
 
 
-def addresses(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> tuple[str, list[str]]:
+def read_manager_addresses(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> tuple[str, list[str]]:
     """This manager's address, and the others' addresses, by its log. Empty for an unreadable log; blocks."""
     if _is_empty(state_dir / LOG_FILE):
         return "", []
@@ -107,7 +107,7 @@ def force_new_cluster(state_dir: Path, addr: str, clock: Clock, sealer: KeySeale
 def suspend_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> list[str]:
     """Suspend the certificates of `shoal access` in the log, after `force_new_cluster`. Returns their names. It is
     done here, so that the manager never accepts them."""
-    from manager.store.store import Batch, Store, encoded  # late: a worker does not load the store
+    from manager.store.store import Batch, Store, encode_batch  # late: a worker does not load the store
     from manager.store.transitions import Component
 
     storage = SqliteStorage(state_dir / LOG_FILE, raft_keys(state_dir, clock, sealer).ring)
@@ -124,7 +124,7 @@ def suspend_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = No
                 batch.put(replace(client, expires_at=0, suspended_expiry=client.expires_at))
         if batch.actions:
             last = stored.entries[-1]
-            entry = Entry(last.index + 1, last.term, EntryKind.DATA, encoded(Component.CONTROL_API, batch))
+            entry = Entry(last.index + 1, last.term, EntryKind.DATA, encode_batch(Component.CONTROL_API, batch))
             storage.save(replace(stored.hard_state, commit=entry.index), None, (entry,))
         return sorted(client.id for client in batch.view.all(ApiClient))
     finally:

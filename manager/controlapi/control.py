@@ -15,7 +15,7 @@ from api.errors import ShoalError
 from api.rules import httplabels
 from api.types.ca import Signer
 from api.types.httpproxy import HttpReport, HttpSettingsChange
-from api.types.levels import Need, need
+from api.types.levels import Need, level_needed_by
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
@@ -32,15 +32,15 @@ from manager.controlapi.counts import count_tasks
 from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import Filters, find_node, find_service, find_task, list_nodes, list_services, list_tasks
 from manager.controlapi.networks import find_network
-from manager.controlapi.pendingreasons import waiting
+from manager.controlapi.pendingreasons import list_waiting_tasks
 from manager.cron.runs import next_run
 from manager.data.locations import location_of
 from manager.httpproxy import dnssettings, legoprogram
-from manager.httpproxy.checks import warnings as route_warnings
+from manager.httpproxy.checks import find_warnings as route_warnings
 from manager.labels import follow
 from manager.labels import names as label_names
 from manager.labels.misspellings import find_misspellings
-from manager.labels.validate import needed, warnings
+from manager.labels.validate import find_warnings, required_level
 from manager.spec import runnable
 from manager.store.store import Store
 from manager.store.view import View
@@ -78,7 +78,7 @@ class OverviewWatch(Protocol):
 
     async def judge(self) -> list[Problem]: ...
 
-    async def reports(self, services: Sequence[Service]) -> list[ServiceReport]: ...
+    async def report_services(self, services: Sequence[Service]) -> list[ServiceReport]: ...
 
     async def http_report(self) -> HttpReport: ...
 
@@ -112,14 +112,14 @@ class Control:
         self._overview_watch = overview_watch
         self._tunnels = tunnels
 
-    async def _view(self) -> View:
+    async def _store_view(self) -> View:
         await self._leader.read_barrier()
         return self._store.view()
 
     # --- the swarm ----------------------------------------------------------------------------------------------
 
     async def get_cluster(self) -> Cluster:
-        cluster = (await self._view()).cluster()
+        cluster = (await self._store_view()).cluster()
         assert cluster is not None, "the first manager writes the cluster before it serves"
         return cluster
 
@@ -139,7 +139,7 @@ class Control:
         manager_token: str = "",
         rotate_unlock_key: bool = False,
     ) -> None:
-        self._check_level(need(spec))
+        self._check_level(level_needed_by(spec))
         await self._leader.execute(
             ops.UpdateCluster(
                 spec=spec,
@@ -164,13 +164,13 @@ class Control:
     # --- nodes --------------------------------------------------------------------------------------------------
 
     async def list_nodes(self, filters: Filters) -> list[Node]:
-        nodes = list_nodes(await self._view(), filters)
-        members = await self._members()
+        nodes = list_nodes(await self._store_view(), filters)
+        members = await self._fetch_members()
         return [with_reachability(node, members) for node in nodes]
 
     async def get_node(self, ref: str) -> Node:
-        node = find_node(await self._view(), self._node_id if ref == "self" else ref)
-        return with_reachability(node, await self._members())
+        node = find_node(await self._store_view(), self._node_id if ref == "self" else ref)
+        return with_reachability(node, await self._fetch_members())
 
     async def update_node(self, ref: str, spec: NodeSpec, version: int) -> None:
         await self._leader.execute(ops.UpdateNode(ref=ref, spec=spec, version=version))
@@ -178,7 +178,7 @@ class Control:
     async def remove_node(self, ref: str, *, force: bool = False) -> None:
         await self._leader.execute(ops.RemoveNode(ref=ref, force=force))
 
-    async def _members(self) -> ops.Members:
+    async def _fetch_members(self) -> ops.Members:
         """Empty if the leader was lost since the barrier: then nobody knows the members within reach."""
         try:
             members: ops.Members = await self._leader.execute(ops.GetMembers())
@@ -189,7 +189,7 @@ class Control:
     # --- services -----------------------------------------------------------------------------------------------
 
     async def list_services(self, filters: Filters) -> list[Service]:
-        return list_services(await self._view(), filters)
+        return list_services(await self._store_view(), filters)
 
     def count_tasks(self, services: Sequence[Service]) -> list[TaskCounts]:
         """For services from the last `list_services`."""
@@ -200,15 +200,15 @@ class Control:
         """The time of a service's next scheduled run, ns; None without a cron schedule."""
         return next_run(service, self._store.clock.now_ns())
 
-    def waiting(self, service: Service) -> list[Waiting]:
+    def list_waiting_tasks(self, service: Service) -> list[Waiting]:
         """Waiting tasks of a service from the last `get_service`."""
-        return waiting(self._store.view().tasks_of_service(service.id))
+        return list_waiting_tasks(self._store.view().tasks_of_service(service.id))
 
     async def get_service(self, ref: str) -> Service:
-        return find_service(await self._view(), ref)
+        return find_service(await self._store_view(), ref)
 
     async def create_service(self, spec: ServiceSpec, auth: str = "", *, command: str = "") -> str:
-        self._check_level(max(need(spec), needed(spec.labels)))
+        self._check_level(max(level_needed_by(spec), required_level(spec.labels)))
         return str(await self._leader.execute(ops.CreateService(spec=spec, auth=auth, command=command)))
 
     async def update_service(
@@ -216,7 +216,7 @@ class Control:
     ) -> None:
         """`roll_back`: the service gets its previous spec again, and `spec` is ignored."""
         if not roll_back:
-            self._check_level(max(need(spec), needed(spec.labels)))
+            self._check_level(max(level_needed_by(spec), required_level(spec.labels)))
         await self._leader.execute(
             ops.UpdateService(ref=ref, spec=spec, version=version, auth=auth, roll_back=roll_back, command=command)
         )
@@ -229,10 +229,10 @@ class Control:
         """About labels of an accepted spec."""
         location = location_of(self._store.view(), spec.labels)
         return [
-            *warnings(spec, is_spread=location is not None and not location.shared),
-            *label_names.warnings(spec),
+            *find_warnings(spec, is_spread=location is not None and not location.shared),
+            *label_names.find_warnings(spec),
             *route_warnings(spec),
-            *follow.warnings(self._store.view(), spec),
+            *follow.find_warnings(self._store.view(), spec),
         ]
 
     async def program_warnings(self, spec: ServiceSpec) -> list[str]:
@@ -240,18 +240,18 @@ class Control:
         found = []
         for secret in sorted({httplabels.dns_secret(route.tls) for route in httplabels.routes(spec.labels)} - {""}):
             try:
-                settings = dnssettings.named(self._store.view(), secret)
+                settings = dnssettings.load_settings(self._store.view(), secret)
             except ValueError:  # the checks of the spec report that
                 continue
-            if obstacle := await legoprogram.obstacle(settings):
+            if obstacle := await legoprogram.why_unusable(settings):
                 found.append(f"label {httplabels.TLS}=dns:{secret}: {obstacle}")
         return found
 
     async def service_reports(self, ref: str = "") -> list[ServiceReport]:
         """Of one service, or of all by name."""
-        view = await self._view()
+        view = await self._store_view()
         services = [find_service(view, ref)] if ref else sorted(view.all(Service), key=lambda each: each.spec.name)
-        return await self._overview_watch.reports(services)
+        return await self._overview_watch.report_services(services)
 
     async def dry_run(self) -> Control:
         """The same API on a copy of the present state. Its changes affect nothing else."""
@@ -260,9 +260,9 @@ class Control:
         parts = self._logs, self._overview_watch, self._tunnels, self._new_dry_run
         return Control(copy.store, copy, self._node_id, *parts)
 
-    def effect(self, before: Service, after: Service) -> str:
-        """As `manager.revisions.effect`."""
-        return revisions.effect(self._store.view(), before, after)
+    def describe_update_effect(self, before: Service, after: Service) -> str:
+        """As `manager.revisions.describe_update_effect`."""
+        return revisions.describe_update_effect(self._store.view(), before, after)
 
     def why_no_node(self, spec: ServiceSpec) -> str:
         """As `manager.spec.runnable.why_no_node`."""
@@ -303,17 +303,17 @@ class Control:
         }
 
     async def list_networks(self) -> list[SwarmNetwork]:
-        return (await self._view()).all(SwarmNetwork)
+        return (await self._store_view()).all(SwarmNetwork)
 
     def networks(self) -> dict[str, SwarmNetwork]:
         """By id, as of the read before."""
         return {network.id: network for network in self._store.view().all(SwarmNetwork)}
 
     async def get_network(self, ref: str) -> SwarmNetwork:
-        return find_network(await self._view(), ref)
+        return find_network(await self._store_view(), ref)
 
     async def create_network(self, spec: NetworkSpec) -> str:
-        self._check_level(need(spec))
+        self._check_level(level_needed_by(spec))
         return str(await self._leader.execute(ops.CreateNetwork(spec=spec)))
 
     async def remove_network(self, ref: str) -> None:
@@ -322,10 +322,10 @@ class Control:
     # --- secrets and configs ------------------------------------------------------------------------------------
 
     async def list_dependencies(self, kind: Kind, filters: Filters) -> Sequence[Secret | Config]:
-        return secrets.select(await self._view(), kind, filters)
+        return secrets.select(await self._store_view(), kind, filters)
 
     async def get_dependency(self, kind: Kind, ref: str) -> Secret | Config:
-        return secrets.find(await self._view(), kind, ref)
+        return secrets.find(await self._store_view(), kind, ref)
 
     async def create_dependency(self, kind: Kind, spec: DependencySpec) -> str:
         return str(await self._leader.execute(ops.CreateDependency(kind=kind, spec=spec)))
@@ -339,19 +339,19 @@ class Control:
     # --- tasks --------------------------------------------------------------------------------------------------
 
     async def list_tasks(self, filters: Filters) -> list[Task]:
-        return self._overview_watch.with_reasons(list_tasks(await self._view(), filters, self._node_id))
+        return self._overview_watch.with_reasons(list_tasks(await self._store_view(), filters, self._node_id))
 
     async def get_task(self, ref: str) -> Task:
-        return self._overview_watch.with_reasons([find_task(await self._view(), ref)])[0]
+        return self._overview_watch.with_reasons([find_task(await self._store_view(), ref)])[0]
 
     def logs(self, wanted: LogsWanted) -> AsyncGenerator[LogsMessage, None]:
         """As `manager.logs.ServiceLogs.read`."""
         return self._logs.read(wanted)
 
     @asynccontextmanager
-    async def tunnel(self, ref: str) -> AsyncIterator[tuple[str, TunnelStream]]:
+    async def open_tunnel(self, ref: str) -> AsyncIterator[tuple[str, TunnelStream]]:
         """A task's container by its id, and a connection to its engine's API, as `manager.tunnels.Tunnels.open`."""
-        view = await self._view()
+        view = await self._store_view()
         task = find_task(view, ref)
         async with self._tunnels.open(view, task) as tunnel:
             yield task.status.container_id, tunnel
@@ -372,7 +372,7 @@ class Control:
         return await self._overview_watch.http_report()
 
     async def update_http_settings(self, change: HttpSettingsChange) -> None:
-        self._check_level(need(change))
+        self._check_level(level_needed_by(change))
         await self._leader.execute(ops.UpdateHttpSettings(change=change))
 
     async def renew_http_certificate(self, host: str) -> None:

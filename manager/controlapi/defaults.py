@@ -24,7 +24,7 @@ HEARTBEAT_TICK = 1
 ELECTION_TICK = 3
 
 
-def filled(spec: SwarmSpec) -> SwarmSpec:
+def with_defaults(spec: SwarmSpec) -> SwarmSpec:
     """The spec with a default in every absent field (or 0, if 0 makes no sense). `TaskDefaults` has no effect in
     dockerd either, and is not kept."""
     limit = spec.orchestration.task_history_retention_limit

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
-from api.types.levels import Need, need
+from api.types.levels import Need, level_needed_by
 from api.types.objects import Node, Service, SwarmNetwork
-from manager.labels.validate import needed as needed_by_labels
+from manager.labels.validate import required_level as needed_by_labels
 from manager.store.tables import TABLES
 from manager.store.view import View
 
@@ -33,10 +33,12 @@ def check_joiner(view: View, level: int) -> None:
 
 def highest_need(view: View) -> Need:
     """The highest need in the whole store."""
-    found = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.empty(table)]
+    found = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.is_empty(table)]
     cluster = view.cluster()
     if cluster is not None:
-        found.append(need(cluster.spec))
-    found += [max(need(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)]
-    found += [need(network.spec) for network in view.all(SwarmNetwork)]
+        found.append(level_needed_by(cluster.spec))
+    found += [
+        max(level_needed_by(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)
+    ]
+    found += [level_needed_by(network.spec) for network in view.all(SwarmNetwork)]
     return max(found, default=Need(), key=lambda each: each.level)

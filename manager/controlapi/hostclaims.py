@@ -20,7 +20,7 @@ def claimed_hosts(view: View, service: Service) -> set[str]:
     specs, config = needed_specs(view, service), service.spec.update_config
     rolls_back = config is not None and config.failure_action == "rollback"
     # A client's program can fail on purpose at a scheduled restart or a move, long after its update.
-    if rolls_back and service.previous_spec is not None and _scopes(view, service.spec):
+    if rolls_back and service.previous_spec is not None and _scopes_of(view, service.spec):
         specs.append(service.previous_spec)
     return {host for spec in specs for host in hosts_of(spec)}
 
@@ -30,10 +30,10 @@ def check_hosts(view: View, spec: ServiceSpec, before: Service | None) -> None:
     added = hosts_of(spec) - (hosts_of(before.spec) if before is not None else set())
     if not added:
         return
-    own = _scopes(view, spec)
+    own = _scopes_of(view, spec)
     for other in view.all(Service):
         # A certificate that has both stacks gains nothing.
-        for scope in sorted(own ^ _scopes(view, other.spec)):
+        for scope in sorted(own ^ _scopes_of(view, other.spec)):
             for host in sorted(added & claimed_hosts(view, other)):
                 if _has_only_pattern(scope, host):
                     raise Conflict(
@@ -47,7 +47,7 @@ def _has_only_pattern(scope: Scope, host: str) -> bool:
     return scope.has(f"host:{host}") and {f"host:{host}", f"shared-host:{host}"}.isdisjoint(scope.grants)
 
 
-def _scopes(view: View, spec: ServiceSpec) -> set[Scope]:
+def _scopes_of(view: View, spec: ServiceSpec) -> set[Scope]:
     return set(view.scopes_of(spec.labels.get(STACK_LABEL, "")))
 
 

@@ -30,7 +30,7 @@ def find_service(view: View, ref: str) -> Service:
     """Raises NotFound `service x not found`."""
     named = view.service_named(ref)  # in any case: no two services may differ in it alone
     same = named if named is not None and named.spec.name == ref else None
-    return view.get(Service, ref) or same or by_prefix("service", view.all(Service), ref)
+    return view.get(Service, ref) or same or find_by_prefix("service", view.all(Service), ref)
 
 
 def find_node(view: View, ref: str) -> Node:
@@ -38,12 +38,12 @@ def find_node(view: View, ref: str) -> Node:
     exact = view.get(Node, ref)
     if exact is not None:
         return exact
-    named = [node for node in view.all(Node) if ref and ref in (hostname(node), node.spec.name)]
+    named = [node for node in view.all(Node) if ref and ref in (hostname_of(node), node.spec.name)]
     if len(named) == 1:
         return named[0]
     if named:
         raise InvalidArgument(f"node {ref} is ambiguous ({len(named)} matches found)")
-    return by_prefix("node", view.all(Node), ref)
+    return find_by_prefix("node", view.all(Node), ref)
 
 
 def find_task(view: View, ref: str) -> Task:
@@ -51,14 +51,14 @@ def find_task(view: View, ref: str) -> Task:
     if exact is not None:
         return exact
     named = [task for task in view.all(Task) if task.name == ref]
-    return named[0] if named else by_prefix("task", view.all(Task), ref)
+    return named[0] if named else find_by_prefix("task", view.all(Task), ref)
 
 
-def hostname(node: Node) -> str:
+def hostname_of(node: Node) -> str:
     return node.description.hostname if node.description is not None else ""
 
 
-def by_prefix(noun: str, items: Iterable[T], ref: str, how: str = "") -> T:
+def find_by_prefix(noun: str, items: Iterable[T], ref: str, how: str = "") -> T:
     """The only item with this prefix of its id. Raises NotFound, InvalidArgument; `how` ends the latter's words."""
     by_id = {item.id: item for item in items}
     found = with_prefix(ref, by_id)
@@ -96,7 +96,7 @@ def list_nodes(view: View, filters: Filters) -> list[Node]:
         {
             "id": lambda node, value: node.id.startswith(value),
             "name": lambda node, value: (
-                hostname(node).startswith(value) or (bool(node.spec.name) and node.spec.name.startswith(value))
+                hostname_of(node).startswith(value) or (bool(node.spec.name) and node.spec.name.startswith(value))
             ),
             "label": lambda node, value: has_label(
                 node.description.engine.labels if node.description is not None else {}, value
@@ -127,14 +127,14 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
             "service": lambda task, value: task.service_id in services,
             "node": lambda task, value: task.node_id in nodes,
             "label": lambda task, value: has_label(task.labels, value),
-            "_up-to-date": lambda task, value: _up_to_date(view, task) is (value.lower() in ("1", "true")),
+            "_up-to-date": lambda task, value: _is_up_to_date(view, task) is (value.lower() in ("1", "true")),
             "runtime": lambda task, value: value == "container",
             "desired-state": lambda task, value: task.desired_label == value.lower(),
         },
     )
 
 
-def _up_to_date(view: View, task: Task) -> bool:
+def _is_up_to_date(view: View, task: Task) -> bool:
     """Whether the task was made from its service's present spec."""
     service = view.get(Service, task.service_id)
     return service is not None and specs_equal(task.spec, service.spec.task_template)

@@ -20,14 +20,14 @@ from ca.autolock import new_unlock_key
 from ca.tokens import parse_token
 from manager import operations as ops
 from manager import revisions
-from manager.autoscaler.decide import counted
+from manager.autoscaler.decide import keep_replica_count
 from manager.controlapi import networks, ports, secrets, validate
-from manager.controlapi.defaults import filled
+from manager.controlapi.defaults import with_defaults
 from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.hostclaims import check_hosts
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
-from manager.controlapi.rootca import check_external, rotated
+from manager.controlapi.rootca import apply_rotation_request, check_external
 from manager.data import hostnames, records
 from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import volumelabels
@@ -44,7 +44,7 @@ T = TypeVar("T")
 class RaftMembers(Protocol):
     """Raft's membership, as seen by changes of nodes."""
 
-    def safe_to_remove(self, raft_id: int) -> bool:
+    def is_safe_to_remove(self, raft_id: int) -> bool:
         """Whether a quorum of reachable members stays without this member."""
         ...
 
@@ -78,7 +78,7 @@ class Mutations:
     # --- services -----------------------------------------------------------------------------------------------
 
     async def create_service(self, operation: ops.CreateService) -> str:
-        spec = _service_spec(counted(operation.spec, None), operation.spec.name or random_name())
+        spec = _service_spec(keep_replica_count(operation.spec, None), operation.spec.name or random_name())
 
         def change(batch: Batch) -> str:
             if batch.view.service_named(spec.name) is not None:
@@ -92,7 +92,7 @@ class Mutations:
             check_hosts(batch.view, found, None)
             volumelabels.check_repository(batch.view, found.labels)
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
-            service = revisions.created(batch.view, service, batch.now)
+            service = revisions.prepare_new_service(batch.view, service, batch.now)
             service = records.admitted(batch.view, None, service, operation.command)
             batch.put(hostnames.made_distinct(batch.view, service))
             return service.id
@@ -112,7 +112,9 @@ class Mutations:
                 batch.put(records.admitted(batch.view, service, before, operation.command))
                 return
             name = operation.spec.name or service.spec.name
-            spec = _service_spec(counted(keep_origin(operation.spec, service.spec), service.spec), name, service.spec)
+            spec = _service_spec(
+                keep_replica_count(keep_origin(operation.spec, service.spec), service.spec), name, service.spec
+            )
             _check_service_version(service, operation.version)
             if spec.name != service.spec.name:
                 raise NotSupported("renaming services is not supported")
@@ -126,7 +128,7 @@ class Mutations:
             check_routes(batch.view, spec, service.id, batch.now)
             check_hosts(batch.view, spec, service)
             volumelabels.check_repository(batch.view, spec.labels)
-            updated = revisions.updated(batch.view, service, spec, batch.now)
+            updated = revisions.apply_update(batch.view, service, spec, batch.now)
             updated = records.admitted(batch.view, service, updated, operation.command)
             batch.put(with_login(service, updated, operation.auth))
 
@@ -134,7 +136,7 @@ class Mutations:
 
     async def promote_service(self, operation: ops.PromoteService) -> None:
         def change(batch: Batch) -> None:
-            batch.put(revisions.promoted(batch.view, find_service(batch.view, operation.ref)))
+            batch.put(revisions.promote_canary(batch.view, find_service(batch.view, operation.ref)))
 
         await self._update(change)
 
@@ -165,7 +167,7 @@ class Mutations:
             network = networks.find_network(batch.view, operation.ref)
             networks.check_unused(batch.view, network)
             if network.spec.ingress:
-                batch.put(msgspec.structs.replace(_cluster(batch.view), ingress_removed=network.vni or 1))
+                batch.put(msgspec.structs.replace(_get_cluster(batch.view), ingress_removed=network.vni or 1))
             batch.delete(network)
 
         await self._update(change)
@@ -188,7 +190,7 @@ class Mutations:
         await self._update(change)
 
     async def remove_node(self, operation: ops.RemoveNode) -> None:
-        raft_id = self._removable(find_node(self._store.view(), operation.ref), force=operation.force)
+        raft_id = self._check_removable(find_node(self._store.view(), operation.ref), force=operation.force)
         if raft_id:
             await self._members.remove(raft_id)
 
@@ -203,7 +205,7 @@ class Mutations:
 
         await self._update(change)
 
-    def _removable(self, node: Node, *, force: bool) -> int:
+    def _check_removable(self, node: Node, *, force: bool) -> int:
         """The Raft id to remove first, 0 for none. Raises when the node may not be removed (now)."""
         if node.manager_status is not None:
             raft_id = node.manager_status.raft_id
@@ -212,7 +214,7 @@ class Mutations:
                     f"node {node.id} is a cluster manager and is a member of the raft cluster. It must be demoted to "
                     "worker before removal"
                 )
-            if not self._members.safe_to_remove(raft_id):
+            if not self._members.is_safe_to_remove(raft_id):
                 raise InvalidArgument("can't remove member from the raft: this would result in a loss of quorum")
             return raft_id
         if not force and node.status.state is NodeState.READY:
@@ -225,15 +227,15 @@ class Mutations:
         ]
         if node.manager_status is not None and len(managers) <= 1:
             raise InvalidArgument("attempting to demote the last manager of the swarm")
-        if node.manager_status is not None and not self._members.safe_to_remove(node.manager_status.raft_id):
+        if node.manager_status is not None and not self._members.is_safe_to_remove(node.manager_status.raft_id):
             raise InvalidArgument("can't remove member from the raft: this would result in a loss of quorum")
 
     # --- the swarm ----------------------------------------------------------------------------------------------
 
     async def update_cluster(self, operation: ops.UpdateCluster) -> None:
         def change(batch: Batch) -> None:
-            cluster = _cluster(batch.view)
-            spec = filled(operation.spec)
+            cluster = _get_cluster(batch.view)
+            spec = with_defaults(operation.spec)
             validate.swarm_spec(spec)
             _check_version(cluster.meta.version, operation.version)
             check_external(spec, cluster.root_ca.certificate_pem)
@@ -241,17 +243,17 @@ class Mutations:
             if spec.encryption_config.auto_lock_managers:
                 unlock_key = new_unlock_key() if operation.rotate_unlock_key else cluster.unlock_key or new_unlock_key()
             changed = msgspec.structs.replace(
-                cluster, spec=spec, join_tokens=self._tokens(cluster, operation), unlock_key=unlock_key
+                cluster, spec=spec, join_tokens=self._update_join_tokens(cluster, operation), unlock_key=unlock_key
             )
-            batch.put(rotated(changed, cluster.spec.ca_config, operation.spec.ca_config, batch.now))
+            batch.put(apply_rotation_request(changed, cluster.spec.ca_config, operation.spec.ca_config, batch.now))
 
         await self._update(change)
 
-    def _tokens(self, cluster: Cluster, operation: ops.UpdateCluster) -> JoinTokens:
+    def _update_join_tokens(self, cluster: Cluster, operation: ops.UpdateCluster) -> JoinTokens:
         root = cluster.root_ca.certificate_pem
         tokens = cluster.join_tokens
-        worker = _given("Worker", operation.worker_token, tokens.worker)
-        manager = _given("Manager", operation.manager_token, tokens.manager)
+        worker = _check_user_token("Worker", operation.worker_token, tokens.worker)
+        manager = _check_user_token("Manager", operation.manager_token, tokens.manager)
         if worker == manager:
             raise InvalidArgument("JoinTokens: the worker's and the manager's token must differ")
         return JoinTokens(
@@ -260,7 +262,7 @@ class Mutations:
         )
 
 
-def _given(role: str, given: str, present: str) -> str:
+def _check_user_token(role: str, given: str, present: str) -> str:
     """A user's token must name this swarm's root, as the present token does. No error repeats the token."""
     if not given or given == present:
         return present
@@ -273,7 +275,7 @@ def _given(role: str, given: str, present: str) -> str:
     return given
 
 
-def _cluster(view: View) -> Cluster:
+def _get_cluster(view: View) -> Cluster:
     cluster = view.cluster()
     assert cluster is not None, "the first manager writes the cluster before it serves"
     return cluster

@@ -18,8 +18,8 @@ from api.rules.ipam import SubnetIndex, make_subnet
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
-from manager.controlapi.lookup import by_prefix
-from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
+from manager.controlapi.lookup import find_by_prefix
+from manager.controlapi.validate import PREDEFINED_NETWORKS, network_attachments_of
 from manager.revisions import needed_specs
 from manager.spec import networks6
 from manager.spec.driveroptions import chosen_vni
@@ -47,14 +47,14 @@ def network_spec(spec: NetworkSpec) -> NetworkSpec:
         return spec
     if spec.ingress and spec.attachable:
         raise InvalidArgument("ingress network cannot be attachable")
-    _options(driver.options)
+    _check_options(driver.options)
     chosen_vni(spec)
     ipam = spec.ipam_options
     if ipam.driver.name not in ("", "default"):
         raise NotFound(f'plugin "{ipam.driver.name}" not found')
     subnets: list[IPv4Network] = []
     networks6.check(spec)
-    for pool in networks6.four(spec):
+    for pool in networks6.ipv4_pools_of(spec):
         if not pool.subnet:
             if pool.gateway or pool.range or pool.auxiliary:
                 raise InvalidArgument("IPAM.Config: Gateway, IPRange and AuxiliaryAddresses need a Subnet")
@@ -70,7 +70,7 @@ def network_spec(spec: NetworkSpec) -> NetworkSpec:
     )
 
 
-def _options(options: dict[str, str]) -> None:
+def _check_options(options: dict[str, str]) -> None:
     mtu = options.get(OPTION_MTU, "1450")
     if not mtu.isdecimal() or int(mtu) not in _MTU:
         raise InvalidArgument(f"invalid {OPTION_MTU} {mtu!r}: expected a number from 68 to 65535")
@@ -88,7 +88,7 @@ def check_new(view: View, spec: NetworkSpec) -> None:
     if spec.ingress and (present := view.ingress()) is not None:
         raise Conflict(f"ingress network ({present.id}) is already present")
     taken = SubnetIndex(IPv4Network(pool.subnet) for network in view.all(SwarmNetwork) for pool in network.pools)
-    for pool in networks6.four(spec):
+    for pool in networks6.ipv4_pools_of(spec):
         if pool.subnet and taken.overlaps(IPv4Network(pool.subnet)):
             raise Forbidden("invalid pool request: Pool overlaps with other one on this address space")
     networks6.check_free(spec, view.all(SwarmNetwork))
@@ -121,7 +121,7 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
 def find_network(view: View, ref: str) -> SwarmNetwork:
     """By id, name or unique prefix of an id. Raises NotFound `network x not found`, InvalidArgument (ambiguous)."""
     exact = view.get(SwarmNetwork, ref) or view.network_named(ref)
-    return exact or by_prefix("network", view.all(SwarmNetwork), ref, " on ID prefix")
+    return exact or find_by_prefix("network", view.all(SwarmNetwork), ref, " on ID prefix")
 
 
 def check_ingress(view: View, spec: ServiceSpec) -> None:
@@ -135,7 +135,7 @@ def with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
     same, but everything about tasks should be in a single place. Raises NotFound, Forbidden, InvalidArgument,
     NotSupported."""
     found: dict[str, NetworkAttachmentConfig] = {}
-    for attachment in attachments(spec):
+    for attachment in network_attachments_of(spec):
         if attachment.target in NODE_NETWORKS:
             found.setdefault(attachment.target, attachment)
             continue

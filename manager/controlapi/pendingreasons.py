@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from api.rules.hints import hint
+from api.rules.hints import hint_for_task
 from api.types.labels import VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, TaskStatus, Waiting
@@ -22,18 +22,18 @@ _STEPS = {
 }
 
 
-def waiting(tasks: Collection[Task]) -> list[Waiting]:
+def list_waiting_tasks(tasks: Collection[Task]) -> list[Waiting]:
     """`tasks`: all tasks of a service. Returns tasks that shall run and don't, by their slot."""
     by_slot: dict[object, list[Task]] = {}
     serving = {task.slot or task.node_id for task in tasks if task.status.state is TaskState.RUNNING and task.wanted}
     others = [task for task in tasks if (task.slot or task.node_id) not in serving]
     for task in sorted(others, key=lambda task: task.meta.created_at):
         by_slot.setdefault(task.slot or task.node_id, []).append(task)
-    found = [entry for slot in by_slot.values() if (entry := _of(slot)) is not None]
+    found = [entry for slot in by_slot.values() if (entry := _explain_slot(slot)) is not None]
     return sorted(found, key=lambda entry: (entry.slot, entry.node_id))
 
 
-def span(time_ns: int) -> str:
+def format_duration(time_ns: int) -> str:
     """A time in words."""
     seconds = time_ns // NS
     return f"{seconds} s" if seconds < 120 else f"{seconds // 60} min"
@@ -47,7 +47,7 @@ def with_check_output(status: TaskStatus) -> str:
     return f'{status.err}: check output "{status.check_output}"'
 
 
-def _given_up(last: Task) -> Waiting | None:
+def _explain_abandoned_slot(last: Task) -> Waiting | None:
     """For a slot given up although nobody scaled it away: its tasks have failed too often."""
     if last.desired_state is not TaskState.SHUTDOWN or last.status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return None
@@ -68,7 +68,7 @@ def _given_up(last: Task) -> Waiting | None:
         state=last.status.state,
         since=last.status.timestamp,
         reason=f"its restart policy allows no further restart: {with_check_output(last.status)}",
-        hint="; ".join(filter(None, (hint(last), again))),
+        hint="; ".join(filter(None, (hint_for_task(last), again))),
     )
 
 
@@ -79,11 +79,11 @@ def _failed_predecessor(slot: list[Task], task: Task) -> Task | None:
     return previous if previous is not None and previous.status.state.terminal and previous.status.err else None
 
 
-def _of(slot: list[Task]) -> Waiting | None:
+def _explain_slot(slot: list[Task]) -> Waiting | None:
     """`slot`: the tasks of a slot that does not serve, the newest last."""
     wanted = [task for task in slot if task.wanted]
     if not wanted:
-        return _given_up(slot[-1])
+        return _explain_abandoned_slot(slot[-1])
     task = wanted[-1]
     if task.status.state.terminal:
         return None
@@ -94,7 +94,7 @@ def _of(slot: list[Task]) -> Waiting | None:
         reason = f"the previous task ended: {with_check_output(failed.status)}" + (f"; {reason}" if reason else "")
     if task.failures > 1:
         since = task.failing_since
-        often = f"restarted {task.failures} times in {span(task.meta.created_at - since)}"
+        often = f"restarted {task.failures} times in {format_duration(task.meta.created_at - since)}"
         reason = f"{with_check_output(failed.status) if failed is not None else reason}; {often}"
     return Waiting(
         task_id=task.id,
@@ -103,5 +103,5 @@ def _of(slot: list[Task]) -> Waiting | None:
         state=task.status.state,
         since=since,
         reason=reason or "waiting to start",
-        hint=hint(task) or (hint(failed) if failed is not None else ""),
+        hint=hint_for_task(task) or (hint_for_task(failed) if failed is not None else ""),
     )

@@ -15,11 +15,13 @@ from ca.tokens import root_digest
 def check_external(spec: SwarmSpec, root_pem: bytes) -> None:
     """Raises NotSupported for an external CA with another root."""
     for external in spec.ca_config.external_cas:
-        if external.ca_cert and _digest("CAConfig.ExternalCAs.CACert", external.ca_cert) != root_digest(root_pem):
+        if external.ca_cert and _compute_root_digest("CAConfig.ExternalCAs.CACert", external.ca_cert) != root_digest(
+            root_pem
+        ):
             raise NotSupported("CAConfig.ExternalCAs.CACert: an external CA must use the swarm's own root")
 
 
-def rotated(cluster: Cluster, before: CAConfig, requested: CAConfig, now_ns: int) -> Cluster:
+def apply_rotation_request(cluster: Cluster, before: CAConfig, requested: CAConfig, now_ns: int) -> Cluster:
     """`cluster` has its new spec already. The result also has the replacement of its root begun, if requested.
 
     Clients read the spec and send it back: an absent or unchanged counter or certificate requests nothing. Raises
@@ -39,7 +41,7 @@ def rotated(cluster: Cluster, before: CAConfig, requested: CAConfig, now_ns: int
     return begun(cluster, now_ns, root)
 
 
-def _digest(field: str, pem: str) -> str:
+def _compute_root_digest(field: str, pem: str) -> str:
     try:
         return root_digest(pem.encode())
     except ValueError as error:

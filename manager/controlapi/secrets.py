@@ -26,7 +26,7 @@ from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, Ser
 from api.wire.filters import matches_labels
 from base.ids import swarm_id
 from manager import operations as ops
-from manager.controlapi.lookup import by_prefix
+from manager.controlapi.lookup import find_by_prefix
 from manager.data.volumesets import backup_secret
 from manager.httpproxy.checks import is_retained
 from manager.labels.variables import secrets_of
@@ -132,15 +132,15 @@ def check_labels(spec: DependencySpec) -> None:
 
 def find(view: View, kind: Kind, ref: str) -> Secret | Config:
     """By id, name or unique prefix of an id. Raises NotFound, InvalidArgument (ambiguous)."""
-    exact = view.dependency(kind, ref) or view.dependency_named(kind, ref)
-    return exact or by_prefix(kind, view.dependencies(kind), ref)
+    exact = view.get_dependency(kind, ref) or view.dependency_named(kind, ref)
+    return exact or find_by_prefix(kind, view.list_dependencies(kind), ref)
 
 
 def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequence[Secret | Config]:
     """Secrets and configs with any of the given ids, names or prefixes of them, and with all given labels."""
     ids, names, prefixes = (filters.get(name, ()) for name in ("id", "names", "name"))
 
-    def chosen(dependency: Secret | Config) -> bool:
+    def matches_filters(dependency: Secret | Config) -> bool:
         name, labels = dependency.spec.name, dependency.spec.labels
         if not matches_labels(filters.get("label", ()), labels):
             return False
@@ -148,7 +148,7 @@ def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequ
             return True
         return dependency.id.startswith(tuple(ids)) or name in names or name.startswith(tuple(prefixes))
 
-    return [dependency for dependency in view.dependencies(kind) if chosen(dependency)]
+    return [dependency for dependency in view.list_dependencies(kind) if matches_filters(dependency)]
 
 
 # --- their services --------------------------------------------------------------------------------------------------
@@ -158,7 +158,7 @@ def _needs(view: View, service: Service, kind: Kind, dependency: Secret | Config
     """Also for a rollback that the swarm would make by itself, and to protect the tasks of an earlier spec."""
     name = dependency.spec.name
     for spec in needed_specs(view, service):
-        if _uses(spec, dependency) or _is_in_a_route(spec, kind, name):
+        if _uses_dependency(spec, dependency) or _is_in_a_route(spec, kind, name):
             return True
     return kind == "secret" and (name == backup_secret(view, service) or is_retained(view, service, name))
 
@@ -182,12 +182,12 @@ def _stack_that_may_return_to(view: View, kind: Kind, dependency: Secret | Confi
     return stack if any((kind, dependency.spec.name) in files_of(spec) for spec in specs) else ""
 
 
-def _uses(spec: ServiceSpec, dependency: Secret | Config) -> bool:
+def _uses_dependency(spec: ServiceSpec, dependency: Secret | Config) -> bool:
     as_variable = dependency.spec.name in spec.task_template.container_spec.secret_env.values()
-    return dependency.id in used_by(spec) or (as_variable and isinstance(dependency, Secret))
+    return dependency.id in dependency_ids_of(spec) or (as_variable and isinstance(dependency, Secret))
 
 
-def used_by(spec: ServiceSpec) -> set[str]:
+def dependency_ids_of(spec: ServiceSpec) -> set[str]:
     """The ids of the secrets and configs of a service's containers."""
     container = spec.task_template.container_spec
     return {each.secret_id for each in container.secrets} | {each.config_id for each in container.configs}
@@ -211,7 +211,7 @@ def check_references(view: View, spec: ServiceSpec) -> None:
     """Raises InvalidArgument for an unknown secret or config, an impossible file or an unknown placeholder;
     NotSupported for a config other than a file."""
     container = spec.task_template.container_spec
-    templates.container(container, templates.names(labels=spec.labels))
+    templates.expand_container(container, templates.make_context(labels=spec.labels))
     for config in container.configs:
         if config.runtime is not None:
             raise NotSupported("ContainerSpec.Configs.Runtime: configs are files of the container only")
@@ -230,7 +230,7 @@ def _check_files(kind: Kind, container: ContainerSpec) -> None:
     mounted: Sequence[SecretReference | ConfigReference]
     mounted = container.secrets if kind == "secret" else container.configs
     for reference in mounted:
-        named = _named(reference)
+        named = _id_and_name_of(reference)
         if not all(named):
             raise InvalidArgument(f"malformed {kind} reference")
         if reference.file is None:
@@ -248,7 +248,7 @@ def _check_files(kind: Kind, container: ContainerSpec) -> None:
         taken[target.name] = named[1]
 
 
-def _named(reference: SecretReference | ConfigReference) -> tuple[str, str]:
+def _id_and_name_of(reference: SecretReference | ConfigReference) -> tuple[str, str]:
     """Id and name."""
     if isinstance(reference, SecretReference):
         return reference.secret_id, reference.secret_name
@@ -259,7 +259,7 @@ def _check_there(view: View, kind: Kind, references: Sequence[tuple[str, str]]) 
     """Id and name must match: a user with a certain secret in mind must not get another."""
     missing = []
     for dependency_id, name in references:
-        dependency = view.dependency(kind, dependency_id)
+        dependency = view.get_dependency(kind, dependency_id)
         if dependency is None or dependency.spec.name != name:
             missing.append(name)
     if missing:

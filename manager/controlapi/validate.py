@@ -66,25 +66,25 @@ def service_spec(spec: ServiceSpec, before: ServiceSpec | None = None) -> Servic
     Canonical: an empty word is the default's, and each value is in the place where clients look. Absent parts stay
     absent (`manager.spec.specequal`).
     """
-    _name(spec.name)
+    _check_name(spec.name)
     spec = msgspec.structs.replace(
         spec,
-        update_config=spec.update_config and worded(spec.update_config),
-        rollback_config=spec.rollback_config and worded(spec.rollback_config),
+        update_config=spec.update_config and default_empty_choices(spec.update_config),
+        rollback_config=spec.rollback_config and default_empty_choices(spec.rollback_config),
         endpoint_spec=spec.endpoint_spec and _endpoint_words(spec.endpoint_spec),
     )
-    template = _canonical(spec.task_template)
+    template = _normalize_task(spec.task_template)
     check_labels(msgspec.structs.replace(spec, task_template=template, labels=_labels_to_check(spec, before)))
     _task_template(template)
-    _networks(spec)
-    _endpoint(spec.endpoint_spec)
+    _check_networks(spec)
+    _check_endpoint(spec.endpoint_spec)
     _update_config("update", spec.update_config)
     _update_config("rollback", spec.rollback_config)
     if spec.mode.is_job and spec.update_config is not None:
         raise InvalidArgument("Jobs may not have an update config")
     return msgspec.structs.replace(
         spec,
-        mode=_mode(spec.mode),
+        mode=_normalize_mode(spec.mode),
         task_template=template,
     )
 
@@ -97,7 +97,7 @@ def _labels_to_check(spec: ServiceSpec, before: ServiceSpec | None) -> dict[str,
     return spec.labels | {BACKUP_REPOSITORY: "s3:unchanged/location"}
 
 
-def worded(part: S) -> S:
+def default_empty_choices(part: S) -> S:
     """Clients send an empty text for an unchosen word (`Order`, `Protocol`): it means the same as none."""
     fields = fields_of(type(part))
     unsaid = {field.name: field.default for field in fields if field.default and getattr(part, field.name) == ""}
@@ -109,24 +109,28 @@ def _endpoint_words(endpoint: EndpointSpec) -> EndpointSpec:
         msgspec.structs.replace(port, protocol=port.protocol.lower(), publish_mode=port.publish_mode.lower())
         for port in endpoint.ports
     ]
-    return msgspec.structs.replace(worded(endpoint), ports=[worded(port) for port in ports])
+    return msgspec.structs.replace(
+        default_empty_choices(endpoint), ports=[default_empty_choices(port) for port in ports]
+    )
 
 
-def _canonical(task: TaskSpec) -> TaskSpec:
+def _normalize_task(task: TaskSpec) -> TaskSpec:
     resources, policy, placement = task.resources, task.restart_policy, task.placement
     if placement is not None:  # a leader of the last release fails on preferences that change nothing
         useful = [each for each in placement.preferences if constraints.spread_key(each)]
         placement = msgspec.structs.replace(placement, preferences=useful)
     if resources is not None:
         resources = msgspec.structs.replace(
-            resources, limits=_plain(resources.limits), reservations=_plain(resources.reservations)
+            resources,
+            limits=_normalize_resources(resources.limits),
+            reservations=_normalize_resources(resources.reservations),
         )
     if policy is not None:
-        policy = msgspec.structs.replace(worded(policy), max_attempts=policy.max_attempts or 0)
+        policy = msgspec.structs.replace(default_empty_choices(policy), max_attempts=policy.max_attempts or 0)
     return msgspec.structs.replace(task, resources=resources, restart_policy=policy, placement=placement)
 
 
-def _plain(resources: Resources | None) -> Resources | None:
+def _normalize_resources(resources: Resources | None) -> Resources | None:
     return resources and Resources(
         nano_cpus=resources.nano_cpus or resources.cpu,
         memory_bytes=resources.memory_bytes or resources.memory,
@@ -149,8 +153,8 @@ def swarm_spec(spec: SwarmSpec) -> None:
         raise InvalidArgument('swarm spec must be named "default"')
     moves_a_minute(spec.labels)
     for field in ("snapshot_interval", "log_entries_for_slow_followers", "heartbeat_tick", "election_tick"):
-        _not_negative(f"Raft.{field.title().replace('_', '')}", getattr(spec.raft, field))
-    _not_negative("Raft.KeepOldSnapshots", spec.raft.keep_old_snapshots)
+        _check_not_negative(f"Raft.{field.title().replace('_', '')}", getattr(spec.raft, field))
+    _check_not_negative("Raft.KeepOldSnapshots", spec.raft.keep_old_snapshots)
     if spec.raft.election_tick and spec.raft.election_tick <= spec.raft.heartbeat_tick:
         raise InvalidArgument("Raft.ElectionTick must be greater than Raft.HeartbeatTick")
     if (spec.dispatcher.heartbeat_period or 0) < 0:
@@ -165,7 +169,7 @@ def swarm_spec(spec: SwarmSpec) -> None:
             raise InvalidArgument(f'CAConfig.ExternalCAs: invalid URL: "{external.url}"')
 
 
-def _name(name: str) -> None:
+def _check_name(name: str) -> None:
     if not name:
         raise InvalidArgument("name must be provided")
     if len(name) > NAME_LENGTH_MAX:
@@ -174,16 +178,16 @@ def _name(name: str) -> None:
         raise InvalidArgument("name must be valid as a DNS name component")
 
 
-def _not_negative(field: str, value: int | None) -> None:
+def _check_not_negative(field: str, value: int | None) -> None:
     if value is not None and value < 0:
         raise InvalidArgument(f"{field} cannot be negative")
 
 
-def _mode(mode: ServiceMode) -> ServiceMode:
+def _normalize_mode(mode: ServiceMode) -> ServiceMode:
     if sum(each is not None for each in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)) > 1:
         raise InvalidArgument("must specify only one service mode")
     if mode.replicated_job is not None:
-        return ServiceMode(replicated_job=_job(mode.replicated_job))
+        return ServiceMode(replicated_job=_normalize_job(mode.replicated_job))
     if mode.global_ is not None or mode.global_job is not None:
         return mode
     replicas = mode.replicated.replicas if mode.replicated is not None else None
@@ -196,7 +200,7 @@ def _mode(mode: ServiceMode) -> ServiceMode:
     return ServiceMode(replicated=ReplicatedService(replicas=replicas))
 
 
-def _job(job: ReplicatedJob) -> ReplicatedJob:
+def _normalize_job(job: ReplicatedJob) -> ReplicatedJob:
     """With the defaults filled in, as clients expect."""
     concurrent = 1 if job.max_concurrent is None else job.max_concurrent
     completions = concurrent if job.total_completions is None else job.total_completions
@@ -209,36 +213,36 @@ def _job(job: ReplicatedJob) -> ReplicatedJob:
 
 
 def _task_template(task: TaskSpec) -> None:
-    _container(task.container_spec)
+    _check_container(task.container_spec)
     if task.resources is not None:
-        _resources(task.resources.limits)
-        _resources(task.resources.reservations)
-        _swap(task.resources)
+        _check_resources(task.resources.limits)
+        _check_resources(task.resources.reservations)
+        _check_swap(task.resources)
     if task.restart_policy is not None:
         policy = task.restart_policy
         if policy.condition not in ("none", "on-failure", "any"):
             raise InvalidArgument(f'invalid RestartCondition: "{policy.condition}"')
-        _not_negative("TaskSpec: restart-delay", policy.delay)
-        _not_negative("TaskSpec: restart-max-attempts", policy.max_attempts)
-        _not_negative("TaskSpec: restart-window", policy.window)
+        _check_not_negative("TaskSpec: restart-delay", policy.delay)
+        _check_not_negative("TaskSpec: restart-max-attempts", policy.max_attempts)
+        _check_not_negative("TaskSpec: restart-window", policy.window)
     if task.placement is not None:
         constraints.parse(task.placement.constraints)
-        _not_negative("Placement.MaxReplicas", task.placement.max_replicas)
+        _check_not_negative("Placement.MaxReplicas", task.placement.max_replicas)
 
 
-def _container(spec: ContainerSpec) -> None:
+def _check_container(spec: ContainerSpec) -> None:
     if not spec.image:
         raise InvalidArgument("ContainerSpec: image reference must be provided")
     if not _IMAGE.fullmatch(spec.image):
         raise InvalidArgument(f'ContainerSpec: "{spec.image}" is not a valid repository/tag')
-    _not_negative("ContainerSpec: stop-grace-period", spec.stop_grace_period)
+    _check_not_negative("ContainerSpec: stop-grace-period", spec.stop_grace_period)
     if not -1000 <= spec.oom_score_adj <= 1000:
         raise InvalidArgument(f"ContainerSpec: OomScoreAdj {spec.oom_score_adj} must be between -1000 and 1000")
     if spec.healthcheck is not None:
-        _health(spec.healthcheck)
+        _check_health(spec.healthcheck)
     for line in spec.hosts:
         _host_line(line)
-    _privileges(spec.privileges)
+    _check_privileges(spec.privileges)
     for variable in spec.env:
         if not variable or variable.startswith("="):
             raise InvalidArgument(f'ContainerSpec: invalid environment variable: "{variable}"')
@@ -251,12 +255,12 @@ def _container(spec: ContainerSpec) -> None:
         targets.add(target)
 
 
-def _health(check: HealthCheck) -> None:
+def _check_health(check: HealthCheck) -> None:
     for name in ("interval", "timeout", "start_period", "start_interval"):
         if (value := getattr(check, name)) and value < HEALTH_TIME_MIN_NS:
             field = name.title().replace("_", "")
             raise InvalidArgument(f"ContainerSpec: {field} in HealthConfig cannot be less than 1ms")
-    _not_negative("ContainerSpec: Retries in HealthConfig", check.retries)
+    _check_not_negative("ContainerSpec: Retries in HealthConfig", check.retries)
 
 
 def _host_line(line: str) -> None:
@@ -270,7 +274,7 @@ def _host_line(line: str) -> None:
         raise InvalidArgument(f'ContainerSpec: Hosts: "{line}" is not an address with names') from None
 
 
-def _privileges(privileges: Privileges | None) -> None:
+def _check_privileges(privileges: Privileges | None) -> None:
     if privileges is None:
         return
     seccomp, app_armor = privileges.seccomp or SeccompOptions(), privileges.app_armor or AppArmorOptions()
@@ -300,7 +304,7 @@ def _mount(mount: Mount) -> None:
         raise InvalidArgument(f'invalid volume mount source, must not be an absolute path: "{mount.source}"')
 
 
-def _swap(resources: ResourceRequirements) -> None:
+def _check_swap(resources: ResourceRequirements) -> None:
     if resources.swap_bytes is not None:
         if resources.limits is None or not resources.limits.memory_bytes:
             raise InvalidArgument("memory swap provided, but no memory-limit was set")
@@ -310,7 +314,7 @@ def _swap(resources: ResourceRequirements) -> None:
         raise InvalidArgument(f"invalid MemorySwappiness {resources.memory_swappiness}: must be 0 to 100, or -1")
 
 
-def _resources(resources: Resources | None) -> None:
+def _check_resources(resources: Resources | None) -> None:
     if resources is None:
         return
     if resources.nano_cpus and resources.nano_cpus < NANO_CPUS_MIN:
@@ -325,22 +329,22 @@ def _resources(resources: Resources | None) -> None:
             raise InvalidArgument("Resources: GenericResources: expected a kind and a count (example: gpu=1)")
 
 
-def _networks(spec: ServiceSpec) -> None:
+def _check_networks(spec: ServiceSpec) -> None:
     """Checks of the names alone; `networks.with_networks` looks the networks up."""
-    for attachment in attachments(spec):
+    for attachment in network_attachments_of(spec):
         if attachment.target in PREDEFINED_NETWORKS - NODE_NETWORKS:
             raise Forbidden(f"network {attachment.target} is not eligible for docker services")
         if not attachment.target:
             raise InvalidArgument("Networks: a network's name or id is needed")
 
 
-def attachments(spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
+def network_attachments_of(spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
     """The networks in a spec. Those beside the task template count only if it has none."""
     older = [NetworkAttachmentConfig(target=each) if isinstance(each, str) else each for each in spec.networks]
     return spec.task_template.networks or older
 
 
-def _endpoint(endpoint: EndpointSpec | None) -> None:
+def _check_endpoint(endpoint: EndpointSpec | None) -> None:
     if endpoint is None:
         return
     if endpoint.mode not in ("vip", "dnsrr"):
@@ -353,20 +357,20 @@ def _endpoint(endpoint: EndpointSpec | None) -> None:
             raise InvalidArgument(f'invalid protocol value "{port.protocol}"')
         if port.publish_mode not in ("ingress", "host"):
             raise InvalidArgument(f'invalid PublishMode: "{port.publish_mode}"')
-        _port("TargetPort", port.target_port, at_least=1)
-        _port("PublishedPort", port.published_port, at_least=0)
+        _check_port("TargetPort", port.target_port, at_least=1)
+        _check_port("PublishedPort", port.published_port, at_least=0)
         key = (port.protocol, port.published_port)
         if port.published_port and key in published:
             raise InvalidArgument("EndpointSpec: duplicate published ports provided")
         published.add(key)
 
 
-def _port(field: str, value: int, *, at_least: int) -> None:
+def _check_port(field: str, value: int, *, at_least: int) -> None:
     if not at_least <= value <= 65535:
         raise InvalidArgument(f"EndpointSpec: {field} {value} is not a port number")
 
 
-def _unrecognized(what: str, word: str) -> InvalidArgument:
+def _unrecognized_value_error(what: str, word: str) -> InvalidArgument:
     return InvalidArgument(f"unrecognized {what} {word}", legacy_message=f'unrecognized {what}: "{word}"')
 
 
@@ -376,13 +380,13 @@ def _update_config(kind: str, config: UpdateConfig | None) -> None:
         return
     # `rollback` is for updates: a failed rollback pauses.
     if config.failure_action not in ("pause", "continue", "rollback"):
-        raise _unrecognized(f"{kind} failure action", config.failure_action)
+        raise _unrecognized_value_error(f"{kind} failure action", config.failure_action)
     if config.order not in ("stop-first", "start-first"):
-        raise _unrecognized(f"{kind} order", config.order)
-    _not_negative(f"{kind.title()}Config.Parallelism", config.parallelism)
+        raise _unrecognized_value_error(f"{kind} order", config.order)
+    _check_not_negative(f"{kind.title()}Config.Parallelism", config.parallelism)
     if kind != "update":
         return  # dockerd takes any numbers here, and compose files have them
-    _not_negative("TaskSpec: update-delay", config.delay)
-    _not_negative("TaskSpec: update-monitor", config.monitor)
+    _check_not_negative("TaskSpec: update-delay", config.delay)
+    _check_not_negative("TaskSpec: update-monitor", config.monitor)
     if not 0 <= config.max_failure_ratio <= 1:
         raise InvalidArgument("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1")

@@ -18,12 +18,12 @@ def next_iteration(view: View, spec: ServiceSpec, before: Service | None, now: i
     """
     if not spec.mode.is_job:
         return None
-    if cron.of_labels(spec.labels) is not None and (before is None or not _forced(spec, before.spec)):
+    if cron.of_labels(spec.labels) is not None and (before is None or not _is_forced_update(spec, before.spec)):
         return (before.job if before is not None else None) or JobStatus()
     started_at = max([now, *(node.meta.created_at for node in view.all(Node))])
     last = before.job if before is not None else None
     return JobStatus(iteration=0 if last is None else last.iteration + 1, started_at=started_at)
 
 
-def _forced(spec: ServiceSpec, before: ServiceSpec) -> bool:
+def _is_forced_update(spec: ServiceSpec, before: ServiceSpec) -> bool:
     return spec.task_template.force_update != before.task_template.force_update

@@ -32,13 +32,13 @@ class CronLoop:
         """Runs until cancelled."""
         async with self._store.watch(("services", "tasks")) as watch:
             while True:
-                wake_at = await self._store.update(Component.ORCHESTRATOR, step)
+                wake_at = await self._store.update(Component.ORCHESTRATOR, start_due_runs)
                 sleep_s = None if wake_at is None else max(wake_at - self._store.clock.now_ns(), 0) / NS
                 await watch.next(sleep_s and min(sleep_s, SLEEP_MAX_S))
                 await asyncio.sleep(LOOK_EVERY_S)
 
 
-def step(batch: Batch) -> int | None:
+def start_due_runs(batch: Batch) -> int | None:
     """Begin all runs that are due. Returns the time of the next run, ns; None: there is none."""
     wake_at: int | None = None
     services = [
@@ -48,7 +48,7 @@ def step(batch: Batch) -> int | None:
     for service in services:
         if batch.full:
             return batch.now
-        with batch.isolated(service.id):
+        with batch.isolate_errors(service.id):
             if (table := cron.of_labels(service.spec.labels)) is not None:
                 _advance(batch, service, table, delegated=program is not None and SCHEDULE not in service.spec.labels)
                 following = table.wake_at(batch.now)
@@ -60,7 +60,7 @@ def _advance(batch: Batch, stored: Service, table: cron.CronSchedule, *, delegat
     service = stored
     if stored.schedule is None:  # the labels were invalid when they were stored: a time zone may have been missing
         service = runs.with_state(stored, batch.view.tasks_of_service(stored.id), handled_until=stored.meta.updated_at)
-    service = runs.advanced(batch.view, service, table, batch.now, delegated=delegated)
+    service = runs.advance_schedule(batch.view, service, table, batch.now, delegated=delegated)
     if service.spec != stored.spec:
         log.info("starting a scheduled run service=%s", service.spec.name)
         batch.put(service)

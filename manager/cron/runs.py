@@ -35,7 +35,7 @@ def has_runs(service: Service) -> bool:
     return service.schedule is not None and cron.runs_end(service.spec)
 
 
-def belongs(task: Task, service: Service) -> bool:
+def belongs_to_current_run(task: Task, service: Service) -> bool:
     """Whether the task is part of the current run."""
     if service.job is not None:
         return task.job_iteration == service.job.iteration
@@ -54,7 +54,7 @@ def with_run_number(service: Service, spec: ServiceSpec) -> ServiceSpec:
     return with_force_update(spec, current + 1 if given else current)
 
 
-def _replicas(spec: ServiceSpec) -> int:
+def _replica_count_of(spec: ServiceSpec) -> int:
     return spec.mode.replicated.replicas or 0 if spec.mode.replicated is not None else 0
 
 
@@ -67,48 +67,48 @@ def _new_run(view: View, tasks: int, now: int, scheduled_at: int = 0) -> Schedul
 # --- changes by users -------------------------------------------------------------------------------------------------
 
 
-def initial(view: View, service: Service, now: int) -> ScheduleStatus | None:
+def initial_status(view: View, service: Service, now: int) -> ScheduleStatus | None:
     """For a new service. One that is no job runs at once, unless it has no replicas."""
     spec = service.spec
     if cron.of_labels(spec.labels) is None:
         return None
-    at_once = cron.runs_end(spec) and (spec.mode.global_ is not None or _replicas(spec) > 0)
+    at_once = cron.runs_end(spec) and (spec.mode.global_ is not None or _replica_count_of(spec) > 0)
     # A rehearsal or a replaced swarm has the site's secrets, so it runs no schedule, and no first run of one.
-    run = _new_run(view, _replicas(spec), now) if at_once and view.is_site else None
-    return ScheduleStatus(handled_until=now, missed=(0, now), declared_replicas=_replicas(spec), run=run)
+    run = _new_run(view, _replica_count_of(spec), now) if at_once and view.is_site else None
+    return ScheduleStatus(handled_until=now, missed=(0, now), declared_replicas=_replica_count_of(spec), run=run)
 
 
 def with_state(service: Service, tasks: Sequence[Task], *, handled_until: int) -> Service:
-    """The service with the state that its labels need, if it has got or lost them without `after_update`."""
+    """The service with the state that its labels need, if it has got or lost them without `status_after_update`."""
     if service.schedule is not None and not cron.is_labelled(service.spec.labels):
         return replace(service, schedule=None)
     if service.schedule is not None or cron.of_labels(service.spec.labels) is None:
         return service
-    status = ScheduleStatus(handled_until=handled_until, run=_inferred(service, tasks))
+    status = ScheduleStatus(handled_until=handled_until, run=_infer_run(service, tasks))
     return replace(service, schedule=status)
 
 
-def _inferred(service: Service, tasks: Sequence[Task]) -> ScheduledRun | None:
+def _infer_run(service: Service, tasks: Sequence[Task]) -> ScheduledRun | None:
     """The run of a service that had no record of one."""
     if service.job is not None:
         return ScheduledRun(started_at=service.job.started_at) if service.job.started_at else None
-    if not cron.runs_end(service.spec) or (service.spec.mode.global_ is None and not _replicas(service.spec)):
+    if not cron.runs_end(service.spec) or (service.spec.mode.global_ is None and not _replica_count_of(service.spec)):
         return None
-    own = [task for task in tasks if belongs(task, service) and task.desired_state < TaskState.REMOVE]
-    over = own and not any(map(_lives, own))
+    own = [task for task in tasks if belongs_to_current_run(task, service) and task.desired_state < TaskState.REMOVE]
+    over = own and not any(map(_is_live, own))
     return ScheduledRun(
         started_at=min((task.meta.created_at for task in own), default=service.meta.updated_at),
-        tasks=_replicas(service.spec),
+        tasks=_replica_count_of(service.spec),
         finished_at=max(1, *(task.status.timestamp for task in own)) if over else 0,
     )
 
 
-def after_update(view: View, before: Service, after: Service, now: int) -> ScheduleStatus | None:
+def status_after_update(view: View, before: Service, after: Service, now: int) -> ScheduleStatus | None:
     """The state of `after`, which is `before` with a new spec."""
     table, old = cron.of_labels(after.spec.labels), cron.of_labels(before.spec.labels)
     if table is None:
         return None
-    replicas = _replicas(after.spec)
+    replicas = _replica_count_of(after.spec)
     status = before.schedule or ScheduleStatus(declared_replicas=replicas)
     if old is None or (old.times, old.zone) != (table.times, table.zone):
         status = replace(status, handled_until=now, missed=(0, now), queued=0)
@@ -118,16 +118,22 @@ def after_update(view: View, before: Service, after: Service, now: int) -> Sched
     if not cron.runs_end(after.spec):
         return replace(status, run=None)
     if forced:
-        return replace(status, run=_new_run(view, replicas or _size(table, after.spec), now))
+        return replace(status, run=_new_run(view, replicas or _run_size(table, after.spec), now))
     if not has_runs(before):
-        return replace(status, run=_inferred(after, view.tasks_of_service(after.id)))
-    return status if replicas == _replicas(before.spec) else _scaled(view, status, before.spec, after.spec, now)
+        return replace(status, run=_infer_run(after, view.tasks_of_service(after.id)))
+    return (
+        status
+        if replicas == _replica_count_of(before.spec)
+        else _resize_run(view, status, before.spec, after.spec, now)
+    )
 
 
-def _scaled(view: View, status: ScheduleStatus, before: ServiceSpec, after: ServiceSpec, now: int) -> ScheduleStatus:
+def _resize_run(
+    view: View, status: ScheduleStatus, before: ServiceSpec, after: ServiceSpec, now: int
+) -> ScheduleStatus:
     """`docker service scale` changes the size of the current run. `docker stack deploy`, which resets the replica count
     to that of its file, does not."""
-    replicas = _replicas(after)
+    replicas = _replica_count_of(after)
     if before.labels != after.labels or not specs_equal(before.task_template, after.task_template):
         return replace(status, declared_replicas=replicas)
     if STACK_LABEL in after.labels and replicas == status.declared_replicas:
@@ -141,7 +147,9 @@ def _scaled(view: View, status: ScheduleStatus, before: ServiceSpec, after: Serv
 # --- scheduled changes ------------------------------------------------------------------------------------------------
 
 
-def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *, delegated: bool = False) -> Service:
+def advance_schedule(
+    view: View, service: Service, table: cron.CronSchedule, now: int, *, delegated: bool = False
+) -> Service:
     """The service after the time that is due has started a run, or was queued or skipped.
 
     Args:
@@ -154,7 +162,7 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     run = status.run
     running = run is not None and not run.finished_at
     if not has_runs(service):
-        running = any(map(_lives, view.tasks_of_service(service.id)))
+        running = any(map(_is_live, view.tasks_of_service(service.id)))
     due = table.latest(now - table.delay)
     if due > status.handled_until:
         missed = table.missed == "skip" and now - due > LATE_NS
@@ -171,7 +179,7 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
         if status.handled_until == due and table.next(before) < due:
             status = replace(status, missed=(before, due))
     if status.queued and (not running or table.overlap == "replace"):
-        return _started(view, replace(service, schedule=status), table, now)
+        return _start_run(view, replace(service, schedule=status), table, now)
     return service if status == service.schedule else replace(service, schedule=status)
 
 
@@ -185,8 +193,8 @@ def _was_ahead(status: ScheduleStatus, now: int) -> bool:
     return status.handled_until > now + CLOCK_CORRECTION_NS
 
 
-def _started(view: View, service: Service, table: cron.CronSchedule, now: int) -> Service:
-    status, size = service.schedule, _size(table, service.spec)
+def _start_run(view: View, service: Service, table: cron.CronSchedule, now: int) -> Service:
+    status, size = service.schedule, _run_size(table, service.spec)
     assert status is not None
     spec = with_force_update(service.spec, service.spec.task_template.force_update + 1)
     # A stack's service keeps the replica count of its file, so that deploying the file again changes nothing.
@@ -198,14 +206,14 @@ def _started(view: View, service: Service, table: cron.CronSchedule, now: int) -
     return replace(service, spec=spec, update_status=None, job=job, schedule=replace(status, queued=0, run=run))
 
 
-def _size(table: cron.CronSchedule, spec: ServiceSpec) -> int:
+def _run_size(table: cron.CronSchedule, spec: ServiceSpec) -> int:
     """The number of tasks in a run of a replicated service."""
     if spec.mode.replicated is None:
         return 0
-    return table.replicas if table.replicas is not None else _replicas(spec) or 1
+    return table.replicas if table.replicas is not None else _replica_count_of(spec) or 1
 
 
-def _lives(task: Task) -> bool:
+def _is_live(task: Task) -> bool:
     return not task.status.state.terminal and task.desired_state <= TaskState.RUNNING
 
 

@@ -62,13 +62,15 @@ class CronSchedule(msgspec.Struct, frozen=True):
         if self.interval:
             return self.latest(after) + self.interval
         # In an hour that repeats, a fixed time of its first pass can follow a local time of its second.
-        return next(time for time in map(_ns, CronSim(self.times, self._moment(after))) if time > after)
+        return next(time for time in map(_to_ns, CronSim(self.times, self._to_datetime(after))) if time > after)
 
     def latest(self, until: int) -> int:
         """The last time that is not after this one, ns."""
         if self.interval:
             return until - until % self.interval
-        time = next(t for t in map(_ns, CronSim(self.times, self._moment(until + NS), reverse=True)) if t <= until)
+        time = next(
+            t for t in map(_to_ns, CronSim(self.times, self._to_datetime(until + NS), reverse=True)) if t <= until
+        )
         while (following := self.next(time)) <= until:  # going back skips fixed times around a change of clocks
             time = following
         return time
@@ -77,18 +79,18 @@ class CronSchedule(msgspec.Struct, frozen=True):
         """When to look for a due run again, ns."""
         return self.next(now - self.delay) + self.delay
 
-    def _moment(self, time_ns: int) -> datetime:
+    def _to_datetime(self, time_ns: int) -> datetime:
         return datetime.fromtimestamp(time_ns // NS, self.zone)
 
 
-def _ns(moment: datetime) -> int:
+def _to_ns(moment: datetime) -> int:
     return int(moment.timestamp()) * NS
 
 
 def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
     """None for a service without a cron schedule. Raises InvalidArgument naming the label."""
     if SCHEDULE in labels:
-        words = {name: _choice(name, labels.get(name, "")) for name in _CHOICES}
+        words = {name: _parse_choice(name, labels.get(name, "")) for name in _CHOICES}
         table = parse(SCHEDULE, labels[SCHEDULE], *zone_of(labels, ZONE, TIMEZONE))
         return msgspec.structs.replace(table, overlap=words[OVERLAP], missed=words[MISSED])
     return _of_cronjob(labels) if is_labelled(labels) else None
@@ -97,9 +99,9 @@ def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
 def parse(name: str, text: str, zone_name: str, zone: str) -> CronSchedule:
     """A cron expression or `@every 1h` in another label. Raises InvalidArgument naming the label."""
     if is_interval(text):
-        return CronSchedule(text, interval=_interval(name, text.strip()))
-    where = _zone(zone_name, zone)
-    return CronSchedule(_times(name, text, where), where)
+        return CronSchedule(text, interval=_parse_interval(name, text.strip()))
+    where = _parse_zone(zone_name, zone)
+    return CronSchedule(_parse_times(name, text, where), where)
 
 
 def is_interval(text: str) -> bool:
@@ -124,10 +126,10 @@ def _of_cronjob(labels: Mapping[str, str]) -> CronSchedule:
         text = text.strip()
     skips = labels.get(f"{CRONJOB}skip-running", "").lower() == "true"
     replicas = labels.get(f"{CRONJOB}replicas", "1")
-    interval = _interval(name, text) if text.startswith(_EVERY) else 0
+    interval = _parse_interval(name, text) if text.startswith(_EVERY) else 0
     return CronSchedule(
-        text if interval else _times(name, text.replace("?", "*"), _zone(name, zone)),
-        _zone(name, zone),
+        text if interval else _parse_times(name, text.replace("?", "*"), _parse_zone(name, zone)),
+        _parse_zone(name, zone),
         overlap="skip" if skips else "replace",
         replicas=int(replicas) if replicas.isascii() and replicas.isdigit() and len(replicas) < 7 else 1,
         delay=_COURTESY_NS,
@@ -135,7 +137,7 @@ def _of_cronjob(labels: Mapping[str, str]) -> CronSchedule:
     )
 
 
-def _interval(name: str, text: str) -> int:
+def _parse_interval(name: str, text: str) -> int:
     """In whole seconds, and at least one, as in swarm-cronjob."""
     try:
         interval = parse_duration(text.removeprefix(_EVERY).strip())
@@ -146,14 +148,14 @@ def _interval(name: str, text: str) -> int:
     return max(interval // NS, 1) * NS
 
 
-def _choice(name: str, text: str) -> str:
+def _parse_choice(name: str, text: str) -> str:
     if text and text not in _CHOICES[name]:
         raise InvalidArgument(f"label {name}: {text!r} is not one of {', '.join(_CHOICES[name])}")
     return text or _CHOICES[name][0]
 
 
 @lru_cache(maxsize=4096)
-def _times(name: str, text: str, zone: tzinfo) -> str:
+def _parse_times(name: str, text: str, zone: tzinfo) -> str:
     times = _NAMED.get(text.strip().lower(), text)
     try:
         next(CronSim(times, datetime(2000, 1, 1, tzinfo=UTC)))
@@ -169,7 +171,7 @@ def _times(name: str, text: str, zone: tzinfo) -> str:
     return times
 
 
-def _zone(name: str, text: str) -> tzinfo:
+def _parse_zone(name: str, text: str) -> tzinfo:
     if not text:
         return UTC
     # zoneinfo looks for an unknown name among Python's packages, and recurses for each of its parts.

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.rules.taskerrors import has_started
 from api.types.labelstate import SlotStatus
 from api.types.lease import is_exclusive
@@ -103,7 +103,7 @@ def predates_data(service: Service, task: Task, nodes: Iterable[Node]) -> bool:
 
 
 def _is_excluded(service: Service, node_id: str, nodes: Iterable[Node]) -> bool:
-    return any(node.id == node_id and not meets(node, service.spec.task_template) for node in nodes)
+    return any(node.id == node_id and not meets_placement(node, service.spec.task_template) for node in nodes)
 
 
 def has_present_volume(service: Service, task: Task) -> bool:

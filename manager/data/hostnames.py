@@ -17,7 +17,7 @@ from manager.data.homes import may_have_written
 from manager.data.places import replicas_of
 from manager.data.records import mounts_of
 from manager.labels.definitions import is_replicated, volume_policy
-from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
 
 LENGTH_MAX: Final = 50
@@ -36,7 +36,7 @@ def of_next_task(service: Service, number: int, tasks: Sequence[Task]) -> str:
     is_stable = number == 1 and _is_single_with_data(service)
     if is_stable and (name := _of_last_run(tasks)):
         return name
-    if slot is None and moves(service.spec.labels) and (volumes := volume_names(service, number)):
+    if slot is None and has_move_policy(service.spec.labels) and (volumes := volume_names(service, number)):
         return _valid(volumes[0], number)  # as release 0.4.0, whose backups store no name
     # The members of a cluster know each other by name.
     return _valid(service.spec.name, number) if is_stable or is_replicated(service.spec.labels) else ""

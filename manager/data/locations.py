@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
@@ -56,9 +56,9 @@ def with_present_constraints(view: View, earlier: ServiceSpec, present: ServiceS
     node = view.get(Node, location.node_id) if location is not None else None
     if node is None or volume_policy(present.labels) != STAY:
         return earlier
-    if meets(node, earlier.task_template):
+    if meets_placement(node, earlier.task_template):
         return earlier
-    if not meets(node, present.task_template):
+    if not meets_placement(node, present.task_template):
         return earlier  # the user has set these constraints by mistake, and the rollback repairs that
     labels = earlier.labels | {LOCATION_LABEL: present.labels[LOCATION_LABEL]}
     return with_constraints(replace(earlier, labels=labels), constraints_of(present))
@@ -71,7 +71,7 @@ def new_home(view: View, task: Task) -> str:
     if location is None or home is None or task.spec.placement is None or volume_policy(task.labels) != STAY:
         return ""
     target = view.get(Node, location.node_id)
-    if target is None or meets(home, task.spec) or not meets(target, task.spec):
+    if target is None or meets_placement(home, task.spec) or not meets_placement(target, task.spec):
         return ""
     return target.id
 

@@ -16,7 +16,7 @@ from manager.data import origins, records
 from manager.data.homes import has_present_volume, may_have_written, predates_data, with_home
 from manager.data.volumesets import binds, find_set
 from manager.labels.definitions import volume_policy
-from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
 
 
@@ -24,7 +24,7 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
     """All sets, with their members as the services are now. A set without members only waits for its old copies."""
     sets = {each.id: _without_leavers(view, each) for each in view.all(VolumeSet)}
     for service in services:
-        moving = moves(service.spec.labels)
+        moving = has_move_policy(service.spec.labels)
         if volume_policy(service.spec.labels):
             for number, slot in service.slots.items():
                 member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
@@ -71,7 +71,7 @@ def _without_left_volumes(view: View, volume_set: VolumeSet) -> VolumeSet:
 
 
 def _with_policy(view: View, volume_set: VolumeSet) -> VolumeSet:
-    moving = [moves(service.spec.labels) for service, _ in services_of(view, volume_set)]
+    moving = [has_move_policy(service.spec.labels) for service, _ in services_of(view, volume_set)]
     return replace(volume_set, stays=not any(moving)) if moving else volume_set
 
 
@@ -103,7 +103,7 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
         if service is None:
             return not volume_set.stays or bool(volume_set.identities)
         shares = not set(slot_volumes(view, service, member.slot)).isdisjoint(volume_set.volumes)
-        if not shares or moves(service.spec.labels):
+        if not shares or has_move_policy(service.spec.labels):
             return shares
         # An epoch stays ahead after a wrong clock was corrected, unlike the times of the tasks and of the record.
         since = min(volume_set.epoch, volume_set.meta.updated_at)

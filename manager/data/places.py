@@ -58,7 +58,7 @@ def mounted_places(service: str, labels: Mapping[str, str], mounts: Sequence[Mou
     has_named_volume = any(
         is_local_volume(mount) and not mount.read_only and not is_anonymous(mount) for mount in mounts
     )
-    known = templates.names(service_name=service, labels=labels, slot=_ANY_SLOT)
+    known = templates.make_context(service_name=service, labels=labels, slot=_ANY_SLOT)
     backed_up = set(included_binds(labels))
     places = []
     for mount in filter(is_persistent, mounts):

@@ -20,7 +20,7 @@ from api.types.volumesets import VolumeSet
 from manager.data.mountindex import MountIndex
 from manager.data.places import is_path, of_slot, places_of, replicas_of
 from manager.labels.definitions import stays_with_data
-from manager.labels.volumelabels import moves
+from manager.labels.volumelabels import has_move_policy
 from manager.spec import updatestatus
 from manager.store.view import View
 
@@ -122,7 +122,7 @@ def admitted(view: View, before: Service | None, after: Service, command: str) -
 
 
 def _strictness(spec: ServiceSpec) -> tuple[bool, bool]:
-    return is_exclusive(spec.labels), moves(spec.labels)
+    return is_exclusive(spec.labels), has_move_policy(spec.labels)
 
 
 def _of_new_service(view: View, spec: ServiceSpec) -> DataRecord:

@@ -11,7 +11,7 @@ from api.types.lease import is_exclusive
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from manager.labels.definitions import is_replicated
-from manager.labels.volumelabels import moves
+from manager.labels.volumelabels import has_move_policy
 
 
 def allows_sharing(spec: ServiceSpec) -> bool:
@@ -28,7 +28,7 @@ def replicas_may_share(spec: ServiceSpec, record: DataRecord, nodes: Iterable[st
         return False
     if allows_sharing(spec) or record.replicas_share or share_a_node(nodes):
         return True
-    if moves(spec.labels) or is_exclusive(spec.labels):
+    if has_move_policy(spec.labels) or is_exclusive(spec.labels):
         return False
     # Without a label they share as in Docker. A web application's uploads are backed up as well as databases.
     return BACKUP not in spec.labels or httplabels.HOST in spec.labels

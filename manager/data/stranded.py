@@ -46,4 +46,4 @@ def _lasting_volumes(service: Service) -> set[str]:
         return set()
     places = [place for place in written_places(spec) if place.is_local and place.name == place.mount.source]
     volumes = [place for place in places if place.mount.type == "volume" and "{{" not in place.name]
-    return {place.name for place in volumes if not disposable.covers(spec.labels, place.target)}
+    return {place.name for place in volumes if not disposable.covers_path(spec.labels, place.target)}

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.types.labels import BACKUP, BACKUP_SECRET, STACK_LABEL
 from api.types.mountsharing import is_adopted
 from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState
@@ -15,7 +15,7 @@ from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
 from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
-from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.replication import seeds
 from manager.store.view import View
 
@@ -51,7 +51,7 @@ def _has_adopted_volume(service: Service, slot: int) -> bool:
 def _may_join(view: View, volume_set: VolumeSet, service: Service, slot: int) -> bool:
     """Services that move a volume share it, and a renamed service takes over the slots of the removed one. Replicas
     of one service keep volumes of their own, as in Docker."""
-    moving = moves(service.spec.labels)
+    moving = has_move_policy(service.spec.labels)
     others = [member for member in volume_set.members if member.service != service.spec.name]
     if any(view.service_named(member.service) is not None for member in others):
         return moving and not volume_set.stays
@@ -59,12 +59,12 @@ def _may_join(view: View, volume_set: VolumeSet, service: Service, slot: int) ->
         return False
     # Constraints that exclude the node are the user's choice of another copy, unless the volumes can follow them.
     node = view.get(Node, volume_set.node_id)
-    return moving or node is None or meets(node, service.spec.task_template)
+    return moving or node is None or meets_placement(node, service.spec.task_template)
 
 
 def binds(volume_set: VolumeSet, labels: Mapping[str, str]) -> bool:
     """Whether the set decides where a member's tasks run. Without a known volume, only the slot's home does."""
-    return moves(labels) or bool(volume_set.identities) or volume_set.transfer is not None
+    return has_move_policy(labels) or bool(volume_set.identities) or volume_set.transfer is not None
 
 
 class Placement(NamedTuple):
@@ -86,7 +86,7 @@ def placement(view: View, task: Task) -> Placement:
     slot = service.slots.get(task.slot)
     if is_replicated(task.labels) and slot is not None and not slot.home:
         task = replace(task, home="")  # the node of an earlier task has nothing that this one may start on
-    volumes, moving = volume_names(service, task.slot, task.spec), moves(task.labels)
+    volumes, moving = volume_names(service, task.slot, task.spec), has_move_policy(task.labels)
     found = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
     is_bound = found is not None and binds(found, task.labels)
     if found is None or found.transfer is None:
@@ -125,7 +125,7 @@ def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     services.sort(key=lambda found: found.spec.name != service)
     if services and is_replicated(services[0].spec.labels):
         return _ways_back_of_member(view, volume_set, services[0])
-    movers = [found for found in services if moves(found.spec.labels)]
+    movers = [found for found in services if has_move_policy(found.spec.labels)]
     backed_up = [found for found in services if BACKUP in found.spec.labels]
     standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
     ways = []
@@ -176,7 +176,7 @@ def _beside_first_user(view: View, task: Task, volumes: Collection[str]) -> Plac
 
 def _tasks_sharing(view: View, task: Task, volumes: Collection[str]) -> Iterable[Task]:
     for service in view.all(Service):
-        if service.id != task.service_id and moves(service.spec.labels):
+        if service.id != task.service_id and has_move_policy(service.spec.labels):
             for other in view.tasks_of_service(service.id):
                 live = other.desired_state <= TaskState.RUNNING and not other.status.state.terminal
                 if live and not set(volume_names(service, other.slot)).isdisjoint(volumes):
@@ -185,7 +185,7 @@ def _tasks_sharing(view: View, task: Task, volumes: Collection[str]) -> Iterable
 
 def shares_with(view: View, task: Task, placed: Sequence[Task]) -> bool:
     """Whether a task without a home shares a volume with a task of another service in `placed`, and must follow it."""
-    service = view.get(Service, task.service_id) if moves(task.labels) and not task.home else None
+    service = view.get(Service, task.service_id) if has_move_policy(task.labels) and not task.home else None
     if service is None:
         return False
     sharing = {other.id for other in _tasks_sharing(view, task, volume_names(service, task.slot, task.spec))}

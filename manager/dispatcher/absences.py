@@ -15,7 +15,7 @@ RETURN_NS: Final = 15 * NS
 LOSSES_KEPT: Final = 10
 
 
-def announced(node: Node, away_s: int, now: int) -> Node:
+def record_announced_absence(node: Node, away_s: int, now: int) -> Node:
     """The node after a heartbeat; the same object if there is nothing to write."""
     if away_s > 0:
         until = now + min(away_s, AWAY_MAX_S) * NS
@@ -26,7 +26,7 @@ def announced(node: Node, away_s: int, now: int) -> Node:
     return node
 
 
-def lost(node: Node, now: int) -> Node:
+def record_loss(node: Node, now: int) -> Node:
     if now < node.away_until or node.spec.availability == "drain":
         return node
     return replace(node, losses=[*node.losses, now][-LOSSES_KEPT:])

@@ -18,17 +18,17 @@ def is_wanted(task: Task) -> bool:
     return task.status.state >= TaskState.ASSIGNED
 
 
-def same_order(old: Task, new: Task) -> bool:
+def is_same_order(old: Task, new: Task) -> bool:
     """Whether both order the same from the node; status and version aside."""
-    return _order(old) == _order(new)
+    return _without_status(old) == _without_status(new)
 
 
-def _order(task: Task) -> Task:
+def _without_status(task: Task) -> Task:
     return msgspec.structs.replace(task, meta=Meta(), status=TaskStatus())
 
 
-def difference(sent: Mapping[str, Task], now: Mapping[str, Task]) -> tuple[list[Task], list[str]]:
+def diff_tasks(sent: Mapping[str, Task], now: Mapping[str, Task]) -> tuple[list[Task], list[str]]:
     """(tasks to update, ids to remove), from the sent state to the requested state."""
     changed = [task for task_id, task in now.items() if sent.get(task_id) is not task]
-    update = [task for task in changed if task.id not in sent or not same_order(sent[task.id], task)]
+    update = [task for task in changed if task.id not in sent or not is_same_order(sent[task.id], task)]
     return update, sorted(sent.keys() - now.keys())

@@ -10,18 +10,18 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec.structs import replace
 
 from api.types.dispatch import AssignmentsMessage
-from api.types.mountsharing import is_persistent, overlap, place_of, written_data
+from api.types.mountsharing import is_persistent, place_of, places_overlap, written_data
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.secret import Dependency
 from api.types.swarm import Mount
 from base.clock import NS
 from base.incremental import Merged, Seen
-from manager.access.stack.tasks import confined
-from manager.dispatcher.assignments import difference, is_wanted
+from manager.access.stack.tasks import confine_task
+from manager.dispatcher.assignments import diff_tasks, is_wanted
 from manager.dispatcher.draining import POLL_S, Draining, is_stopping
 from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference, networks_of
-from manager.dispatcher.secrets import difference as payload_difference
-from manager.dispatcher.secrets import needed
+from manager.dispatcher.secrets import diff_dependencies as payload_difference
+from manager.dispatcher.secrets import find_needed_dependencies
 from manager.labels.stopdelay import stop_delay_ns
 from manager.store.view import View
 
@@ -63,7 +63,7 @@ class AssignmentSet:
         an order to stop from an earlier stream ignores this."""
         self._read_tasks(view)
         self._tasks = {task_id: _still_running(task) for task_id, task in self._wanted.items()}
-        self._tasks = self._unheld(dict(self._wanted), view, now_s)
+        self._tasks = self._hold_back_orders(dict(self._wanted), view, now_s)
         self._derive_networks(view)
         dependencies, _ = self._new_dependencies(view)
         return AssignmentsMessage(
@@ -115,10 +115,10 @@ class AssignmentSet:
         unsent = self._read_tasks(view) | self._held
         wanted = [self._wanted[task_id] for task_id in unsent if task_id in self._wanted]
         wanted.sort(key=lambda task: (task.meta.created_at, task.slot, task.id))
-        now = self._unheld({task.id: task for task in wanted}, view, now_s)
+        now = self._hold_back_orders({task.id: task for task in wanted}, view, now_s)
         sent = {task_id: self._tasks.pop(task_id) for task_id in unsent if task_id in self._tasks}
         self._tasks |= now
-        return difference(sent, now)
+        return diff_tasks(sent, now)
 
     def _read_tasks(self, view: View) -> set[str]:
         """Update the wanted tasks. Only changed tasks are looked at; returns their ids."""
@@ -128,7 +128,7 @@ class AssignmentSet:
                 self._wanted.pop(task_id, None)
                 self._with_dependencies.pop(task_id, None)
             else:
-                self._wanted[task_id] = confined(view, task)
+                self._wanted[task_id] = confine_task(view, task)
                 if task.spec.container_spec.has_dependencies:
                     self._with_dependencies[task_id] = None
             self._task_networks.put(task_id, dict.fromkeys(networks_of(task)) if task is not None else {})
@@ -138,7 +138,7 @@ class AssignmentSet:
     def _new_dependencies(self, view: View) -> tuple[list[Dependency], list[str]]:
         """The secrets and configs needed by the node's tasks and missing on the node, and the ids of secrets and
         configs no longer needed. They count as sent from here on."""
-        now = needed((self._tasks[task_id] for task_id in self._with_dependencies), view)
+        now = find_needed_dependencies((self._tasks[task_id] for task_id in self._with_dependencies), view)
         changes = payload_difference(self._dependencies, now)
         self._dependencies = frozenset(now)
         return changes
@@ -146,9 +146,9 @@ class AssignmentSet:
     def _derive_networks(self, view: View) -> None:
         needs = self._network_state.needs(view, self._node_id, self._task_networks.values)
         if needs != self._needs:
-            self._networks, self._needs = self._network_state.wanted(view, needs), needs
+            self._networks, self._needs = self._network_state.build_node_networks(view, needs), needs
 
-    def _unheld(self, now: dict[str, Task], view: View, now_s: float) -> dict[str, Task]:
+    def _hold_back_orders(self, now: dict[str, Task], view: View, now_s: float) -> dict[str, Task]:
         """These tasks, among them all held ones. If an order to stop has to wait, the node keeps the task as sent
         before."""
         waits_s: list[float] = []
@@ -162,7 +162,7 @@ class AssignmentSet:
                 delayed[task_id] = self._delayed.get(task_id) or now_s + self._remaining_delay_s(task, view)
             if delayed.get(task_id, now_s) > now_s:
                 waits_s.append(delayed[task_id] - now_s)
-            elif self._draining.holds(before, task, now_s, _up(view)):
+            elif self._draining.must_hold_order(before, task, now_s, _iter_present_nodes(view)):
                 waits_s.append(POLL_S)
             else:
                 continue
@@ -170,7 +170,7 @@ class AssignmentSet:
             self._held.add(task_id)
         self._delayed, self.retry_s = delayed, min(waits_s, default=None)
         for task_id in sorted(self._held):
-            if given_up := _given_up(self._wanted[task_id], view):
+            if given_up := _find_released_mounts(self._wanted[task_id], view):
                 self._hold_starts(now, given_up, is_long=delayed.get(task_id, now_s) > now_s)
         return now
 
@@ -198,14 +198,14 @@ class AssignmentSet:
         return min(delay_ns, task.meta.updated_at + delay_ns - self._now_ns()) / NS
 
 
-def _up(view: View) -> Iterator[str]:
+def _iter_present_nodes(view: View) -> Iterator[str]:
     """The present nodes. A generator, because hardly any order needs them."""
     for node in view.all(Node):
         if node.status.state is NodeState.READY:
             yield node.id
 
 
-def _given_up(task: Task, view: View) -> list[Mount]:
+def _find_released_mounts(task: Task, view: View) -> list[Mount]:
     """The data that the task writes to and no task of its service keeps, so that another service may take it over."""
     written = written_data(task.spec.container_spec.mounts)
     service = view.get(Service, task.service_id)
@@ -224,7 +224,7 @@ def _may_overlap(one: Mount, other: Mount) -> bool:
         return True
     places = place_of(one), place_of(other)
     if not any("{{" in place for place in places):
-        return overlap(*places)
+        return places_overlap(*places)
     first, second = (place.partition("{{")[0] for place in places)
     return first.startswith(second) or second.startswith(first)
 

@@ -22,11 +22,11 @@ single item, and `networks.ROUTES_BYTES_MAX` what is derived for a service."""
 T = TypeVar("T", Task, OverlayService, Dependency)
 
 
-def parts(message: AssignmentsMessage, part_bytes: int = PART_BYTES) -> Iterator[AssignmentsMessage]:
+def split_message(message: AssignmentsMessage, part_bytes: int = PART_BYTES) -> Iterator[AssignmentsMessage]:
     """A small message itself; otherwise its parts, all but the last marked `more`."""
-    task_runs = _runs(message.update_tasks, part_bytes)
-    service_runs = _runs(message.update_services, part_bytes)
-    dependency_runs = _runs(message.update_dependencies, part_bytes)
+    task_runs = _group_by_size(message.update_tasks, part_bytes)
+    service_runs = _group_by_size(message.update_services, part_bytes)
+    dependency_runs = _group_by_size(message.update_dependencies, part_bytes)
     if len(task_runs) + len(service_runs) + len(dependency_runs) <= 1:
         yield message
         return
@@ -41,7 +41,7 @@ def parts(message: AssignmentsMessage, part_bytes: int = PART_BYTES) -> Iterator
     yield msgspec.structs.replace(empty, more=False)
 
 
-def _runs(items: list[T], part_bytes: int) -> list[list[T]]:
+def _group_by_size(items: list[T], part_bytes: int) -> list[list[T]]:
     runs: list[list[T]] = []
     remaining = 0
     for item in items:

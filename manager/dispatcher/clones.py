@@ -34,21 +34,23 @@ class Clones:
         if current is not None and not (previous and previous in (current.id, current.previous)):
             if addr != current.addr or node.clone_addr == addr or current.clone_addr:
                 current.clone_addr = addr
-                raise self._refusal(node.id, current.addr, now)
+                raise self._clone_error(node.id, current.addr, now)
             if previous and previous == current.displaced:
                 self._refused_at[node.id] = now
                 return addr  # both call from one address, and the host whose session was taken is still alive
         elif current is None and node.clone_addr == addr != node.status.addr and node.status.state is NodeState.READY:
-            raise self._refusal(node.id, node.status.addr, now)  # the first host is restarting, or seeks a new leader
+            raise self._clone_error(
+                node.id, node.status.addr, now
+            )  # the first host is restarting, or seeks a new leader
         return ""
 
-    def gone(self, node_id: str, now: float) -> bool:
+    def is_gone(self, node_id: str, now: float) -> bool:
         """Whether the node's recorded clone has stopped calling. A new leader gives it the full time."""
         if now - self._refused_at.setdefault(node_id, now) < FORGET_S:
             return False
         del self._refused_at[node_id]
         return True
 
-    def _refusal(self, node_id: str, holder: str, now: float) -> errors.Conflict:
+    def _clone_error(self, node_id: str, holder: str, now: float) -> errors.Conflict:
         self._refused_at[node_id] = now
         return errors.Conflict(f"another host, at {holder}, runs as node {node_id}")

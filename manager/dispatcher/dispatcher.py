@@ -43,7 +43,7 @@ from ca.rotation import trusted
 from manager.cluster.roles import role_now
 from manager.dispatcher import absences
 from manager.dispatcher.assignmentset import AssignmentSet
-from manager.dispatcher.chunks import parts
+from manager.dispatcher.chunks import split_message
 from manager.dispatcher.clones import Clones
 from manager.dispatcher.draining import Draining
 from manager.dispatcher.liveness import DEFAULT_PERIOD_NS, Liveness
@@ -129,7 +129,7 @@ class Dispatcher:
         self.tunnel_requests = TunnelRequests(self._sessions, self._notified.wake, store.clock.monotonic)
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
-        """For `api.rpc.server.service`."""
+        """For `api.rpc.server.make_service_handler`."""
         return {
             DISPATCHER_SESSION: (NODES, self.session),
             DISPATCHER_HEARTBEAT: (NODES, self.heartbeat),
@@ -180,14 +180,14 @@ class Dispatcher:
         """Whether all ready nodes have applied the networks and routes up to `index`."""
         self._refresh()
         ready = (node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY)
-        return self._draining.everyone_has(index, ready)
+        return self._draining.have_all_applied(index, ready)
 
     def node_progress(self, node_id: str) -> tuple[int, float]:
-        """See `Draining.applied`."""
+        """See `Draining.applied_index`."""
         if not self._serving:
             return 0, 0.0
         self._refresh()
-        return self._draining.applied(node_id, self._store.view().index, self._store.clock.monotonic())
+        return self._draining.applied_index(node_id, self._store.view().index, self._store.clock.monotonic())
 
     def clocks(self) -> dict[str, float]:
         """By how many seconds each node's clock is ahead of ours; negative if behind."""
@@ -206,7 +206,7 @@ class Dispatcher:
         """By task, for the services of the last `measure`."""
         return {task_id: usage for session in self._sessions.all() for task_id, usage in session.tasks.items()}
 
-    def _measured_on(self, node_id: str) -> list[str]:
+    def _services_measured_on(self, node_id: str) -> list[str]:
         """The services to be measured there."""
         if not self._measured:
             return []
@@ -240,7 +240,7 @@ class Dispatcher:
                     session.check()
         finally:
             session.connected = False
-            self.logs.left(session)
+            self.logs.on_session_end(session)
             log.info("session ended node=%s session=%s", session.node_id, session.id)
 
     async def heartbeat(self, request: HeartbeatRequest, peer: Peer) -> HeartbeatResponse:
@@ -251,7 +251,7 @@ class Dispatcher:
         session.use = request.use or session.use
         session.tasks = request.tasks
         session.is_confirmed |= not request.has_unreported_ends
-        self._liveness.heard(peer.node_id, self._store.clock.monotonic(), self._period_s())
+        self._liveness.record_heartbeat(peer.node_id, self._store.clock.monotonic(), self._period_s())
         self._draining.acknowledge(peer.node_id, request.applied_index, self._store.clock.monotonic())
         applied, _ = self.node_progress(peer.node_id)
         node = self._store.view().get(Node, peer.node_id)
@@ -259,7 +259,7 @@ class Dispatcher:
             await self._set_state(peer.node_id, NodeState.READY, "", node.status.addr)
         elif node is not None and node.stale_addresses and applied >= node.meta.version:
             await self._clear_stale_addresses(node)
-        if node is not None and absences.announced(node, request.away_s, now_ns) is not node:
+        if node is not None and absences.record_announced_absence(node, request.away_s, now_ns) is not node:
             await self._record_absence(peer.node_id, request.away_s)
         if session.clone_addr:
             await self._record_clone(peer.node_id, session.clone_addr)
@@ -271,8 +271,8 @@ class Dispatcher:
             lease=lease,
             period_ns=self._period_ns(),
             now_ns=self._store.clock.now_ns(),
-            measure=self._measured_on(peer.node_id),
-            running=self._running_on(peer.node_id) if request.compare else None,
+            measure=self._services_measured_on(peer.node_id),
+            running=self._tasks_running_on(peer.node_id) if request.compare else None,
         )
 
     def _renews_unasked(self, node_id: str) -> bool:
@@ -281,7 +281,7 @@ class Dispatcher:
         node = view.get(Node, node_id)
         return node is not None and node.is_outdated and may_renew_unasked(view.tasks_on_node(node_id))
 
-    def _running_on(self, node_id: str) -> list[str]:
+    def _tasks_running_on(self, node_id: str) -> list[str]:
         return [task.id for task in self._store.view().tasks_on_node(node_id) if task.status.state is TaskState.RUNNING]
 
     async def update_status(self, request: UpdateTaskStatusRequest, peer: Peer) -> UpdateTaskStatusResponse:
@@ -311,7 +311,7 @@ class Dispatcher:
                 message = requests.complete(view, self._store.clock.monotonic())
                 progress.looked = progress.sent = view.index
                 self.metrics.assignments += 1
-                for part in parts(message):
+                for part in split_message(message):
                     yield part
                 while True:
                     await signal.wait(requests.retry_s)
@@ -328,7 +328,7 @@ class Dispatcher:
                     progress.looked = view.index
                     self.metrics.assignments += len(messages)
                     for message in messages:
-                        for part in parts(message):
+                        for part in split_message(message):
                             yield part
             finally:
                 session.detach(signal)
@@ -338,10 +338,10 @@ class Dispatcher:
 
     def _open(self, peer: Peer, previous: str) -> Session:
         """Raises Conflict for a clone of a connected node."""
-        node, current = self._store.view().get(Node, peer.node_id), self._sessions.connected(peer.node_id)
+        node, current = self._store.view().get(Node, peer.node_id), self._sessions.find_connected(peer.node_id)
         addr, now = host_of(peer.address), self._store.clock.monotonic()
         if current is not None:  # a node that has moved is alive while it waits for its old connection to time out
-            self._liveness.heard(peer.node_id, now, self._period_s())
+            self._liveness.record_heartbeat(peer.node_id, now, self._period_s())
         clone_addr = self._clones.admit(node, current, addr, previous, now) if node is not None else ""
         session = self._sessions.open(peer.node_id, addr, previous)
         session.clone_addr = clone_addr
@@ -365,7 +365,7 @@ class Dispatcher:
     async def _record_absence(self, node_id: str, away_s: int) -> None:
         def change(batch: Batch) -> None:
             if (node := batch.view.get(Node, node_id)) is not None:
-                batch.put(absences.announced(node, away_s, batch.now))
+                batch.put(absences.record_announced_absence(node, away_s, batch.now))
 
         await self._store.update(Component.DISPATCHER, change)
 
@@ -383,7 +383,7 @@ class Dispatcher:
             raise errors.Unavailable(f"this manager forced a new cluster, but the node's swarm has a leader at {rival}")
 
     async def _register(self, peer: Peer, description: NodeDescription) -> None:
-        self._liveness.heard(peer.node_id, self._store.clock.monotonic(), self._period_s())
+        self._liveness.record_heartbeat(peer.node_id, self._store.clock.monotonic(), self._period_s())
         addr = host_of(peer.address)
 
         def change(batch: Batch) -> None:
@@ -438,7 +438,7 @@ class Dispatcher:
         if self._network_state.version != version:
             self._streams.wake_all()
         else:
-            self._streams.wake(concerned(batch.changes))
+            self._streams.wake(find_affected_nodes(batch.changes))
         changed = [change for change in batch.changes if change.table in SWARM_TABLES]
         if not batch.rescan and not changed:
             return
@@ -462,13 +462,13 @@ class Dispatcher:
         while True:
             now = self._store.clock.monotonic()
             alive = [node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY]
-            for node_id in self._liveness.overdue(alive, now, self._period_s()):
+            for node_id in self._liveness.find_overdue(alive, now, self._period_s()):
                 log.warning("node down node=%s reason=heartbeat", node_id)
                 await self._set_state(node_id, NodeState.DOWN, "heartbeat failure", "")
                 self._liveness.forget(node_id)
                 self._sessions.end(node_id, errors.NotFound("invalid session: heartbeats were missed"))
             for node in self._store.view().all(Node):
-                if node.clone_addr and self._clones.gone(node.id, now):
+                if node.clone_addr and self._clones.is_gone(node.id, now):
                     await self._record_clone(node.id, "")
             await asyncio.sleep(CHECK_S)
 
@@ -486,7 +486,7 @@ class Dispatcher:
             if node is None or node.status.state is state:
                 return
             status = NodeStatus(state=state, message=message, addr=addr or node.status.addr)
-            node = absences.lost(node, batch.now) if state is NodeState.DOWN else node
+            node = absences.record_loss(node, batch.now) if state is NodeState.DOWN else node
             batch.put(msgspec.structs.replace(node, status=status))
 
         await self._store.update(Component.DISPATCHER, change)
@@ -500,8 +500,8 @@ class Dispatcher:
             self._facts,
             session_id=session.id,
             role=role,
-            logs=self.logs.requests(session),
-            tunnels=self.tunnel_requests.requests(session.node_id),
+            logs=self.logs.pending_requests(session),
+            tunnels=self.tunnel_requests.pending_requests(session.node_id),
             volumes=self.volume_orders(session.node_id),
         )
 
@@ -527,7 +527,7 @@ class Dispatcher:
             raise self._not_leader()
 
 
-def concerned(changes: Iterable[Change]) -> set[str]:
+def find_affected_nodes(changes: Iterable[Change]) -> set[str]:
     """The nodes with possible news: changed nodes, and the old and new nodes of changed tasks and attachments."""
     found = {change.id for change in changes if change.table == "nodes"}
     for change in changes:

@@ -53,7 +53,7 @@ class Progress(msgspec.Struct):
     removed: int = 0
     """The index of the last message that has removed a network. Nodes acknowledge it with a regular heartbeat."""
 
-    def applied(self, index: int) -> int:
+    def applied_index(self, index: int) -> int:
         """The index up to which the node has applied its networks. All signals know of the changes up to `index`."""
         if self.acknowledged < max(self.sent, self.removed):
             return self.acknowledged
@@ -97,16 +97,16 @@ class Draining:
         if progress is not None and index > progress.acknowledged:
             progress.acknowledged, progress.advanced_s = index, now_s
 
-    def applied(self, node_id: str, index: int, now_s: float) -> tuple[int, float]:
+    def applied_index(self, node_id: str, index: int, now_s: float) -> tuple[int, float]:
         """The index up to which a node has applied its networks, and for how long it has been stuck there. `index`:
         that of the store."""
         applied, since_s = self._applied.get(node_id, (0, self._begun_s))
         progress = self._progress.get(node_id)
-        if progress is not None and ((latest := progress.applied(index)) > applied or latest == index):
+        if progress is not None and ((latest := progress.applied_index(index)) > applied or latest == index):
             applied, since_s = self._applied[node_id] = latest, now_s
         return applied, now_s - since_s
 
-    def holds(self, old: Task | None, new: Task, now_s: float, nodes: Iterable[str]) -> bool:
+    def must_hold_order(self, old: Task | None, new: Task, now_s: float, nodes: Iterable[str]) -> bool:
         """Whether the order `new`, which follows `old` on its node, has to wait.
 
         Args:
@@ -116,7 +116,7 @@ class Draining:
             self._forget(new.id)
             return False
         since = self._since.setdefault(new.id, now_s)
-        if behind := self._behind(new.meta.version, nodes):
+        if behind := self._find_lagging_nodes(new.meta.version, nodes):
             advanced_s = max([since, *(self._progress[each].advanced_s for each in behind & self._progress.keys())])
             if now_s < max(min(advanced_s + HOLD_S, since + HOLD_MAX_S), self._settled_s):
                 return True
@@ -134,10 +134,10 @@ class Draining:
         self._since.pop(task_id, None)
         self._heard.pop(task_id, None)
 
-    def everyone_has(self, index: int, nodes: Iterable[str]) -> bool:
-        return not self._behind(index, nodes)
+    def have_all_applied(self, index: int, nodes: Iterable[str]) -> bool:
+        return not self._find_lagging_nodes(index, nodes)
 
-    def _behind(self, index: int, nodes: Iterable[str]) -> set[str]:
+    def _find_lagging_nodes(self, index: int, nodes: Iterable[str]) -> set[str]:
         """The nodes that have no stream, or have not applied everything up to `index`."""
         waiting = {node_id for node_id, progress in self._progress.items() if not progress.has(index)}
         return waiting | set(nodes).difference(self._progress)

@@ -16,7 +16,7 @@ from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import Node, SendingKey, SwarmNetwork
 
 
-def encrypted(network: SwarmNetwork) -> bool:
+def is_encrypted(network: SwarmNetwork) -> bool:
     return is_requested(network.spec.driver_configuration.options)
 
 

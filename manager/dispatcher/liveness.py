@@ -26,7 +26,7 @@ class Liveness:
         self._deadlines: dict[str, float] = {}
         self._looked: float | None = None
 
-    def heard(self, node_id: str, now: float, period_s: float) -> None:
+    def record_heartbeat(self, node_id: str, now: float, period_s: float) -> None:
         self._deadlines[node_id] = now + period_s * GRACE
 
     def silent_for(self, node_id: str, silent_s: float, now: float, period_s: float) -> None:
@@ -36,7 +36,7 @@ class Liveness:
     def forget(self, node_id: str) -> None:
         self._deadlines.pop(node_id, None)
 
-    def overdue(self, node_ids: Iterable[str], now: float, period_s: float) -> list[str]:
+    def find_overdue(self, node_ids: Iterable[str], now: float, period_s: float) -> list[str]:
         """Nodes past their deadline. A node never heard of gets its first deadline here."""
         away = now - self._looked if self._looked is not None else 0.0
         self._looked = now

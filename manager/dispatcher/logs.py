@@ -74,16 +74,16 @@ class Subscription:
         if node is None or node_id in self.nodes:
             return
         if self.wanted.follow or node.status.state is not NodeState.DOWN:
-            self.nodes[node_id] = _soon()
+            self.nodes[node_id] = _response_deadline()
         else:
-            self._miss(node_id)
+            self._mark_node_unavailable(node_id)
 
-    def meets(self, task: Task) -> bool:
+    def follows_task(self, task: Task) -> bool:
         """Whether the reader follows this changed task."""
         wanted = self.wanted
         return task.id == wanted.task_id if wanted.task_id else task.service_id == wanted.service_id
 
-    def order(self, session: Session, view: View) -> LogsOrder | None:
+    def make_order(self, session: Session, view: View) -> LogsOrder | None:
         """The order for a node in this session. In its next session the node goes on from its last cursor."""
         if session.node_id not in self.nodes:
             return None
@@ -95,11 +95,11 @@ class Subscription:
             self._requests[session.node_id] = known
         return known.order
 
-    def left(self, session: Session) -> None:
+    def on_session_end(self, session: Session) -> None:
         """The node's session ended; the node may come back."""
         known = self._requests.get(session.node_id)
         if known is not None and known.session_id == session.id and session.node_id in self.nodes:
-            self.nodes[session.node_id] = _soon()
+            self.nodes[session.node_id] = _response_deadline()
             self._news.set()
 
     async def take(self, node_id: str, message: LogsPublish) -> None:
@@ -133,7 +133,7 @@ class Subscription:
                         _set(taken)
                 if self._ended is not None:
                     raise self._ended
-                if self._over():
+                if self._is_over():
                     break
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout_at(self._next_look()):
@@ -148,7 +148,7 @@ class Subscription:
         self._ended = error
         self._news.set()
 
-    def _over(self) -> bool:
+    def _is_over(self) -> bool:
         """Following ends by itself only for unreadable logs: nodes may come back, such a log never does."""
         if self.wanted.follow:
             return self._unreadable
@@ -156,13 +156,13 @@ class Subscription:
         for node_id, until in list(self.nodes.items()):
             if until is not None and until <= now:
                 del self.nodes[node_id]
-                self._miss(node_id)
+                self._mark_node_unavailable(node_id)
         return not self.nodes
 
     def _next_look(self) -> float | None:
         return None if self.wanted.follow else min((at for at in self.nodes.values() if at is not None), default=None)
 
-    def _miss(self, node_id: str) -> None:
+    def _mark_node_unavailable(self, node_id: str) -> None:
         self._reasons[f"node {node_id} is not available"] = None
 
 
@@ -188,7 +188,7 @@ class LogBroker:
         self._subscriptions: dict[str, Subscription] = {}
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
-        """For `api.rpc.server.service`."""
+        """For `api.rpc.server.make_service_handler`."""
         return {
             LOGS_SUBSCRIBE: (MANAGERS, lambda wanted, _peer: self.subscribe(wanted)),
             LOGS_PUBLISH: (NODES, self.publish),
@@ -223,14 +223,14 @@ class LogBroker:
         await subscription.take(peer.node_id, replace(message, pieces=own))
         return LogsTaken()
 
-    def requests(self, session: Session) -> list[LogsOrder]:
+    def pending_requests(self, session: Session) -> list[LogsOrder]:
         """The node's current log requests."""
-        found = (subscription.order(session, self._store.view()) for subscription in self._subscriptions.values())
+        found = (subscription.make_order(session, self._store.view()) for subscription in self._subscriptions.values())
         return [order for order in found if order is not None]
 
-    def left(self, session: Session) -> None:
+    def on_session_end(self, session: Session) -> None:
         for subscription in self._subscriptions.values():
-            subscription.left(session)
+            subscription.on_session_end(session)
 
     def follow(self, changes: Changes) -> None:
         """Tasks have changed: nodes with their first task of a followed service are asked, too."""
@@ -243,7 +243,7 @@ class LogBroker:
             if task is None or not task.node_id:
                 continue
             for subscription in followed:
-                if task.node_id not in subscription.nodes and subscription.meets(task):
+                if task.node_id not in subscription.nodes and subscription.follows_task(task):
                     subscription.add(view, task.node_id)
                     if task.node_id in subscription.nodes:
                         self._wake([task.node_id])
@@ -258,10 +258,10 @@ def _is_of(view: View, task_id: str, node_id: str, subscription: Subscription) -
     task = view.get(Task, task_id)
     if task is None:  # removed meanwhile
         return task_id in subscription.seen
-    return task.node_id == node_id and subscription.meets(task)
+    return task.node_id == node_id and subscription.follows_task(task)
 
 
-def _soon() -> float:
+def _response_deadline() -> float:
     return asyncio.get_running_loop().time() + RESPONSE_S
 
 

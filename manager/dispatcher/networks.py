@@ -33,12 +33,12 @@ from api.types.objects import (
 from api.types.wireguard import WireGuardPlan
 from base.gotemplate import OPEN
 from base.incremental import replaced
-from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
+from manager.dispatcher.encryption import is_encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import LOCAL, PROXY, SELF
 from manager.spec import networks6, protection
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
-from manager.spec.underlay import underlay
+from manager.spec.underlay import underlay_address_of
 from manager.store.memory import Change
 from manager.store.view import View
 from manager.wireguard import plans as wireguard
@@ -98,13 +98,13 @@ class NetworkState:
         else:
             dirty = set()
             for change in changes:
-                dirty |= self._touched(view, change)
+                dirty |= self._find_affected_ids(view, change)
         for service_id in dirty:
             if service_id:
                 with suppress(Exception):  # it is in `failed` then
                     self.derive(view, service_id)
 
-    def _touched(self, view: View, change: Change) -> set[str]:
+    def _find_affected_ids(self, view: View, change: Change) -> set[str]:
         if change.table in ("services", "guests"):
             return {change.id}
         if change.table == "http_config":
@@ -132,7 +132,7 @@ class NetworkState:
         if change.table == "networks" or (change.table == "nodes" and self._moves_ingress_endpoint(change)):
             self.version += 1  # every node derives its own value from these
         elif change.table == "nodes" and keys_of(change.old) != keys_of(change.new):
-            self.version += any(map(encrypted, view.all(SwarmNetwork)))
+            self.version += any(map(is_encrypted, view.all(SwarmNetwork)))
         if change.table == "nodes" and _node_as_seen(change.old) != _node_as_seen(change.new):
             attachments = {attachment.id for attachment in view.attachments_on_node(change.id)}
             return attachments | {task.service_id for task in view.tasks_on_node(change.id)}
@@ -198,11 +198,11 @@ class NetworkState:
             networks=frozenset(networks | {attachment.network_id for attachment in view.attachments_on_node(node_id)}),
         )
 
-    def wanted(self, view: View, needs: NodeInputs) -> NodeNetworks:
+    def build_node_networks(self, view: View, needs: NodeInputs) -> NodeNetworks:
         """The present knowledge for a node."""
         result = NodeNetworks()
         node = needs.node
-        if node is None or not underlay(node):
+        if node is None or not underlay_address_of(node):
             return result
         result.wireguard = wireguard.plan_of(view, node)
         for network in view.all(SwarmNetwork):
@@ -214,7 +214,7 @@ class NetworkState:
                 continue
             cluster = view.cluster()
             port = cluster.wire.port if cluster is not None else 0
-            overlay_state = overlay(network, node, view.all(Node), port, self._path_mtu)
+            overlay_state = build_overlay(network, node, view.all(Node), port, self._path_mtu)
             if listeners is not None:
                 overlay_state = msgspec.structs.replace(overlay_state, http_listeners=listeners)
             elif routed:
@@ -223,13 +223,13 @@ class NetworkState:
                 named = set[str]().union(*self._named.values())
                 labels = {name: value for name, value in node.spec.labels.items() if name in named}
                 overlay_state = msgspec.structs.replace(overlay_state, node_labels=labels)
-            if encrypted(network):
+            if is_encrypted(network):
                 if not may_hear(node):
                     continue
                 addresses = {task.node for service in services.values() for task in service.tasks}
                 addresses |= {endpoint.node for endpoint in overlay_state.ingress_endpoints}
                 overlay_state = with_keys(
-                    overlay_state, node, [(underlay(other), other) for other in view.all(Node)], addresses
+                    overlay_state, node, [(underlay_address_of(other), other) for other in view.all(Node)], addresses
                 )
             result.networks[network.id] = overlay_state
             result.services |= services
@@ -251,7 +251,7 @@ def _reported_mtu(node: Node | None) -> int | None:
 
 
 def _stale_addresses(node: Node | None) -> object:
-    return (underlay(node), node.stale_addresses) if node is not None and node.stale_addresses else None
+    return (underlay_address_of(node), node.stale_addresses) if node is not None and node.stale_addresses else None
 
 
 def _is_published(service: OverlayService) -> bool:
@@ -262,7 +262,7 @@ def _as_seen(task: Task) -> object:
     return (
         task.node_id,
         on_node(task),
-        _serving(task),
+        _is_serving(task),
         _is_starting(task),
         bool(task.status.port_check),
         task.yields_to,
@@ -274,7 +274,7 @@ def _as_seen(task: Task) -> object:
 
 
 def _node_as_seen(node: Node | None) -> object:
-    return None if node is None else (underlay(node), node.status.state is NodeState.DOWN, _is_drained(node))
+    return None if node is None else (underlay_address_of(node), node.status.state is NodeState.DOWN, _is_drained(node))
 
 
 def _is_drained(node: Node) -> bool:
@@ -283,10 +283,10 @@ def _is_drained(node: Node) -> bool:
 
 def _ingress_endpoints_of(node: Node | None) -> list[tuple[str, NetworkAttachment]]:
     """The other nodes' knowledge of a node: its places on networks."""
-    return [(underlay(node), attachment) for attachment in node.attachments] if node is not None else []
+    return [(underlay_address_of(node), attachment) for attachment in node.attachments] if node is not None else []
 
 
-def _serving(task: Task) -> bool:
+def _is_serving(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.RUNNING
 
 
@@ -305,7 +305,7 @@ def _is_named_single(view: View, task: Task) -> bool:
 
 def _choose_serving(view: View, tasks: Sequence[Task], network_id: str) -> set[str]:
     """Returns the IDs of the tasks that get new connections. `tasks`: those on nodes that are up."""
-    running = {task.id for task in tasks if _serving(task)}
+    running = {task.id for task in tasks if _is_serving(task)}
     if running:
         return {task.id for task in tasks if task.id in running and task.yields_to not in running}
     # Some programs open their routed port, or become healthy, only after their peers have reached them. No request is
@@ -334,7 +334,11 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         *(network_attachment.network_id for task in tasks for network_attachment in task.networks),
     }
     # A service without a virtual IP keeps its route, and its maintenance page, while it has no tasks.
-    if service is not None and httplabels.of(service.spec.labels) and (ingress := view.ingress()) is not None:
+    if (
+        service is not None
+        and httplabels.parse_main_route(service.spec.labels)
+        and (ingress := view.ingress()) is not None
+    ):
         network_ids.add(ingress.id)
     mesh = service.spec.labels.get(MESH) if service is not None else None
     entries: dict[str, OverlayService] = {}
@@ -342,8 +346,8 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         network = view.get(SwarmNetwork, network_id)
         if network is None:
             continue
-        ports = _ports(service) if service is not None and network.spec.ingress else []
-        addresses = protection.addresses(service, tasks) if service is not None and ports else {}
+        ports = _list_overlay_ports(service) if service is not None and network.spec.ingress else []
+        addresses = protection.published_addresses(service, tasks) if service is not None and ports else {}
         placed = [
             msgspec.structs.replace(
                 port, at=addresses[port.published], proxied=mesh == PROXY and port.protocol == "tcp"
@@ -352,7 +356,9 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             if port.published in addresses
         ]
         route = route_of(view, service, tasks) if service is not None and network.spec.ingress else None
-        for_proxy = network.spec.ingress and (route is not None or any(httplabels.of(task.labels) for task in tasks))
+        for_proxy = network.spec.ingress and (
+            route is not None or any(httplabels.parse_main_route(task.labels) for task in tasks)
+        )
         # Other stacks share the ingress network. They must not reach a service that is published only on loopback.
         is_private = all(
             port.published in addresses and publishing.is_loopback(addresses[port.published]) for port in ports
@@ -365,9 +371,11 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             id=service_id,
             name=service.spec.name if service is not None else "",
             vip=vips.get(network_id, ""),
-            vip6=_sixth(networks6.pair(network, vips[network_id])) if network_id in vips else "",
+            vip6=_ipv6_address_of(networks6.paired_ipv6_addresses(network, vips[network_id]))
+            if network_id in vips
+            else "",
             aliases=aliases.get(network_id, []),
-            tasks=_tasks(view, tasks, network_id, gone=service is None),
+            tasks=_list_overlay_tasks(view, tasks, network_id, gone=service is None),
             ports=[port for port in ports if port not in proxied],
             proxied=proxied,
             placed=placed,
@@ -392,11 +400,13 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
         id=attachment.id,
         name=attachment.name,
         address=attachment.address.partition("/")[0],
-        node=underlay(node),
+        node=underlay_address_of(node),
         serving=node.status.state is not NodeState.DOWN,
         node_down=node.status.state is NodeState.DOWN,
         container_id=attachment.container_id,
-        address6=_sixth(networks6.pair(network, attachment.address)) if network is not None else "",
+        address6=_ipv6_address_of(networks6.paired_ipv6_addresses(network, attachment.address))
+        if network is not None
+        else "",
     )
     entry = OverlayService(
         network_id=attachment.network_id,
@@ -409,10 +419,10 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
     return {entry.key: entry}
 
 
-def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) -> list[OverlayTask]:
+def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) -> list[OverlayTask]:
     found: list[OverlayTask] = []
     nodes = {each: node for each in {task.node_id for task in tasks} if (node := view.get(Node, each)) is not None}
-    addresses = {node_id: underlay(node) for node_id, node in nodes.items()}
+    addresses = {node_id: underlay_address_of(node) for node_id, node in nodes.items()}
     up = {node_id for node_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
     serving = _choose_serving(view, [task for task in tasks if task.node_id in up], network_id)
     served = {task.slot for task in tasks if task.slot and task.id in serving}
@@ -435,8 +445,8 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
                         node_down=awaits_replacement,
                         lost=node.status.state is NodeState.DOWN,
                         container_id=task.status.container_id,
-                        address6=_sixth(attachment.addresses[1:]),
-                        hostname=_hostname(task, node),
+                        address6=_ipv6_address_of(attachment.addresses[1:]),
+                        hostname=_container_hostname(task, node),
                     )
                 )
     return sorted(found, key=lambda task: task.address)
@@ -448,7 +458,7 @@ def _runs_on_lost_node(task: Task, node: Node) -> bool:
     return node.status.state is NodeState.DOWN and task.status.state is TaskState.RUNNING and not removed
 
 
-def _hostname(task: Task, node: Node) -> str:
+def _container_hostname(task: Task, node: Node) -> str:
     """As the node names the container; empty for its ID, and if the user chose an impossible name."""
     text, host = task.spec.container_spec.hostname or task.hostname, node.description or NodeDescription()
     if OPEN in text:
@@ -461,11 +471,11 @@ def _hostname(task: Task, node: Node) -> str:
     return text if text.isprintable() and len(text) <= DNS_NAME_MAX else ""
 
 
-def _sixth(pair: Sequence[str]) -> str:
+def _ipv6_address_of(pair: Sequence[str]) -> str:
     return pair[0].partition("/")[0] if pair else ""
 
 
-def _ports(service: Service) -> list[OverlayPort]:
+def _list_overlay_ports(service: Service) -> list[OverlayPort]:
     if service.endpoint is None:
         return []
     return [
@@ -475,7 +485,7 @@ def _ports(service: Service) -> list[OverlayPort]:
     ]
 
 
-def overlay(
+def build_overlay(
     network: SwarmNetwork, node: Node, nodes: Sequence[Node], port: int = 0, path_mtu: int = BETWEEN_HOSTS
 ) -> Overlay:
     """A network as seen by this node. `port`, `path_mtu`: between nodes."""
@@ -486,9 +496,9 @@ def overlay(
         name=network.spec.name,
         vni=network.vni,
         pools=[OverlayPool(subnet=pool.subnet, gateway=pool.gateway) for pool in network.pools],
-        local=underlay(node),
+        local=underlay_address_of(node),
         mtu=max(
-            inner_mtu(network.spec, path_mtu) - (IPV6_BYTES if ":" in underlay(node) else 0),
+            inner_mtu(network.spec, path_mtu) - (IPV6_BYTES if ":" in underlay_address_of(node) else 0),
             networks6.MTU_MIN if six is not None else MTU_MIN,
         ),
         internal=network.spec.internal,
@@ -496,12 +506,12 @@ def overlay(
         ingress=network.spec.ingress,
         gate=_ingress_endpoint(network, node),
         ingress_endpoints=[
-            IngressEndpoint(address=address.partition("/")[0], node=underlay(other))
+            IngressEndpoint(address=address.partition("/")[0], node=underlay_address_of(other))
             for other in sorted(nodes, key=lambda other: other.id)
-            if other.id != node.id and underlay(other) and (address := _ingress_endpoint(network, other))
+            if other.id != node.id and underlay_address_of(other) and (address := _ingress_endpoint(network, other))
         ],
         stale_addresses={
-            underlay(other): other.stale_addresses[network.id]
+            underlay_address_of(other): other.stale_addresses[network.id]
             for other in nodes
             if network.id in other.stale_addresses and other.id != node.id
         },

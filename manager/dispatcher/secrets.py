@@ -13,7 +13,7 @@ from api.types.secret import Dependency, DependencySpec
 from manager.store.view import View
 
 
-def needed(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
+def find_needed_dependencies(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
     """By id, without secrets and configs removed from the swarm: a task with such a dependency fails."""
     found: dict[str, Dependency] = {}
     for task in tasks:
@@ -23,9 +23,9 @@ def needed(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
         if task.desired_state > TaskState.RUNNING or task.status.state.terminal:
             continue
         for secret in container.secrets:
-            _add(found, view.dependency("secret", secret.secret_id))
+            _add(found, view.get_dependency("secret", secret.secret_id))
         for config in container.configs:
-            _add(found, view.dependency("config", config.config_id))
+            _add(found, view.get_dependency("config", config.config_id))
         for name in container.secret_env.values():
             if (named := view.dependency_named("secret", name)) is not None:
                 found[secretenv.ID_PREFIX + named.id] = named
@@ -37,7 +37,7 @@ def _add(found: dict[str, Dependency], dependency: Dependency | None) -> None:
         found[dependency.id] = dependency
 
 
-def difference(sent: Iterable[str], now: Mapping[str, Dependency]) -> tuple[list[Dependency], list[str]]:
+def diff_dependencies(sent: Iterable[str], now: Mapping[str, Dependency]) -> tuple[list[Dependency], list[str]]:
     """(secrets and configs to send, ids to remove). Nodes have no use for labels."""
     update = [
         Dependency(

@@ -61,12 +61,12 @@ class Sessions:
 
     def open(self, node_id: str, addr: str = "", previous: str = "") -> Session:
         """A new session; an older session of the same node ends."""
-        displaced = self.connected(node_id)
+        displaced = self.find_connected(node_id)
         self.end(node_id, errors.NotFound("invalid session: the node has opened a newer one"))
         session = self._by_node[node_id] = Session(node_id, addr, previous, displaced.id if displaced else "")
         return session
 
-    def connected(self, node_id: str) -> Session | None:
+    def find_connected(self, node_id: str) -> Session | None:
         """The node's session, if its stream is open."""
         session = self._by_node.get(node_id)
         return session if session is not None and session.connected else None

@@ -24,7 +24,7 @@ BATCH_S = 0.03
 """Statuses within this time are committed together, more during a commit."""
 
 
-def merged(task: Task, status: TaskStatus) -> Task | None:
+def merge_status(task: Task, status: TaskStatus) -> Task | None:
     """The task with a reported status; None for an old or backward status. Pure."""
     before = task.status
     # Only a task's newest status arrives after a pause of the session: its end may be the first word of its run.
@@ -40,7 +40,7 @@ def merged(task: Task, status: TaskStatus) -> Task | None:
     return msgspec.structs.replace(task, status=status)
 
 
-def _not_in_future(status: TaskStatus, now: int) -> TaskStatus:
+def _clamp_future_times(status: TaskStatus, now: int) -> TaskStatus:
     """Delays count from these times, and must not wait for a node whose clock is ahead."""
     if max(status.timestamp, status.ran_at) <= now + TOLERANCE_NS:
         return status
@@ -90,7 +90,7 @@ class StatusWriter:
         self._woken.clear()
         try:
             while self._pending:
-                await self._store.update(Component.DISPATCHER, self._step)
+                await self._store.update(Component.DISPATCHER, self._write_pending_statuses)
         except BaseException:
             self._waiting = waiting + self._waiting
             raise
@@ -98,16 +98,16 @@ class StatusWriter:
             if not done.done():
                 done.set_result(None)
 
-    def _step(self, batch: Batch) -> None:
+    def _write_pending_statuses(self, batch: Batch) -> None:
         while self._pending and not batch.full:
             task_id, (node_id, status) = self._pending.popitem()
             task = batch.view.get(Task, task_id)
             if task is None or task.node_id != node_id:
                 continue
-            new = merged(task, _not_in_future(status, batch.now))
+            new = merge_status(task, _clamp_future_times(status, batch.now))
             if new is None:
                 continue
-            with batch.isolated(task.service_id or task.id):
+            with batch.isolate_errors(task.service_id or task.id):
                 batch.put(new)
             if new.status.state is not task.status.state:
                 _log_change(task, new)

@@ -32,6 +32,6 @@ class TunnelRequests:
         self._requests.append((self._now(), operation))
         self._wake([operation.node_id])
 
-    def requests(self, node_id: str) -> list[TunnelRequest]:
+    def pending_requests(self, node_id: str) -> list[TunnelRequest]:
         since = self._now() - KEPT_S
         return [order.order for at, order in self._requests if at > since and order.node_id == node_id]

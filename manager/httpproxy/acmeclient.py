@@ -39,8 +39,8 @@ class AcmeError(Exception):
             refused: the CA has rejected the account or the order, so that repeating the request is of no use.
             hosts: the reason for each name that the CA has rejected, if it names them.
         """
-        super().__init__(_one_line(message))
-        self.hosts = {host: _one_line(reason) for host, reason in (hosts or {}).items()}
+        super().__init__(_to_one_line(message))
+        self.hosts = {host: _to_one_line(reason) for host, reason in (hosts or {}).items()}
         self.refused = refused
         self.retry_after_s = retry_after_s
 
@@ -55,7 +55,7 @@ class Progress(NamedTuple):
     poll_s: float
 
 
-def thumbprint(key_pem: bytes) -> str:
+def compute_thumbprint(key_pem: bytes) -> str:
     """Of an account key (RFC 7638), as it appears in key authorizations."""
     return str(b64.b64encode(_account_key(key_pem).thumbprint()).decode())
 
@@ -84,13 +84,13 @@ class AcmeClient:
 
     def log_in(self) -> None:
         """Create the account, or find it by its key."""
-        with self._requests():
+        with self._wrap_requests():
             self._read_directory()
             new = messages.NewRegistration.from_data(email=self._settings.email or None, terms_of_service_agreed=True)
             try:
                 self._client.new_account(new)
             except errors.ConflictError as existing:
-                self._network.account = messages.RegistrationResource(
+                self._network.account_of = messages.RegistrationResource(
                     uri=existing.location, body=messages.Registration()
                 )
                 if new.contact:
@@ -99,7 +99,7 @@ class AcmeClient:
     def create_order(self, hosts: Sequence[str], replaces: str) -> str:
         """Returns the order's URL. `replaces`: the `x509.renewal_id` of the present certificate, if there is one. A CA
         may exempt such an order from its rate limits."""
-        with self._requests():
+        with self._wrap_requests():
             url = self._client.directory["newOrder"]
             identifiers = [messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=host) for host in hosts]
             if replaces and self._renewal_url():
@@ -113,7 +113,7 @@ class AcmeClient:
 
     def advance(self, url: str, key_pem: bytes) -> Progress:
         """Take the step that the order's status calls for. The status comes from the CA, so no step is taken twice."""
-        with self._requests():
+        with self._wrap_requests():
             order = messages.Order.from_json(self._post(url).json())
             if order.status == messages.STATUS_VALID:
                 return Progress(self._post(order.certificate).content, 0)
@@ -128,7 +128,7 @@ class AcmeClient:
 
     def renewal_window(self, renewal_id: str) -> tuple[tuple[int, int] | None, float]:
         """The times between which the CA suggests to renew a certificate, if it does, and when to ask again."""
-        with self._requests():
+        with self._wrap_requests():
             self._read_directory()
             if not renewal_id or not self._renewal_url():
                 return None, 0
@@ -160,12 +160,12 @@ class AcmeClient:
             elif offered[0]["status"] == "processing" or offered[0]["url"] in self._answered:
                 validating = True
             elif pending and offered[0]["status"] == "pending":
-                self._answer(offered[0])
+                self._answer_challenge(offered[0])
         if (rejected or not pending) and not validating:
             reason = _describe(order.error) if order.error else "the order is invalid"
             raise AcmeError(next(iter(rejected.values()), reason), refused=True, hosts=rejected)
 
-    def _answer(self, offered: Mapping[str, Any]) -> None:
+    def _answer_challenge(self, offered: Mapping[str, Any]) -> None:
         """Each further answer could start another validation, and count against the CA's limit of failures."""
         challenge = messages.ChallengeBody.from_json(offered)
         try:
@@ -184,7 +184,7 @@ class AcmeClient:
         self._retry_after_s = retry_after_s(response.headers.get("Retry-After", ""), time.time())
 
     @contextlib.contextmanager
-    def _requests(self) -> Iterator[None]:
+    def _wrap_requests(self) -> Iterator[None]:
         """Provides the trusted roots, and translates errors."""
         self._status, self._retry_after_s = 0, 0.0
         try:
@@ -200,12 +200,12 @@ class AcmeClient:
             raise AcmeError(_describe(error), refused=refused, retry_after_s=self._retry_after_s, hosts=hosts) from None
         except (requests.RequestException, OSError) as error:
             if isinstance(error, ValueError) and self._status:
-                raise self._unexpected(error) from None
+                raise self._unexpected_response_error(error) from None
             raise AcmeError(f"cannot reach {self._settings.directory}: {_root_cause(error)}", refused=False) from None
         except (errors.Error, jose_errors.Error, AttributeError, LookupError, TypeError, ValueError) as error:
-            raise self._unexpected(error) from None
+            raise self._unexpected_response_error(error) from None
 
-    def _unexpected(self, error: Exception) -> AcmeError:
+    def _unexpected_response_error(self, error: Exception) -> AcmeError:
         return AcmeError(
             f"unexpected response from {self._settings.directory} (HTTP {self._status}): {error}",
             refused=self._status in (404, 410),
@@ -221,7 +221,7 @@ def retry_after_s(header: str, now_s: float) -> float:
         return 0
 
 
-def _one_line(message: str) -> str:
+def _to_one_line(message: str) -> str:
     return " ".join(message.split())[:ERROR_LENGTH_MAX]
 
 

@@ -100,7 +100,7 @@ def _resembles_protection(label: str) -> bool:
     return family.startswith("http") or SequenceMatcher(None, family, "http").ratio() >= 0.75
 
 
-def warnings(spec: ServiceSpec) -> Iterator[str]:
+def find_warnings(spec: ServiceSpec) -> Iterator[str]:
     """About ways around the protection that the user expects."""
     routes = httplabels.routes(spec.labels)
     if not routes:
@@ -109,7 +109,7 @@ def warnings(spec: ServiceSpec) -> Iterator[str]:
     if middleware := next((name for name in labels if re.match(r"traefik\.http\..*middlewares", name)), None):
         yield f"the proxy does not apply Traefik's middlewares, such as {middleware[:100]}: use {httplabels.PREFIX}*"
     protected = {route.backend.port for route in routes if route.policy.controls_access}
-    addresses = publishing.wanted(spec.labels)
+    addresses = publishing.values_by_port(spec.labels)
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     for port in ports:
         is_private = port.published_port in addresses and publishing.is_loopback(addresses[port.published_port])
@@ -149,7 +149,7 @@ def _check_references(view: View, labels: HttpLabels) -> None:
             raise InvalidArgument(f"label {httplabels.PREFIX}{option}: {error}") from None
     if name := httplabels.dns_secret(labels.tls):
         try:
-            dnssettings.named(view, name)
+            dnssettings.load_settings(view, name)
         except ValueError as error:
             raise InvalidArgument(f"label {TLS}: {error}") from None
 

@@ -25,7 +25,7 @@ class DnsSettings:
     variables: dict[str, str] = field(repr=False)
 
 
-def named(view: View, name: str) -> DnsSettings:
+def load_settings(view: View, name: str) -> DnsSettings:
     """Raises ValueError."""
     secret = view.dependency_named("secret", name)
     if secret is None:

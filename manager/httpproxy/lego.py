@@ -47,18 +47,18 @@ async def obtain(config: HttpConfig, settings: DnsSettings, request_pem: bytes) 
     if not config.acme.email or "/" in config.acme.email:  # lego uses it as a file name
         raise AcmeError("lego needs a contact address: shoal http set --acme-email ADDRESS", refused=False)
     try:
-        return await _order(program, config, settings, request_pem)
+        return await _order_certificate(program, config, settings, request_pem)
     except legoprogram.LegoFailed as error:
         raise AcmeError(str(error), refused=False) from None
     except subprocess.TimeoutExpired as error:
         raise AcmeError(f"lego did not finish within {error.timeout:g} s", refused=error.timeout >= RUN_S) from None
 
 
-async def _order(program: str, config: HttpConfig, settings: DnsSettings, request_pem: bytes) -> bytes:
+async def _order_certificate(program: str, config: HttpConfig, settings: DnsSettings, request_pem: bytes) -> bytes:
     is_4 = await legoprogram.is_version_4(program)
     variables = dict(settings.variables)
     if not is_4:
-        for name in legoprogram.withheld(settings):
+        for name in legoprogram.withheld_variables(settings):
             del variables[name]
         # Version 5 only looks up the account of a key that it is given, so the account has to exist.
         with contextlib.closing(AcmeClient(config.acme, config.acme_key_pem)) as client:
@@ -70,12 +70,12 @@ async def _order(program: str, config: HttpConfig, settings: DnsSettings, reques
         environment["HOME"] = temporary
         if config.acme.ca_pem:
             environment["LEGO_CA_CERTIFICATES"] = str(directory / "roots.pem")
-        argv = [program, *_arguments(directory, config, settings, is_4=is_4)]
+        argv = [program, *_build_arguments(directory, config, settings, is_4=is_4)]
         output = await legoprogram.run(argv, environment, RUN_S)
         if chain_pem := _read_chain(directory):
             return chain_pem
     refused, wait_s = "Could not create client" not in output, retry_after_s(output, time.time())
-    raise AcmeError(f"lego: {_reason(output, settings)}", refused=refused, retry_after_s=wait_s)
+    raise AcmeError(f"lego: {_extract_failure_reason(output, settings)}", refused=refused, retry_after_s=wait_s)
 
 
 def retry_after_s(output: str, now_s: float) -> float:
@@ -90,7 +90,7 @@ def retry_after_s(output: str, now_s: float) -> float:
     return max(end.timestamp() - now_s, 0.0)
 
 
-def _arguments(directory: Path, config: HttpConfig, settings: DnsSettings, *, is_4: bool) -> list[str]:
+def _build_arguments(directory: Path, config: HttpConfig, settings: DnsSettings, *, is_4: bool) -> list[str]:
     flags = [
         *("--accept-tos", f"--server={config.acme.directory}", f"--email={config.acme.email}"),
         *(f"--path={directory}", f"--csr={directory / 'request.pem'}", f"--dns={settings.provider}"),
@@ -130,7 +130,7 @@ def _read_chain(directory: Path) -> bytes:
     return next((path.read_bytes() for path in found if not path.is_symlink()), b"")
 
 
-def _reason(output: str, settings: DnsSettings) -> str:
+def _extract_failure_reason(output: str, settings: DnsSettings) -> str:
     """The last message. A provider may quote its credentials in it."""
     reason = _LOG_LINE.split(_COLOR.sub("", output))[-1]
     if quoted := _ERROR_OF_5.findall(reason):

@@ -52,13 +52,13 @@ async def is_version_4(program: str) -> bool:
     return "--accept-tos" in await run([program, "--help"], {}, HELP_S)
 
 
-def withheld(settings: DnsSettings) -> list[str]:
+def withheld_variables(settings: DnsSettings) -> list[str]:
     """The variables that version 5 must not get. It reads each of its flags from one, also those for hooks, so a
     secret could run programs on the manager."""
     return [name for name in settings.variables if name.startswith("LEGO_") and name not in _SAFE_SETTINGS]
 
 
-async def obstacle(settings: DnsSettings) -> str:
+async def why_unusable(settings: DnsSettings) -> str:
     """What is wrong with these settings for this manager's lego; empty if nothing is known."""
     program = shutil.which("lego")
     if program is None:
@@ -82,8 +82,8 @@ async def obstacle(settings: DnsSettings) -> str:
             f"{program} lists none of the secret's variables for {settings.provider}. "
             f"See lego dnshelp -c {settings.provider}, or use a newer lego"
         )
-    if not is_4 and withheld(settings):
-        return f"lego does not get these variables: {', '.join(withheld(settings))}"
+    if not is_4 and withheld_variables(settings):
+        return f"lego does not get these variables: {', '.join(withheld_variables(settings))}"
     return ""
 
 

@@ -63,10 +63,10 @@ class CertificateLoop:
         """Returns the jobs that are due, and the time of the next work."""
         view, times = batch.view, [batch.now + int(CHECK_S * NS)]
         _record_access_control(batch)
-        wanted, busy = renewal.wanted(view), {host for job in self._jobs for host in job.hosts}
+        wanted, busy = renewal.tls_sources_by_host(view), {host for job in self._jobs for host in job.hosts}
         for certificate in view.all(HttpCertificate):
             unused = certificate.id not in wanted and certificate.id not in busy
-            if unused and renewal.removed_at(certificate) <= batch.now and not batch.full:
+            if unused and renewal.removal_time_of(certificate) <= batch.now and not batch.full:
                 batch.delete(certificate)
         config = config_of(view)
         if INTERNAL in wanted.values():
@@ -84,14 +84,14 @@ class CertificateLoop:
                 times.append(due_ns)
             elif not is_acme(tls) and len(batch.actions) < ISSUES_PER_TRANSACTION:  # the commit wakes the loop again
                 _issue(batch, config, certificate, source)
-        return _jobs(view, from_ca, config.acme.directory, batch.now), min(times)
+        return _list_due_jobs(view, from_ca, config.acme.directory, batch.now), min(times)
 
     async def _run_job(self, job: Job, watch: Watch) -> None:
         try:
             await self._talk_to_ca(job)
         except Exception as error:  # whatever a CA sends, it concerns only these host names
             log.exception("certificate order failed hosts=%s", ",".join(job.hosts))
-            await self._record(job, _internal(error))
+            await self._record(job, _describe_internal_error(error))
         finally:
             self._jobs.remove(job)
             watch.wake()
@@ -105,19 +105,19 @@ class CertificateLoop:
             return
         if job.checked_pem:
             await check_window(self._store, config, job.hosts, job.checked_pem)
-        elif secret := dns_secret(renewal.wanted(self._store.view()).get(job.hosts[0], "")):
+        elif secret := dns_secret(renewal.tls_sources_by_host(self._store.view()).get(job.hosts[0], "")):
             await order_by_dns(self._store, config, job.hosts, secret)
         else:
             await Order(self._store, config, job.hosts, self._nodes_have).run()
 
     async def _record(self, job: Job, error: str) -> None:
-        def failed(certificate: HttpCertificate, now: int) -> HttpCertificate:
+        def record_failure(certificate: HttpCertificate, now: int) -> HttpCertificate:
             if job.checked_pem:
                 return renewal.with_window(certificate, None, 0, now)
             return renewal.with_failure(certificate, job.directory, error, now)
 
         try:
-            await change_certificates(self._store, job.hosts, failed)
+            await change_certificates(self._store, job.hosts, record_failure)
         except ShoalError:
             await asyncio.sleep(CHECK_S)
 
@@ -132,7 +132,7 @@ def _record_access_control(batch: Batch) -> None:
         batch.put(HttpAccessControl(id=CONFIG_ID))
 
 
-def _jobs(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> list[Job]:
+def _list_due_jobs(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> list[Job]:
     """Orders come first."""
     orders = [Job(hosts, directory) for hosts in renewal.orders_due(view, idle, directory, now)]
     ordered = {host for job in orders for host in job.hosts}
@@ -150,17 +150,17 @@ def _issue(batch: Batch, config: HttpConfig, certificate: HttpCertificate, sourc
             bundle = x509.issue(certificate.id, config.ca_certificate_pem, config.ca_key_pem, batch.now)
         else:
             bundle = _from_secret(batch, certificate, source)
-        batch.put(renewal.issued(certificate, source, bundle))
+        batch.put(renewal.with_issued_bundle(certificate, source, bundle))
     except InvalidArgument as error:
         batch.put(renewal.with_failure(certificate, source, error.message, batch.now))
     except Exception as error:
         log.exception("cannot issue a certificate host=%s", certificate.id)
-        batch.put(renewal.with_failure(certificate, source, _internal(error), batch.now))
+        batch.put(renewal.with_failure(certificate, source, _describe_internal_error(error), batch.now))
 
 
 def _from_secret(batch: Batch, present: HttpCertificate, source: str) -> x509.Bundle:
     """Raises InvalidArgument. Automatic rollbacks and earlier releases bypass the checks of an update."""
-    secret = batch.view.dependency("secret", source.removeprefix(SECRET))
+    secret = batch.view.get_dependency("secret", source.removeprefix(SECRET))
     try:
         bundle = x509.read_bundle(secret.spec.data if secret is not None else b"")
     except ValueError as error:
@@ -170,17 +170,17 @@ def _from_secret(batch: Batch, present: HttpCertificate, source: str) -> x509.Bu
     return bundle
 
 
-def _internal(error: Exception) -> str:
+def _describe_internal_error(error: Exception) -> str:
     """Without the exception's text, which may contain a key. The leader's log has the rest."""
     return f"internal error: {type(error).__name__}"
 
 
 def _with_account_key(batch: Batch) -> HttpConfig:
-    from manager.httpproxy.acmeclient import thumbprint
+    from manager.httpproxy.acmeclient import compute_thumbprint
 
     config = config_of(batch.view)
     if not config.acme_key_pem:
         key_pem = x509.new_key()
-        config = replace(config, acme_key_pem=key_pem, acme_thumbprint=thumbprint(key_pem))
+        config = replace(config, acme_key_pem=key_pem, acme_thumbprint=compute_thumbprint(key_pem))
         batch.put(config)
     return config

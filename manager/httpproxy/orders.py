@@ -57,13 +57,13 @@ class Order:
                 replaces = x509.renewal_id(first.pem) if first.source == self._directory else ""
                 url = await asyncio.to_thread(client.create_order, self._hosts, replaces)
                 await self._save(key_pem, url)
-            bundle = await self._complete(client, key_pem, url)
+            bundle = await self._complete_order(client, key_pem, url)
         except AcmeError as error:
             log.warning("certificate order failed hosts=%s error=%r", ",".join(self._hosts), str(error))
-            await change_certificates(self._store, self._hosts, partial(self._failed, error))
+            await change_certificates(self._store, self._hosts, partial(self._record_failure, error))
         else:
             await change_certificates(
-                self._store, self._hosts, lambda each, _: renewal.issued(each, self._directory, bundle)
+                self._store, self._hosts, lambda each, _: renewal.with_issued_bundle(each, self._directory, bundle)
             )
             log.info("certificate issued hosts=%s", ",".join(self._hosts))
         finally:
@@ -78,7 +78,7 @@ class Order:
 
         await change_certificates(self._store, self._hosts, with_order)
 
-    def _failed(self, error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
+    def _record_failure(self, error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
         """If the CA has rejected only some names, the others are ordered again at once. A CA may name a single one only
         in its message."""
         order, words = self._order_of(certificate), re.findall(r"[a-z0-9.-]*[a-z0-9]", str(error))
@@ -86,7 +86,9 @@ class Order:
         if rejected and certificate.id not in rejected:
             return replace(certificate, order=replace(order, url=""))
         reason = error.hosts.get(certificate.id, str(error))
-        failed = renewal.failed(order, reason, now, refused=error.refused, retry_after_s=error.retry_after_s)
+        failed = renewal.record_order_failure(
+            order, reason, now, refused=error.refused, retry_after_s=error.retry_after_s
+        )
         return replace(certificate, order=failed)
 
     async def _wait_for_nodes(self) -> None:
@@ -97,16 +99,16 @@ class Order:
                 while not self._nodes_have(index):
                     await asyncio.sleep(NODES_POLL_S)
 
-    async def _complete(self, client: AcmeClient, key_pem: bytes, url: str) -> x509.Bundle:
+    async def _complete_order(self, client: AcmeClient, key_pem: bytes, url: str) -> x509.Bundle:
         deadline_s = self._store.clock.monotonic() + ATTEMPT_S
         while not (progress := await asyncio.to_thread(client.advance, url, key_pem)).chain_pem:
             if self._store.clock.monotonic() + progress.poll_s > deadline_s:
                 raise AcmeError("the CA is still processing the order", refused=False, retry_after_s=progress.poll_s)
             await asyncio.sleep(progress.poll_s)
-        return _checked(progress.chain_pem, key_pem, self._hosts, self._store.clock.now_ns())
+        return _verify_chain(progress.chain_pem, key_pem, self._hosts, self._store.clock.now_ns())
 
 
-def _checked(chain_pem: bytes, key_pem: bytes, hosts: Sequence[str], now: int) -> x509.Bundle:
+def _verify_chain(chain_pem: bytes, key_pem: bytes, hosts: Sequence[str], now: int) -> x509.Bundle:
     """Raises AcmeError."""
     try:
         bundle = x509.read_bundle(chain_pem + b"\n" + key_pem)
@@ -115,7 +117,7 @@ def _checked(chain_pem: bytes, key_pem: bytes, hosts: Sequence[str], now: int) -
     if not all(map(bundle.covers, hosts)):
         raise AcmeError("the CA has issued a certificate for another name", refused=True)
     # Such a certificate would be ordered again at once, without end.
-    if renewal.renews_at(renewal.issued(HttpCertificate(id=""), "", bundle)) <= now:
+    if renewal.renews_at(renewal.with_issued_bundle(HttpCertificate(id=""), "", bundle)) <= now:
         raise AcmeError("the new certificate is due for renewal already: check the leader's clock", refused=True)
     return bundle
 
@@ -124,26 +126,28 @@ async def order_by_dns(store: Store, config: HttpConfig, hosts: Sequence[str], s
     """Stores the certificate or the failure. lego cannot continue an order, so a new leader places another one."""
     directory, key_pem = config.acme.directory, x509.new_key()
 
-    def failed(error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
+    def record_failure(error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
         order = renewal.order_of(certificate, directory) or AcmeOrder(directory=directory)
         order = replace(order, key_pem=key_pem, url="")
-        order = renewal.failed(order, str(error), now, refused=error.refused, retry_after_s=error.retry_after_s)
+        order = renewal.record_order_failure(
+            order, str(error), now, refused=error.refused, retry_after_s=error.retry_after_s
+        )
         return replace(certificate, order=order)
 
     # Let's Encrypt refuses a name that a wildcard in the same order covers.
     names = [host for host in hosts if host.startswith("*") or f"*.{host.partition('.')[2]}" not in hosts]
     try:
         try:
-            settings = dnssettings.named(store.view(), secret)
+            settings = dnssettings.load_settings(store.view(), secret)
         except ValueError as error:
             raise AcmeError(str(error), refused=False) from None
         chain_pem = await lego.obtain(config, settings, x509.signing_request(names, key_pem))
-        bundle = _checked(chain_pem, key_pem, hosts, store.clock.now_ns())
+        bundle = _verify_chain(chain_pem, key_pem, hosts, store.clock.now_ns())
     except AcmeError as error:
         log.warning("certificate order failed hosts=%s error=%r", ",".join(hosts), str(error))
-        await change_certificates(store, hosts, partial(failed, error))
+        await change_certificates(store, hosts, partial(record_failure, error))
     else:
-        await change_certificates(store, hosts, lambda each, _: renewal.issued(each, directory, bundle))
+        await change_certificates(store, hosts, lambda each, _: renewal.with_issued_bundle(each, directory, bundle))
         log.info("certificate issued hosts=%s", ",".join(hosts))
 
 

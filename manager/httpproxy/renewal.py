@@ -33,7 +33,7 @@ FIRST_WINDOW_DELAY_NS: Final = 3600 * NS
 """If a CA asked to renew each new certificate at once, orders would never end."""
 
 
-def wanted(view: View) -> dict[str, str]:
+def tls_sources_by_host(view: View) -> dict[str, str]:
     """The value of `shoal.http.tls`, by host name. Services that share a name may differ while they are changed one
     after the other."""
     values: dict[str, set[str]] = {}
@@ -43,12 +43,12 @@ def wanted(view: View) -> dict[str, str]:
         for host in labels.hosts:
             values.setdefault(host, set()).add(labels.tls)
     return {
-        host: next(iter(found)) if len(found) == 1 else max(found, key=partial(_preference, view))
+        host: next(iter(found)) if len(found) == 1 else max(found, key=partial(_rank_tls_source, view))
         for host, found in values.items()
     }
 
 
-def _preference(view: View, tls: str) -> tuple[int, int, str]:
+def _rank_tls_source(view: View, tls: str) -> tuple[int, int, str]:
     """ACME comes first, then the secret whose certificate expires last, then the internal CA."""
     if is_acme(tls):
         return 2, 0, tls
@@ -119,7 +119,7 @@ def orders_due(view: View, idle: Mapping[str, HttpCertificate], directory: str, 
     orders = {
         host: order_of(certificate, directory) or AcmeOrder(directory=directory) for host, certificate in idle.items()
     }
-    siblings = _siblings(view)
+    siblings = _find_sibling_hosts(view)
     for first in sorted((host for host in due if due[host] <= now), key=due.__getitem__):
         if first not in due:
             continue
@@ -130,16 +130,16 @@ def orders_due(view: View, idle: Mapping[str, HttpCertificate], directory: str, 
             others = [
                 host for host in soon if host != first and not orders[host].url and orders[host].retry_after <= now
             ]
-            hosts = _fitting([first, *others])
+            hosts = _take_hosts_that_fit([first, *others])
         for host in hosts:
             del due[host]
         yield hosts
 
 
-def _siblings(view: View) -> dict[str, list[str]]:
+def _find_sibling_hosts(view: View) -> dict[str, list[str]]:
     """For each host name, those of its service that have the same `shoal.http.tls`."""
     groups: dict[tuple[str, str], list[str]] = {}
-    chosen = wanted(view)
+    chosen = tls_sources_by_host(view)
     for service, labels in routed_services(view):
         if labels.tls != OFF:
             group = groups.setdefault((service.id, labels.tls), [])
@@ -147,11 +147,11 @@ def _siblings(view: View) -> dict[str, list[str]]:
     return {host: group for group in groups.values() for host in group}
 
 
-def _fitting(hosts: Sequence[str]) -> list[str]:
+def _take_hosts_that_fit(hosts: Sequence[str]) -> list[str]:
     return [host for host, total in zip(hosts, accumulate(map(len, hosts)), strict=True) if total <= NAMES_BYTES_MAX]
 
 
-def removed_at(certificate: HttpCertificate) -> int:
+def removal_time_of(certificate: HttpCertificate) -> int:
     """For a host name without a route. A certificate from an ACME server stays until it expires, and a failed order
     until its next attempt: a stack that is removed and deployed again must not run into the CA's rate limits."""
     order = certificate.order
@@ -159,7 +159,7 @@ def removed_at(certificate: HttpCertificate) -> int:
     return max(expires, order.retry_at, order.retry_after) if order is not None else expires
 
 
-def issued(certificate: HttpCertificate, source: str, bundle: Bundle) -> HttpCertificate:
+def with_issued_bundle(certificate: HttpCertificate, source: str, bundle: Bundle) -> HttpCertificate:
     return HttpCertificate(
         id=certificate.id,
         meta=certificate.meta,
@@ -173,10 +173,12 @@ def issued(certificate: HttpCertificate, source: str, bundle: Bundle) -> HttpCer
 def with_failure(certificate: HttpCertificate, source: str, error: str, now: int) -> HttpCertificate:
     """For an error that is not the CA's."""
     order = order_of(certificate, source) or AcmeOrder(directory=source)
-    return replace(certificate, order=failed(order, error, now, refused=False))
+    return replace(certificate, order=record_order_failure(order, error, now, refused=False))
 
 
-def failed(order: AcmeOrder, error: str, now: int, *, refused: bool, retry_after_s: float = 0) -> AcmeOrder:
+def record_order_failure(
+    order: AcmeOrder, error: str, now: int, *, refused: bool, retry_after_s: float = 0
+) -> AcmeOrder:
     """After a refusal the next attempt places a new order. Otherwise it continues the open one."""
     first_s, longest_s = REFUSED_BACKOFF_S if refused else UNREACHABLE_BACKOFF_S
     return replace(

@@ -37,7 +37,7 @@ def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpR
     services = sorted(
         (service for service, labels in routed_services(view) if not labels.name), key=lambda service: service.spec.name
     )
-    proxies = [_proxy(node, usages.get(node.id)) for node in _proxy_nodes(view)]
+    proxies = [_report_proxy(node, usages.get(node.id)) for node in _proxy_nodes(view)]
     return HttpReport(
         http_port=config.listeners.http_port,
         https_port=config.listeners.https_port,
@@ -57,29 +57,29 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
     routes = httplabels.routes(service.spec.labels)
     if not routes:
         return None
-    labels, config, chosen = routes[0], config_of(view), renewal.wanted(view)
+    labels, config, chosen = routes[0], config_of(view), renewal.tls_sources_by_host(view)
     proxies = [usage.http_proxy for usage in usages.values() if usage.http_proxy is not None]
     counts = [proxy.services[service.id] for proxy in proxies if service.id in proxy.services]
     return RouteReport(
         service=service.spec.name,
-        urls=urls(config, labels),
+        urls=list_urls(config, labels),
         port=labels.backend.port,
         tls=labels.tls,
         certificates=[
-            _certificate(view, config, host, chosen.get(host, route.tls), now)
+            _report_certificate(view, config, host, chosen.get(host, route.tls), now)
             for host, route in _with_tls(routes).items()
         ],
         requests=sum(count.requests for count in counts),
         errors=sum(count.errors for count in counts),
-        unavailable=_unavailable(view, service, routes, usages),
-        refuses=bool(_refused(view, service, routes, usages)) and not labels.policy.maintenance,
-        options=httppolicy.in_effect(labels.policy),
+        unavailable=_why_unavailable(view, service, routes, usages),
+        refuses=bool(_describe_refused_connections(view, service, routes, usages)) and not labels.policy.maintenance,
+        options=httppolicy.options_in_effect(labels.policy),
         named_routes=[
             NamedRouteReport(
                 name=route.name,
-                urls=urls(config, route),
+                urls=list_urls(config, route),
                 port=route.backend.port,
-                options=httppolicy.in_effect(route.policy),
+                options=httppolicy.options_in_effect(route.policy),
             )
             for route in routes[1:]
         ],
@@ -91,16 +91,18 @@ def _with_tls(routes: Sequence[HttpLabels]) -> dict[str, HttpLabels]:
     return {host: labels for labels in routes if labels.tls != OFF for host in labels.hosts}
 
 
-def _unavailable(view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]) -> str:
+def _why_unavailable(
+    view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]
+) -> str:
     if routes[0].policy.maintenance:
         return f"the label {httplabels.PREFIX}maintenance is set"
-    if not _runs(view, service):
+    if not _has_running_task(view, service):
         return "no task is running and healthy"
-    refused = _refused(view, service, routes, usages)
+    refused = _describe_refused_connections(view, service, routes, usages)
     return _cannot_authenticate(view, routes) or (refused and f"{refused}; {_listen_hint(routes)}")
 
 
-def _runs(view: View, service: Service) -> bool:
+def _has_running_task(view: View, service: Service) -> bool:
     return any(task.status.state is TaskState.RUNNING for task in view.tasks_of_service(service.id))
 
 
@@ -112,37 +114,40 @@ def _cannot_authenticate(view: View, routes: Sequence[HttpLabels]) -> str:
             return f"{httppolicy.BASIC_AUTH}: {error}"
         if (wanted := labels.policy.forward_auth) is not None:
             service = view.service_named(wanted.service)
-            if service is None or httplabels.of(service.spec.labels) is None:
+            if service is None or httplabels.parse_main_route(service.spec.labels) is None:
                 return f"{httppolicy.FORWARD_AUTH}: there is no service {wanted.service} with a route"
-            if not _runs(view, service):
+            if not _has_running_task(view, service):
                 return f"{httppolicy.FORWARD_AUTH}: no task of {wanted.service} is running and healthy"
     return ""
 
 
-def _refused(view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]) -> str:
+def _describe_refused_connections(
+    view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]
+) -> str:
     ids = (key for key, usage in usages.items() if usage.http_proxy and service.id in usage.http_proxy.unreachable)
     names = sorted(
         node.shown_name for key in ids if (node := view.get(Node, key)) and node.status.state is NodeState.READY
     )
-    return f"no task accepts connections to port {_ports(routes)} from {', '.join(names)}" if names else ""
+    return f"no task accepts connections to port {_format_ports(routes)} from {', '.join(names)}" if names else ""
 
 
 def _listen_hint(routes: Sequence[HttpLabels]) -> str:
     return (
-        f"the program may be frozen; otherwise check the label {PORT}, and that it listens on 0.0.0.0:{_ports(routes)}"
+        f"the program may be frozen; otherwise check the label {PORT}, and that it listens on "
+        f"0.0.0.0:{_format_ports(routes)}"
     )
 
 
-def _ports(routes: Sequence[HttpLabels]) -> str:
+def _format_ports(routes: Sequence[HttpLabels]) -> str:
     return " or ".join(dict.fromkeys(str(labels.backend.port) for labels in routes))
 
 
-def urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
+def list_urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
     origins = (config.listeners.origin(host, tls=labels.tls != OFF) for host in labels.hosts)
     return [origin + path.rstrip("/") for origin in origins for path in labels.paths]
 
 
-def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) -> CertificateReport:
+def _report_certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) -> CertificateReport:
     certificate = view.get(HttpCertificate, host) or HttpCertificate(id=host)
     source = renewal.source_of(view, config, tls)
     order = renewal.order_of(certificate, source)
@@ -157,15 +162,15 @@ def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) 
     return CertificateReport(
         host=host,
         state="missing" if not certificate.pem else "valid" if now < certificate.not_after else "expired",
-        not_after=_time(certificate.not_after),
-        renews_at=_time(renewal.renews_at(certificate) if renews else 0),
+        not_after=_format_time(certificate.not_after),
+        renews_at=_format_time(renewal.renews_at(certificate) if renews else 0),
         error=error,
-        retry_at=_time(max(order.retry_at, order.retry_after) if order is not None else 0),
+        retry_at=_format_time(max(order.retry_at, order.retry_after) if order is not None else 0),
         tls=tls,
     )
 
 
-def _time(ns: int) -> str:
+def _format_time(ns: int) -> str:
     return rfc3339nano(ns) if ns else ""
 
 
@@ -174,7 +179,7 @@ def _proxy_nodes(view: View) -> list[Node]:
     return [node for node in view.all(Node) if is_selected(config, node)] if any(routed_services(view)) else []
 
 
-def _proxy(node: Node, usage: NodeUsage | None) -> ProxyReport:
+def _report_proxy(node: Node, usage: NodeUsage | None) -> ProxyReport:
     name = node.shown_name
     if usage is None or usage.http_proxy is None or node.status.state is not NodeState.READY:
         return ProxyReport(node=name, state="unknown", error="")
@@ -191,7 +196,7 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
         hint = "change a node's labels, or the constraints with shoal http set --constraint"
         yield as_down(swarm_problem("proxy", "No node runs the HTTP proxy", why, hint))
     for node in nodes:
-        proxy = _proxy(node, usages.get(node.id))
+        proxy = _report_proxy(node, usages.get(node.id))
         if proxy.error:
             what = f"The HTTP proxy on {proxy.node} has failed"
             yield node_problem("proxy", node, what, proxy.error)
@@ -205,7 +210,11 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
             yield service_problem("no-route", service, f"{name} has no route", why, httplabels.WHERE_LABELS_BELONG)
         elif why := _cannot_authenticate(view, routes):
             yield service_problem("route", service, f"Requests for {name} get a 503", why)
-        elif routes and service.id in unreachable and (why := _refused(view, service, routes, usages)):
+        elif (
+            routes
+            and service.id in unreachable
+            and (why := _describe_refused_connections(view, service, routes, usages))
+        ):
             yield service_problem("route", service, f"Requests for {name} get a 503", why, hint=_listen_hint(routes))
 
 
@@ -213,7 +222,7 @@ def service_problems(view: View, service: Service, now: int) -> Iterator[Problem
     """A site without a valid certificate is `http`. One whose certificate still works is `certificates`."""
     config, name = config_of(view), service.spec.name
     for host, labels in _with_tls(httplabels.routes(service.spec.labels)).items():
-        report = _certificate(view, config, host, labels.tls, now)
+        report = _report_certificate(view, config, host, labels.tls, now)
         stored = view.get(HttpCertificate, host)
         expires_soon = labels.secret and stored is not None and stored.not_after - now < EXPIRY_WARNING_NS
         if not (report.error or report.state == "expired" or expires_soon):
@@ -223,7 +232,7 @@ def service_problems(view: View, service: Service, now: int) -> Iterator[Problem
             "expired": f"The certificate of {host} has expired",
             "valid": f"The certificate of {host} expires on {report.not_after[:10]}, and was not renewed",
         }[report.state]
-        hint = _hint(config, labels, host, report.error)
+        hint = _certificate_hint(config, labels, host, report.error)
         problem = service_problem("certificate", service, what, report.error, hint, part=host)
         yield replace(problem, about="certificates") if report.state == "valid" else as_down(problem)
 
@@ -237,7 +246,7 @@ _REFUSALS = {
 """By ACME's error type, for refusals that have nothing to do with reaching a node."""
 
 
-def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
+def _certificate_hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
     if labels.secret:
         return f"create a secret with a new certificate, and name it in the label {TLS}"
     if labels.tls == INTERNAL:

@@ -43,59 +43,63 @@ def _with_earlier(routes: Sequence[HttpLabels], earlier: Sequence[HttpLabels]) -
     paths = dict.fromkeys(path for route in (*routes, *earlier) for path in route.paths)
     # The tasks know a path without the stripped prefix, and each present prefix leads to it.
     protected = [_task_path(old, path) for old in earlier if old.policy.controls_access for path in old.paths]
-    paths |= dict.fromkeys(prefix + path[1:] for route in routes for prefix in _prefixes(route) for path in protected)
+    paths |= dict.fromkeys(
+        prefix + path[1:] for route in routes for prefix in _stripped_prefixes(route) for path in protected
+    )
     main = next(route for route in routes if not route.name)
     for host in hosts:
         for path in paths:
             if (route := httplabels.match(routes, host, path)) is not None:
                 policy = route.policy
                 for old in _earlier_routes(earlier, route, main, host, path):
-                    policy = _merged(policy, old.policy)
+                    policy = _merge_policies(policy, old.policy)
                 wanted[host, path] = route, policy
     if all(policy == route.policy for route, policy in wanted.values()):
         return list(routes)
-    existing = [_for_whole_route(route, wanted) for route in routes]
+    existing = [_apply_policy_to_route(route, wanted) for route in routes]
     added: list[HttpLabels] = []
     for (host, path), (_, policy) in sorted(wanted.items(), key=lambda entry: len(entry[0][1])):
         route = httplabels.match([*added, *existing], host, path)
-        if route is not None and _protection(route.policy) != _protection(policy):
-            added.insert(0, _added(wanted[host, path][0], host, path, policy, len(routes) + len(added)))
+        if route is not None and _protection_of(route.policy) != _protection_of(policy):
+            added.insert(0, _make_extra_route(wanted[host, path][0], host, path, policy, len(routes) + len(added)))
     # The tasks trust these headers, so no route may pass them on from a client.
     removed = tuple(dict.fromkeys(name for route in (*routes, *earlier) for name in route.policy.removed_headers))
     return [route._replace(policy=replace(route.policy, removed_headers=removed)) for route in (*added, *existing)]
 
 
-def _for_whole_route(route: HttpLabels, wanted: Mapping[tuple[str, str], tuple[HttpLabels, HttpPolicy]]) -> HttpLabels:
+def _apply_policy_to_route(
+    route: HttpLabels, wanted: Mapping[tuple[str, str], tuple[HttpLabels, HttpPolicy]]
+) -> HttpLabels:
     """With the policy of its first host and path. Its others usually need the same, and so no added route."""
     found, policy = wanted[route.hosts[0], route.paths[0]]
     return route._replace(policy=policy) if found is route else route
 
 
-def _protection(policy: HttpPolicy) -> object:
+def _protection_of(policy: HttpPolicy) -> object:
     return policy.allow, policy.users_secret, policy.forward_auth, policy.preflight
 
 
-def _added(route: HttpLabels, host: str, path: str, policy: HttpPolicy, number: int) -> HttpLabels:
+def _make_extra_route(route: HttpLabels, host: str, path: str, policy: HttpPolicy, number: int) -> HttpLabels:
     """Another service that has exactly this host and path keeps it."""
-    prefix = _prefix(route, path)
+    prefix = _longest_stripped_prefix(route, path)
     policy = replace(policy, strip_prefix=prefix != "/", stripped=() if prefix in ("/", path) else (prefix,))
     priority = route.priority if host in route.hosts and path in route.paths else -1
     name = f"{_ADDED}{number}_{original_name(route)}"
     return route._replace(name=name, hosts=(host,), paths=(path,), policy=policy, priority=priority)
 
 
-def _prefixes(route: HttpLabels) -> tuple[str, ...]:
+def _stripped_prefixes(route: HttpLabels) -> tuple[str, ...]:
     """Those that the route replaces by a slash."""
     return (route.policy.stripped or route.paths) if route.policy.strip_prefix else ("/",)
 
 
-def _prefix(route: HttpLabels, path: str) -> str:
-    return max((prefix for prefix in _prefixes(route) if path.startswith(prefix)), key=len, default="/")
+def _longest_stripped_prefix(route: HttpLabels, path: str) -> str:
+    return max((prefix for prefix in _stripped_prefixes(route) if path.startswith(prefix)), key=len, default="/")
 
 
 def _task_path(route: HttpLabels, path: str) -> str:
     """The path that a task receives."""
-    return path[len(_prefix(route, path)) - 1 :]
+    return path[len(_longest_stripped_prefix(route, path)) - 1 :]
 
 
 def _earlier_routes(
@@ -106,14 +110,16 @@ def _earlier_routes(
     backend = httplabels.backend_in(earlier, route._replace(name=name), main)
     same_port = [old for old in earlier if old.backend.port == backend.port]
     # A host name that was added to a route is an alias of those that the route had.
-    known = [alias for alias in (host, *route.hosts) if any(_serves(old, alias) for old in earlier)]
+    known = [alias for alias in (host, *route.hosts) if any(_serves_host(old, alias) for old in earlier)]
     direct = httplabels.match(earlier, known[0], path) if known else None
     found = [direct] if direct is not None else []
     if direct is not None and direct in same_port and _task_path(direct, path) == seen:
         if not direct.policy.strip_prefix:
             return found
         # The proxy has refused what led through a stripped prefix to a part with a route of its own.
-        return found + [old for old in same_port if _depth(old, seen) > _depth(direct, seen)]
+        return found + [
+            old for old in same_port if _longest_match_length(old, seen) > _longest_match_length(direct, seen)
+        ]
     on_host = [old for old in same_port if known and _has_sent(earlier, old, known[0], seen)]
     anywhere = [old for old in same_port if any(_has_sent(earlier, old, own, seen) for own in old.hosts)]
     if on_host or anywhere:
@@ -122,25 +128,27 @@ def _earlier_routes(
     return found + ([old for old in earlier if old.name == name] or same_port or [earlier[0]])
 
 
-def _serves(route: HttpLabels, host: str) -> bool:
+def _serves_host(route: HttpLabels, host: str) -> bool:
     return host in route.hosts or f"*.{host.partition('.')[2]}" in route.hosts
 
 
 def _has_sent(routes: Sequence[HttpLabels], route: HttpLabels, host: str, seen: str) -> bool:
     """Whether a request for the host reaches a task as the path `seen`, through this one of `routes`."""
-    return any(httplabels.match(routes, host, prefix + seen[1:]) is route for prefix in _prefixes(route))
+    return any(httplabels.match(routes, host, prefix + seen[1:]) is route for prefix in _stripped_prefixes(route))
 
 
-def _depth(route: HttpLabels, seen: str) -> int:
+def _longest_match_length(route: HttpLabels, seen: str) -> int:
     """The length of the route's longest path that covers `seen`, as the tasks receive both; 0 without one."""
     own = (_task_path(route, path) for path in route.paths)
     return max((len(path) for path in own if seen.startswith(path)), default=0)
 
 
-def _merged(policy: HttpPolicy, earlier: HttpPolicy) -> HttpPolicy:
+def _merge_policies(policy: HttpPolicy, earlier: HttpPolicy) -> HttpPolicy:
     """Another password file or login service applies at once."""
     if earlier.allow:
-        policy = replace(policy, allow=_allowed(policy.allow, earlier.allow) if policy.allow else earlier.allow)
+        policy = replace(
+            policy, allow=_intersect_allow_lists(policy.allow, earlier.allow) if policy.allow else earlier.allow
+        )
     if (earlier.users_secret or earlier.forward_auth) and not earlier.preflight:
         policy = replace(policy, preflight=False)
     if not policy.users_secret:
@@ -150,7 +158,7 @@ def _merged(policy: HttpPolicy, earlier: HttpPolicy) -> HttpPolicy:
     return policy
 
 
-def _allowed(present: Sequence[str], earlier: Sequence[str]) -> tuple[str, ...]:
+def _intersect_allow_lists(present: Sequence[str], earlier: Sequence[str]) -> tuple[str, ...]:
     """The addresses that both lists admit. A new subnet also counts if it replaces one that is at least as large, as
     when an office gets another address: that opens the tasks no further, and the office must not be locked out."""
     new, old = [ip_network(text) for text in present], [ip_network(text) for text in earlier]

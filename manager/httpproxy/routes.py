@@ -38,7 +38,7 @@ def routed_services(view: View) -> Iterator[tuple[Service, HttpLabels]]:
 
 def is_selected(config: HttpConfig, node: Node) -> bool:
     """Whether the operator wants the proxy on this node."""
-    return constraints.satisfied(constraints.parse(config.constraints), node)
+    return constraints.are_satisfied(constraints.parse(config.constraints), node)
 
 
 def listeners_of(view: View, node: Node) -> HttpListeners | None:
@@ -55,10 +55,12 @@ def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute |
     own = {task.id: httplabels.routes(task.labels) for task in tasks}
     hosts = dict.fromkeys(host for labels in found if labels.tls != httplabels.OFF for host in labels.hosts)
     stored = (view.get(HttpCertificate, host) for host in hosts)
-    certificates = [_for_nodes(certificate) for certificate in stored if certificate is not None and certificate.pem]
+    certificates = [
+        _to_host_certificate(certificate) for certificate in stored if certificate is not None and certificate.pem
+    ]
     # Beside tasks with long connections, such as WebSockets, a canary would get every new request.
     round_robin = service.canary is not None
-    routes = [replace(_route(view, labels, main, own), round_robin=round_robin) for labels in found]
+    routes = [replace(_build_route(view, labels, main, own), round_robin=round_robin) for labels in found]
     if not httplabels.needs_options(found):
         return replace(routes[0], certificates=certificates)
     return HttpRoute(
@@ -71,7 +73,9 @@ def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute |
     )
 
 
-def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, Sequence[HttpLabels]]) -> HttpRoute:
+def _build_route(
+    view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, Sequence[HttpLabels]]
+) -> HttpRoute:
     """`own`: the routes with which each task was created."""
     original = labels._replace(name=original_name(labels))
     backends = {task_id: httplabels.backend_in(routes, original, main) for task_id, routes in own.items()}
@@ -122,6 +126,6 @@ def page_of(view: View, labels: HttpLabels) -> bytes:
     return config.spec.data
 
 
-def _for_nodes(certificate: HttpCertificate) -> HostCertificate:
+def _to_host_certificate(certificate: HttpCertificate) -> HostCertificate:
     digest = hashlib.sha256(certificate.id.encode() + certificate.pem).hexdigest()[:32]
     return HostCertificate(host=certificate.id, id=digest, pem=certificate.pem)

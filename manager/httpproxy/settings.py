@@ -46,7 +46,7 @@ class HttpSettings:
     async def update(self, operation: ops.UpdateHttpSettings) -> None:
         def change(batch: Batch) -> None:
             before = config_of(batch.view)
-            config = changed(before, operation.change)
+            config = apply_change(before, operation.change)
             if operation.change.proxy_protocol:
                 _check_balancers(batch.view.all(Node), config.listeners.proxy_protocol)
             if any(routed_services(batch.view)):
@@ -62,7 +62,7 @@ class HttpSettings:
     async def renew(self, operation: ops.RenewHttpCertificate) -> None:
         def change(batch: Batch) -> None:
             host = operation.host.lower()
-            tls = renewal.wanted(batch.view).get(host)
+            tls = renewal.tls_sources_by_host(batch.view).get(host)
             if tls is None:
                 raise NotFound(f"no service has an HTTPS route for host {host!r}. shoal http lists the routes")
             if tls.startswith(SECRET):
@@ -77,7 +77,7 @@ class HttpSettings:
                     f"cannot renew the certificate of {host} now: the CA has asked to wait until "
                     f"{timestamp(order.retry_after)}. The order is repeated then"
                 )
-            for renewed in [certificate, *_ordered_with(batch, certificate)]:
+            for renewed in [certificate, *_find_ordered_with(batch, certificate)]:
                 retried = renewed.order and replace(renewed.order, retry_at=0)
                 batch.put(replace(renewed, renewal_requested=True, order=retried))
 
@@ -102,16 +102,16 @@ def _check_balancers(nodes: Iterable[Node], subnets: Iterable[str]) -> None:
                 )
 
 
-def _ordered_with(batch: Batch, certificate: HttpCertificate) -> list[HttpCertificate]:
+def _find_ordered_with(batch: Batch, certificate: HttpCertificate) -> list[HttpCertificate]:
     """The other host names that have the same certificate from a CA, or that were in the same failed order."""
 
-    def shared(stored: HttpCertificate) -> bytes:
+    def shared_key_of(stored: HttpCertificate) -> bytes:
         if stored.source.startswith("https://"):
             return stored.pem
         return stored.order.key_pem if stored.order else b""
 
     others = (other for other in batch.view.all(HttpCertificate) if other.id != certificate.id)
-    return [other for other in others if shared(other) == shared(certificate) != b""]
+    return [other for other in others if shared_key_of(other) == shared_key_of(certificate) != b""]
 
 
 async def change_certificates(
@@ -136,24 +136,30 @@ def with_ca(batch: Batch) -> HttpConfig:
     return config
 
 
-def changed(config: HttpConfig, change: HttpSettingsChange) -> HttpConfig:
+def apply_change(config: HttpConfig, change: HttpSettingsChange) -> HttpConfig:
     """Raises InvalidArgument."""
-    wanted = _or(change.constraints, config.constraints)
+    wanted = _new_or_present(change.constraints, config.constraints)
     try:
         constraints.parse(wanted)
     except InvalidArgument as error:
         raise InvalidArgument(f"invalid constraint: {error.message} (example: node.labels.edge==true)") from None
     return replace(
-        config, listeners=_listeners(config.listeners, change), constraints=wanted, acme=_acme(config.acme, change)
+        config,
+        listeners=_update_listeners(config.listeners, change),
+        constraints=wanted,
+        acme=_update_acme_settings(config.acme, change),
     )
 
 
-def _or(given: T | None, present: T) -> T:
+def _new_or_present(given: T | None, present: T) -> T:
     return present if given is None else given
 
 
-def _listeners(present: HttpListeners, change: HttpSettingsChange) -> HttpListeners:
-    http_port, https_port = _or(change.http_port, present.http_port), _or(change.https_port, present.https_port)
+def _update_listeners(present: HttpListeners, change: HttpSettingsChange) -> HttpListeners:
+    http_port, https_port = (
+        _new_or_present(change.http_port, present.http_port),
+        _new_or_present(change.https_port, present.https_port),
+    )
     for port in (http_port, https_port):
         if not 0 < port < 65536:
             raise InvalidArgument(f"invalid port {port}: expected a port from 1 to 65535")
@@ -162,37 +168,39 @@ def _listeners(present: HttpListeners, change: HttpSettingsChange) -> HttpListen
     return HttpListeners(
         http_port=http_port,
         https_port=https_port,
-        trusted_proxies=_subnets(_or(change.trusted_proxies, present.trusted_proxies), "trusted proxy"),
-        access_log=_or(change.access_log, present.access_log),
-        proxy_protocol=_subnets(_or(change.proxy_protocol, present.proxy_protocol), "load balancer"),
+        trusted_proxies=_parse_subnets(
+            _new_or_present(change.trusted_proxies, present.trusted_proxies), "trusted proxy"
+        ),
+        access_log=_new_or_present(change.access_log, present.access_log),
+        proxy_protocol=_parse_subnets(_new_or_present(change.proxy_protocol, present.proxy_protocol), "load balancer"),
     )
 
 
-def _subnets(texts: list[str], what: str) -> list[str]:
+def _parse_subnets(texts: list[str], what: str) -> list[str]:
     if len(texts) > SUBNETS_MAX:
         raise InvalidArgument(f"{len(texts)} {what} subnets are too many: the limit is {SUBNETS_MAX}")
     subnets = []
     for text in texts:
         try:
-            subnets.append(httppolicy.subnet(text))
+            subnets.append(httppolicy.parse_subnet(text))
         except ValueError as error:
             raise InvalidArgument(f"invalid {what} {text!r}: {error}") from None
     return subnets
 
 
-def _acme(present: AcmeSettings, change: HttpSettingsChange) -> AcmeSettings:
-    directory = _or(change.acme_directory, present.directory)
+def _update_acme_settings(present: AcmeSettings, change: HttpSettingsChange) -> AcmeSettings:
+    directory = _new_or_present(change.acme_directory, present.directory)
     if directory != present.directory:  # the terms and the roots were those of another CA
         present = AcmeSettings(email=present.email)
     if directory and not _is_https_url(directory):
         raise InvalidArgument("invalid ACME directory: expected a URL that starts with https://, without a login")
     if change.acme_accept_terms and not directory:
         raise InvalidArgument("cannot accept the terms of service: no ACME directory is set. Add --acme-directory URL")
-    email = _or(change.acme_email, present.email)
+    email = _new_or_present(change.acme_email, present.email)
     if email and not _EMAIL.fullmatch(email):
         raise InvalidArgument(f"invalid email address {email!r}")
-    roots = present.ca_pem if change.acme_ca_certificate is None else _roots(change.acme_ca_certificate)
-    accepted = _or(change.acme_accept_terms, present.terms_accepted)
+    roots = present.ca_pem if change.acme_ca_certificate is None else _parse_roots(change.acme_ca_certificate)
+    accepted = _new_or_present(change.acme_accept_terms, present.terms_accepted)
     return AcmeSettings(directory=directory, terms_accepted=accepted, email=email, ca_pem=roots)
 
 
@@ -205,7 +213,7 @@ def _is_https_url(text: str) -> bool:
     return complete and re.fullmatch(r"https://[!-~]{1,2000}", text) is not None
 
 
-def _roots(text: str) -> bytes:
+def _parse_roots(text: str) -> bytes:
     if len(text) > ROOTS_BYTES_MAX:
         raise InvalidArgument(f"the ACME server's CA file is too large: the limit is {ROOTS_BYTES_MAX} bytes")
     try:

@@ -68,7 +68,9 @@ def read_bundle(data: bytes) -> Bundle:
     pem = b"".join(each.public_bytes(_PEM) for each in chain) + _key_pem(key)
     if len(pem) > BUNDLE_BYTES_MAX:
         raise ValueError(f"the chain and the key have {len(pem)} bytes, and the limit is {BUNDLE_BYTES_MAX}")
-    return Bundle(pem, _names(chain[0]), to_ns(chain[0].not_valid_before_utc), to_ns(chain[0].not_valid_after_utc))
+    return Bundle(
+        pem, _dns_names_of(chain[0]), to_ns(chain[0].not_valid_before_utc), to_ns(chain[0].not_valid_after_utc)
+    )
 
 
 def to_ns(time: datetime.datetime) -> int:
@@ -115,8 +117,8 @@ def renewal_id(pem: bytes) -> str:
 def new_ca(cluster_id: str, now_ns: int) -> tuple[bytes, bytes]:
     """(certificate, key)"""
     key_pem = new_key()
-    key, name = load_key(key_pem), _name(f"Shoal internal HTTPS CA {cluster_id}")
-    builder = _builder(name, name, key, now_ns, CA_LIFETIME, ca=True)
+    key, name = load_key(key_pem), _make_x509_name(f"Shoal internal HTTPS CA {cluster_id}")
+    builder = _make_certificate_builder(name, name, key, now_ns, CA_LIFETIME, ca=True)
     return builder.sign(key, hashes.SHA256()).public_bytes(_PEM), key_pem
 
 
@@ -124,7 +126,7 @@ def issue(host: str, ca_certificate_pem: bytes, ca_key_pem: bytes, now_ns: int) 
     key_pem, ca_key = new_key(), load_key(ca_key_pem)
     issuer = x509.load_pem_x509_certificate(ca_certificate_pem).subject
     certificate = (
-        _builder(_name(host), issuer, load_key(key_pem), now_ns, LIFETIME, ca=False)
+        _make_certificate_builder(_make_x509_name(host), issuer, load_key(key_pem), now_ns, LIFETIME, ca=False)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False)
@@ -133,7 +135,7 @@ def issue(host: str, ca_certificate_pem: bytes, ca_key_pem: bytes, now_ns: int) 
     return read_bundle(certificate.public_bytes(_PEM) + key_pem)
 
 
-def _builder(
+def _make_certificate_builder(
     subject: x509.Name,
     issuer: x509.Name,
     key: ec.EllipticCurvePrivateKey,
@@ -168,11 +170,11 @@ def _builder(
     )
 
 
-def _name(common_name: str) -> x509.Name:
+def _make_x509_name(common_name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name[:64])])
 
 
-def _names(certificate: x509.Certificate) -> tuple[str, ...]:
+def _dns_names_of(certificate: x509.Certificate) -> tuple[str, ...]:
     try:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:

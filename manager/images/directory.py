@@ -21,7 +21,7 @@ from api.types.imagetransfer import (
     WantedImage,
 )
 from base.clock import NS
-from manager.controlapi.lookup import hostname
+from manager.controlapi.lookup import hostname_of
 from manager.images import placement
 from manager.spec.peers import address_of
 from manager.store.store import Store
@@ -40,7 +40,7 @@ class ImageDirectory:
         self._ticket = 0
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
-        """For `api.rpc.server.service`."""
+        """For `api.rpc.server.make_service_handler`."""
         return {
             IMAGES_LOCATE: (NODES, self.locate),
             IMAGES_ACCESS: (NODES, self.check_access),
@@ -51,16 +51,16 @@ class ImageDirectory:
         """Raises Forbidden for an image that the node does not need."""
         self._check(peer.node_id, image)
         view = self._store.view()
-        nodes = {node.id: node for node in placement.available(view) if node.id != peer.node_id}
+        nodes = {node.id: node for node in placement.available_nodes(view) if node.id != peer.node_id}
         earlier = [node_id for node_id in self._begin(image, peer.node_id) if node_id in nodes]
-        keepers, runners = placement.keepers_of(view, image), placement.runners(view, image)
+        keepers, runners = placement.keepers_of(view, image), placement.find_nodes_that_ran(view, image)
         managers = [node.id for node in nodes.values() if node.role == "manager"]
         parent = [earlier[-1 if len(earlier) < CHAIN_LENGTH else -CHAIN_LENGTH]] if earlier and image.id else []
         # Any node may have the last copy of a pinned image. An image of a registry is not worth asking them all.
         order = [*parent, *keepers, *runners, *reversed(earlier), *(managers if image.reference else nodes)]
         trusted = {*managers, *(runners if "@" not in image.reference else ())}
         sources = [
-            ImageSource(address=address_of(node), hostname=hostname(node), trusted=node.id in trusted)
+            ImageSource(address=address_of(node), hostname=hostname_of(node), trusted=node.id in trusted)
             for node_id in dict.fromkeys(order)
             if (node := nodes.get(node_id)) is not None
         ]
@@ -82,7 +82,7 @@ class ImageDirectory:
         return ImageAck()
 
     async def needed(self, request: NeededImagesRequest, peer: Peer) -> NeededImages:
-        return placement.needed(self._store.view(), peer.node_id, request)
+        return placement.find_needed_images(self._store.view(), peer.node_id, request)
 
     def _check(self, node_id: str, image: WantedImage) -> None:
         if not placement.may_fetch(self._store.view(), node_id, image):

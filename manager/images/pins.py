@@ -29,14 +29,14 @@ def leaves_tasks_alone(before: ServiceSpec, given: ServiceSpec, *, scaling: bool
     except ShoalError:
         return False  # the leader reports it
     # The leader derives the variables from the labels, and the docker CLI does not send them back.
-    if secretenv.wanted(before.labels) != secretenv.wanted(after.labels):
+    if secretenv.secrets_by_variable(before.labels) != secretenv.secrets_by_variable(after.labels):
         return False
     container = replace(after.task_template.container_spec, secret_env=before.task_template.container_spec.secret_env)
     template = replace(after.task_template, container_spec=container)
-    return specs_equal(before.task_template, template) and (scaling or _settings(before) != _settings(after))
+    return specs_equal(before.task_template, template) and (scaling or _settings_of(before) != _settings_of(after))
 
 
-def _settings(spec: ServiceSpec) -> tuple[object, ...]:
+def _settings_of(spec: ServiceSpec) -> tuple[object, ...]:
     return spec.mode, spec.labels, spec.update_config, spec.rollback_config, spec.endpoint_spec or EndpointSpec()
 
 

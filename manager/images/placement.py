@@ -20,7 +20,7 @@ COPIES: Final = 2
 """Of each pinned image, whether tasks run it or not."""
 
 
-def templates(view: View) -> Iterator[TaskSpec]:
+def iter_usable_templates(view: View) -> Iterator[TaskSpec]:
     """All that a new task can be made from, now or after a rollback."""
     for service in view.all(Service):
         for spec in (*specs_in_use(service), service.previous_spec):
@@ -31,21 +31,21 @@ def templates(view: View) -> Iterator[TaskSpec]:
 
 def known_pin(view: View, image: str) -> PinnedImage | None:
     """For an image that nodes keep for a service or a revision."""
-    return next((pin for each in templates(view) if (pin := each.pinned_image) and pin.id == image), None)
+    return next((pin for each in iter_usable_templates(view) if (pin := each.pinned_image) and pin.id == image), None)
 
 
-def available(view: View) -> list[Node]:
+def available_nodes(view: View) -> list[Node]:
     """The nodes that can send and receive images now."""
     return [node for node in view.all(Node) if node.status.state is NodeState.READY]
 
 
-def keepers(pin: PinnedImage, nodes: Sequence[Node]) -> tuple[str, ...]:
+def choose_keepers(pin: PinnedImage, nodes: Sequence[Node]) -> tuple[str, ...]:
     """The IDs of the nodes that keep the image: the one that built it, then managers, then workers."""
-    return _keepers(pin.name or pin.id, pin.node_id, tuple((node.id, node.role == "manager") for node in nodes))
+    return _rank_keepers(pin.name or pin.id, pin.node_id, tuple((node.id, node.role == "manager") for node in nodes))
 
 
 @lru_cache(maxsize=4096)
-def _keepers(name: str, builder: str, nodes: tuple[tuple[str, bool], ...]) -> tuple[str, ...]:
+def _rank_keepers(name: str, builder: str, nodes: tuple[tuple[str, bool], ...]) -> tuple[str, ...]:
     """By rendezvous hashing of the name, so that all builds of a name go to the same nodes and share their layers."""
 
     def rank(node: tuple[str, bool]) -> tuple[bool, bool, bytes]:
@@ -55,7 +55,7 @@ def _keepers(name: str, builder: str, nodes: tuple[tuple[str, bool], ...]) -> tu
     return tuple(node_id for node_id, _ in sorted(nodes, key=rank)[:COPIES])
 
 
-def uses(template: TaskSpec, image: WantedImage) -> bool:
+def uses_image(template: TaskSpec, image: WantedImage) -> bool:
     pin = template.pinned_image
     if pin is not None:
         return not image.reference and image.id in pin.images
@@ -64,11 +64,17 @@ def uses(template: TaskSpec, image: WantedImage) -> bool:
 
 def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     """A node may have the images of its unfinished tasks, and those that it has to keep."""
-    if any(uses(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
+    if any(uses_image(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
         return True
-    if _backs_up(view, node_id) and not image.reference and any(uses(each, image) for each in templates(view)):
+    if (
+        _backs_up(view, node_id)
+        and not image.reference
+        and any(uses_image(each, image) for each in iter_usable_templates(view))
+    ):
         return True
-    return node_id in keepers_of(view, image) or any(uses(each, image) for each in _arriving(view, node_id))
+    return node_id in keepers_of(view, image) or any(
+        uses_image(each, image) for each in _iter_arriving_templates(view, node_id)
+    )
 
 
 def _backs_up(view: View, node_id: str) -> bool:
@@ -77,7 +83,7 @@ def _backs_up(view: View, node_id: str) -> bool:
     return node is not None and node.manager_status is not None and view.site_backup() is not None
 
 
-def _arriving(view: View, node_id: str) -> Iterator[TaskSpec]:
+def _iter_arriving_templates(view: View, node_id: str) -> Iterator[TaskSpec]:
     """Of the services whose volumes are moving to the node, which gets their images before their tasks stop."""
     for each in view.all(VolumeSet):
         if each.transfer is not None and each.transfer.target == node_id:
@@ -85,18 +91,24 @@ def _arriving(view: View, node_id: str) -> Iterator[TaskSpec]:
 
 
 def keepers_of(view: View, image: WantedImage) -> list[str]:
-    nodes = available(view)
-    pins = [each.pinned_image for each in templates(view) if each.pinned_image is not None and uses(each, image)]
-    return [node_id for pin in pins for node_id in keepers(pin, nodes)]
+    nodes = available_nodes(view)
+    pins = [
+        each.pinned_image
+        for each in iter_usable_templates(view)
+        if each.pinned_image is not None and uses_image(each, image)
+    ]
+    return [node_id for pin in pins for node_id in choose_keepers(pin, nodes)]
 
 
-def runners(view: View, image: WantedImage) -> list[str]:
+def find_nodes_that_ran(view: View, image: WantedImage) -> list[str]:
     """The nodes on which a task has had the image, those with a running task first."""
     services = view.all(Service)
     wanted = [
         service.id
         for service in services
-        if any(spec and uses(spec.task_template, image) for spec in (*specs_in_use(service), service.previous_spec))
+        if any(
+            spec and uses_image(spec.task_template, image) for spec in (*specs_in_use(service), service.previous_spec)
+        )
     ]
     tasks = [task for service_id in wanted for task in view.tasks_of_service(service_id) if _had(task, image)]
     tasks.sort(key=lambda task: (task.status.state is not TaskState.RUNNING, -task.meta.created_at))
@@ -104,14 +116,14 @@ def runners(view: View, image: WantedImage) -> list[str]:
 
 
 def _had(task: Task, image: WantedImage) -> bool:
-    return bool(task.status.container_id) and uses(task.spec, image)
+    return bool(task.status.container_id) and uses_image(task.spec, image)
 
 
-def needed(view: View, node_id: str, request: NeededImagesRequest) -> NeededImages:
+def find_needed_images(view: View, node_id: str, request: NeededImagesRequest) -> NeededImages:
     """A node learns only about images that it has, and those that it has to keep."""
-    specs, nodes = list(templates(view)), available(view)
+    specs, nodes = list(iter_usable_templates(view)), available_nodes(view)
     builds = {(pin.id, pin.name, pin.node_id): pin for each in specs if (pin := each.pinned_image)}
-    pins = {tuple(pin.images): pin for pin in builds.values() if node_id in keepers(pin, nodes)}
+    pins = {tuple(pin.images): pin for pin in builds.values() if node_id in choose_keepers(pin, nodes)}
     specs += [task.spec for task in view.tasks_on_node(node_id) if not task.status.state.terminal]
     pinned = {image for each in specs if each.pinned_image is not None for image in each.pinned_image.images}
     references, names = {each.container_spec.image for each in specs if each.pinned_image is None}, set(request.names)

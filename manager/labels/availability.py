@@ -10,7 +10,7 @@ from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
 from base.clock import NS
 from base.text import whole
-from manager.labels.definitions import duration
+from manager.labels.definitions import parse_bounded_duration
 
 MIN_AVAILABLE: Final = "shoal.min-available"
 """On a service: a drain, a constraint or rebalancing stops no task if fewer than this many would serve."""
@@ -36,7 +36,7 @@ def check_min_available(spec: ServiceSpec) -> None:
 def check_drain_timeout(spec: ServiceSpec) -> None:
     """Raises InvalidArgument for anything but a duration of up to a week."""
     text = spec.labels.get(DRAIN_TIMEOUT)
-    if text is not None and duration(text, TIMEOUT_MAX_NS) is None:
+    if text is not None and parse_bounded_duration(text, TIMEOUT_MAX_NS) is None:
         raise InvalidArgument(
             f"label {DRAIN_TIMEOUT}: {text!r} is not a duration from 0s to 168h. Example: {DRAIN_TIMEOUT}=10m"
         )
@@ -47,5 +47,5 @@ def min_available(labels: Mapping[str, str]) -> int:
 
 
 def drain_timeout_ns(labels: Mapping[str, str]) -> int:
-    timeout = duration(labels.get(DRAIN_TIMEOUT, ""), TIMEOUT_MAX_NS)
+    timeout = parse_bounded_duration(labels.get(DRAIN_TIMEOUT, ""), TIMEOUT_MAX_NS)
     return DEFAULT_TIMEOUT_NS if timeout is None else timeout

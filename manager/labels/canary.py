@@ -22,11 +22,11 @@ def check_canary(labels: Mapping[str, str]) -> None:
         raise InvalidArgument(f"label {CANARY}: {text!r} is not a number of tasks (example: 1)")
 
 
-def applies(spec: ServiceSpec) -> bool:
+def can_have_canary(spec: ServiceSpec) -> bool:
     """Jobs and scheduled services have no rolling updates that a canary could hold."""
     return not spec.mode.is_job and not cron.is_labelled(spec.labels)
 
 
 def count_of(spec: ServiceSpec) -> int:
     """The number of canary tasks; 0 without the label."""
-    return (whole(spec.labels.get(CANARY, "")) or 0) if applies(spec) else 0
+    return (whole(spec.labels.get(CANARY, "")) or 0) if can_have_canary(spec) else 0

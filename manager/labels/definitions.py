@@ -67,7 +67,7 @@ def is_replicated(labels: Mapping[str, str]) -> bool:
     return labels.get(VOLUMES) == REPLICATED
 
 
-def duration(text: str, most_ns: int) -> int | None:
+def parse_bounded_duration(text: str, most_ns: int) -> int | None:
     """A label's value in ns; None for anything but a duration from 0 to `most_ns`."""
     try:
         value = parse_duration(text)
@@ -91,8 +91,8 @@ def check_mesh(labels: Mapping[str, str]) -> None:
     text = labels.get(MESH)
     if text not in (None, LOCAL, PROXY):
         raise InvalidArgument(f"label {MESH}: {text!r} is neither {LOCAL} nor {PROXY}")
-    for port, value in publishing.wanted(labels).items():
-        if text == LOCAL and publishing.only_ipv6(value):
+    for port, value in publishing.values_by_port(labels).items():
+        if text == LOCAL and publishing.is_only_ipv6(value):
             raise InvalidArgument(
                 f"label {MESH}: {LOCAL}: tasks cannot see clients' IPv6 addresses, so port {port} would not respond "
                 f"at {value}: use {PROXY} instead"

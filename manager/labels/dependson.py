@@ -21,7 +21,7 @@ class Dependency(NamedTuple):
         return self.condition == COMPLETED
 
 
-def dependencies(labels: Mapping[str, str]) -> list[Dependency]:
+def parse_dependencies(labels: Mapping[str, str]) -> list[Dependency]:
     return _parse(labels.get(AFTER, ""))
 
 
@@ -39,7 +39,7 @@ def check_order(own_name: str, labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an empty list, an unknown condition, and a service that would wait for itself."""
     if AFTER not in labels:
         return
-    stack, found = labels.get(STACK_LABEL, ""), dependencies(labels)
+    stack, found = labels.get(STACK_LABEL, ""), parse_dependencies(labels)
     if not found or not all(each.name for each in found):
         raise InvalidArgument(f"label {AFTER} names no service (example: db,cache)")
     for name, condition in found:

@@ -14,27 +14,27 @@ from manager.store.view import View
 _VERSION = re.compile(r"(?:[._-]v?\d+)+$")
 
 
-def stem(name: str) -> str:
+def strip_version(name: str) -> str:
     """A name without its version: `app` of `app.2`, `app-v3` and `app_2026-12-18`."""
     return _VERSION.sub("", name)
 
 
-def replaces(new: Secret | Config, old: Secret | Config) -> bool:
+def is_successor_of(new: Secret | Config, old: Secret | Config) -> bool:
     """Whether `old` is the one that the label of `new` names, or an older version of its name."""
     named = new.spec.labels.get(FOLLOW)
     if named is None or old.meta.created_at >= new.meta.created_at:
         return False
-    return old.spec.name == named if named != "true" else stem(old.spec.name) == stem(new.spec.name)
+    return old.spec.name == named if named != "true" else strip_version(old.spec.name) == strip_version(new.spec.name)
 
 
 def names_nothing(view: View, kind: Kind, new: Secret | Config) -> bool:
     """Whether the label names a predecessor that did not exist, as `shoal.follow=yes` does."""
     if new.followed or new.spec.labels.get(FOLLOW) in (None, "true", "false"):
         return False
-    return not any(replaces(new, old) for old in view.dependencies(kind))
+    return not any(is_successor_of(new, old) for old in view.list_dependencies(kind))
 
 
-def warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
+def find_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
     """About secrets and configs that have been rotated. A stack file that still names one undoes the rotation."""
     container = spec.task_template.container_spec
     used: dict[Kind, set[str]] = {
@@ -43,9 +43,9 @@ def warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
         "config": {each.config_id for each in container.configs},
     }
     for kind, ids in used.items():
-        stored = list(view.dependencies(kind)) if ids else []
+        stored = list(view.list_dependencies(kind)) if ids else []
         for old in (each for each in stored if each.id in ids):
-            if newer := [each for each in stored if replaces(each, old)]:
+            if newer := [each for each in stored if is_successor_of(each, old)]:
                 name = max(newer, key=lambda each: each.meta.created_at).spec.name
                 yield (
                     f"service {spec.name} now uses {kind} {old.spec.name}, although {name} has replaced it. "

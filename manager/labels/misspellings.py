@@ -48,12 +48,14 @@ def _intended_name(name: str) -> str:
             comparisons.append((name.removesuffix(rest), family, rest))
     for edits in (0, 1, 2):
         for given, known, rest in comparisons:
-            if (edits < 2 or len(known) > SHORT_NAME) and _is_within(_normal(given), _normal(known), edits):
+            if (edits < 2 or len(known) > SHORT_NAME) and _is_within(
+                _normalize_name(given), _normalize_name(known), edits
+            ):
                 return known + rest
     return ""
 
 
-def _normal(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return _SEPARATORS.sub(".", name.lower())
 
 

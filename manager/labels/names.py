@@ -53,13 +53,13 @@ def is_service_label(name: str) -> bool:
     return name in NAMES or name.startswith(FAMILIES)
 
 
-def warnings(spec: ServiceSpec) -> list[str]:
+def find_warnings(spec: ServiceSpec) -> list[str]:
     """A sentence for each label without an effect."""
-    return list(islice(_warnings(spec), WARNINGS_MAX))
+    return list(islice(_iter_warnings(spec), WARNINGS_MAX))
 
 
 def object_warnings(kind: str, labels: Iterable[str]) -> list[str]:
-    """As `warnings`, for anything but a service. `kind`: `secret`, `config`, `volume`, `container`, `network` or
+    """As `find_warnings`, for anything but a service. `kind`: `secret`, `config`, `volume`, `container`, `network` or
     `node`."""
     return list(islice(_object_warnings(kind, labels), WARNINGS_MAX))
 
@@ -73,22 +73,22 @@ def _object_warnings(kind: str, labels: Iterable[str]) -> Iterator[str]:
         elif is_service_label(name):
             yield f"label {name[:_NAME_CHARACTERS]} has no effect on a {kind}: it is a label of services"
         else:
-            yield _unknown("label", name)
+            yield _describe_unknown("label", name)
 
 
-def _warnings(spec: ServiceSpec) -> Iterator[str]:
+def _iter_warnings(spec: ServiceSpec) -> Iterator[str]:
     for name in filter(_is_ours, spec.labels):
         if name == FOLLOW:
             yield f"label {name} has no effect on a service: set it on the new secret or config"
         elif not is_service_label(name):
-            yield _unknown("label", name)
+            yield _describe_unknown("label", name)
     for name in filter(_is_ours, spec.task_template.container_spec.labels):
         if name not in spec.labels:
             yield (
                 f"container label {name[:_NAME_CHARACTERS]} has no effect: it is a label of the service. Move it to "
                 "deploy.labels in the stack file, or set it with --label"
                 if is_service_label(name)
-                else _unknown("container label", name)
+                else _describe_unknown("container label", name)
             )
     for mount in spec.task_template.container_spec.mounts:
         if mount.volume_options is not None:
@@ -102,7 +102,7 @@ def _is_ours(name: str) -> bool:
     return name[: len(NAMESPACE)].lower() == NAMESPACE
 
 
-def _unknown(kind: str, name: str) -> str:
+def _describe_unknown(kind: str, name: str) -> str:
     name = name[:_NAME_CHARACTERS]
     known = [label.removeprefix(NAMESPACE) for label in sorted({*NAMES, FOLLOW})]
     near = get_close_matches(name[len(NAMESPACE) :].lower(), known, n=1)

@@ -71,7 +71,7 @@ def check_labels(spec: ServiceSpec) -> None:
         label.check(spec)
 
 
-def needed(labels: Mapping[str, str]) -> Need:
+def required_level(labels: Mapping[str, str]) -> Need:
     """The level of managers that the labels of a service need."""
     found = [
         Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
@@ -81,16 +81,16 @@ def needed(labels: Mapping[str, str]) -> Need:
     return max(found, default=Need())
 
 
-def warnings(spec: ServiceSpec, *, is_spread: bool = False) -> list[str]:
+def find_warnings(spec: ServiceSpec, *, is_spread: bool = False) -> list[str]:
     """About labels that are accepted, but do not do what the user may expect. `is_spread`: the spec's location
     binds only its first replica."""
     found = []
     if httplabels.is_misplaced(spec):
         found.append(f"label {httplabels.HOST} has no effect on containers: {httplabels.WHERE_LABELS_BELONG}")
-    found += volumelabels.warnings(spec, is_spread=is_spread)
+    found += volumelabels.find_warnings(spec, is_spread=is_spread)
     if error := cron.error_of(spec.labels):
         found.append(f"the swarm starts no scheduled runs of this service: {error}")
-    if CANARY in spec.labels and not canary.applies(spec):
+    if CANARY in spec.labels and not canary.can_have_canary(spec):
         found.append(f"label {CANARY} has no effect on jobs and scheduled services: each run uses the new spec")
     replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
     if replicas and replicas <= canary.count_of(spec):

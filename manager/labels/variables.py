@@ -15,5 +15,5 @@ def secrets_of(view: View, spec: ServiceSpec) -> dict[str, Secret | Config | Non
     return {
         name: (view.dependency_named("secret", f"{stack}_{wanted}") if stack else None)
         or view.dependency_named("secret", wanted)
-        for name, wanted in sorted(secretenv.wanted(spec.labels).items())
+        for name, wanted in sorted(secretenv.secrets_by_variable(spec.labels).items())
     }

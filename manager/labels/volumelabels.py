@@ -16,7 +16,7 @@ from api.types.swarm import ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL
 from base.clock import NS
 from manager.cron import schedule as cron
-from manager.labels.definitions import MOVE, REPLICATED, duration, is_replicated, stays_with_data
+from manager.labels.definitions import MOVE, REPLICATED, is_replicated, parse_bounded_duration, stays_with_data
 from manager.store.view import View
 
 T = TypeVar("T")
@@ -63,19 +63,19 @@ class BackupPolicy(NamedTuple):
     check: cron.CronSchedule | None
 
 
-def moves(labels: Mapping[str, str]) -> bool:
+def has_move_policy(labels: Mapping[str, str]) -> bool:
     return labels.get(VOLUMES) == MOVE
 
 
 def is_protected(labels: Mapping[str, str]) -> bool:
     """Whether Shoal moves the service's volumes or backs them up."""
-    return moves(labels) or BACKUP in labels
+    return has_move_policy(labels) or BACKUP in labels
 
 
 def duration_of(labels: Mapping[str, str], name: str) -> int:
     """The value of STANDBY (0: none), KEEP_OLD or MAX_FREEZE, in ns."""
     default, least, most, _ = _DURATIONS[name]
-    value = duration(labels.get(name, ""), most)
+    value = parse_bounded_duration(labels.get(name, ""), most)
     return default if value is None or value < least else value
 
 
@@ -105,17 +105,17 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
         ):
             if not labels.get(name):
                 raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
-        _named(BACKUP_REPOSITORY, backups.check_location, labels[BACKUP_REPOSITORY])
+        _parse_label(BACKUP_REPOSITORY, backups.check_location, labels[BACKUP_REPOSITORY])
     return BackupPolicy(
         cron.parse(BACKUP, labels[BACKUP], *cron.zone_of(labels, TIMEZONE, ZONE)),
         labels.get(BACKUP_REPOSITORY, ""),
-        _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
+        _parse_label(KEEP, backups.parse_retention, labels.get(KEEP, "")),
         labels.get(BACKUP_COMMAND, ""),
         cron.parse(CHECK, labels[CHECK], *cron.zone_of(labels, TIMEZONE, ZONE)) if CHECK in labels else None,
     )
 
 
-def _named(label: str, parse: Callable[[str], T], text: str) -> T:
+def _parse_label(label: str, parse: Callable[[str], T], text: str) -> T:
     try:
         return parse(text)
     except InvalidArgument as error:
@@ -125,7 +125,7 @@ def _named(label: str, parse: Callable[[str], T], text: str) -> T:
 def volume_names(service: Service, slot: int, template: TaskSpec | None = None) -> list[str]:
     """The local volumes of a slot, with templates expanded."""
     mounts = (template or service.spec.task_template).container_spec.mounts
-    known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+    known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
     names = set()
     for mount in filter(is_local_volume, mounts):
         try:
@@ -143,7 +143,7 @@ def included_binds(labels: Mapping[str, str]) -> list[str]:
 def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) -> dict[str, str]:
     """By their name in a snapshot, the host directories of those mounts."""
     mounts = (template or service.spec.task_template).container_spec.mounts
-    known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+    known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
     included = included_binds(service.spec.labels)
     return {
         bind_name(path): templates.expand(mount.source, known, "bind mount")
@@ -152,14 +152,14 @@ def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) 
     }
 
 
-def uncovered(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]:
+def describe_uncovered_mounts(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]:
     """A sentence for each writable mount that a move or a backup leaves out. `mounts`: as `VolumeSet.other_mounts`."""
     nouns = {"bind": "bind mount", "anonymous": "anonymous volume", "external": "volume with a driver or options"}
     found = []
     for path, kind in sorted(mounts.items()):
         backed_up = BACKUP not in labels or (kind == "bind" and posixpath.normpath(path) in included_binds(labels))
         omitting = []
-        if moves(labels) and kind != "external":  # each node reaches such a volume itself
+        if has_move_policy(labels) and kind != "external":  # each node reaches such a volume itself
             omitting.append("moves")
         if not backed_up:
             omitting.append("backups")
@@ -171,7 +171,7 @@ def uncovered(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]
 UNCOVERED_HINT: Final = f"mount a named volume there or make it read-only; {BINDS}=PATH backs up a bind mount"
 
 
-def warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
+def find_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
     mounts = {}
     for mount in (each for each in spec.task_template.container_spec.mounts if not each.read_only):
         if mount.type == "bind" and not is_system_path(mount.source):
@@ -179,7 +179,7 @@ def warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
         elif mount.type == "volume" and not is_local_volume(mount):
             mounts[mount.target] = "external" if mount.source else "anonymous"
     return (
-        [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)]
+        [f"{text}: {UNCOVERED_HINT}" for text in describe_uncovered_mounts(spec.labels, mounts)]
         + _replica_warnings(spec, is_spread=is_spread)
         + _directory_warnings(spec)
     )
@@ -194,7 +194,7 @@ def _replica_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
         return []
     if LOCATION_LABEL in spec.labels and not is_spread and not is_protected(spec.labels):
         return []  # `shoal deploy` has placed the replicas, which share their volumes as under Compose
-    if moves(spec.labels):
+    if has_move_policy(spec.labels):
         return [
             f"each node has its own volume {volumes[0].source}: a replica that you add starts empty on another node, "
             "or waits for one. Replicas that start together on one node write to the same files, which corrupts a "
@@ -235,21 +235,21 @@ def check(spec: ServiceSpec) -> None:
             raise InvalidArgument(f"unknown label {name} (known: {', '.join(_NAMES)})")
         if name.startswith(f"{BACKUP}.") and BACKUP not in labels:
             raise InvalidArgument(f"label {name} needs the label {BACKUP} (example: {BACKUP}='0 3 * * *')")
-        if name in (STANDBY, KEEP_OLD) and not moves(labels):
+        if name in (STANDBY, KEEP_OLD) and not has_move_policy(labels):
             raise InvalidArgument(f"label {name} needs the label {VOLUMES}={MOVE}")
         if name in _DURATIONS:
             _, least, most, words = _DURATIONS[name]
-            if (value := duration(labels[name], most)) is None or value < least:
+            if (value := parse_bounded_duration(labels[name], most)) is None or value < least:
                 raise InvalidArgument(f"label {name}: {labels[name]!r} is not a duration from {words} (example: 5m)")
     if backup_policy(labels) is not None:
-        _named(BACKUP_REPOSITORY, backups.refuse_password, labels.get(BACKUP_REPOSITORY, ""))
+        _parse_label(BACKUP_REPOSITORY, backups.refuse_password, labels.get(BACKUP_REPOSITORY, ""))
         _check_binds(spec)
         _check_service(spec, BACKUP)
     if is_replicated(labels):
         _check_replicated(spec)
-    if moves(labels):
+    if has_move_policy(labels):
         _check_service(spec, f"{VOLUMES}={MOVE}")
-        if not _restarts(spec):
+        if not _is_restarted(spec):
             raise InvalidArgument(
                 f"label {VOLUMES}={MOVE}: a move starts the task again, which the restart condition none, jobs and "
                 f"scheduled services do not allow. Use {VOLUMES}=stay"
@@ -259,7 +259,7 @@ def check(spec: ServiceSpec) -> None:
 def _check_replicated(spec: ServiceSpec) -> None:
     label = f"{VOLUMES}={REPLICATED}"
     _check_service(spec, label)
-    if not _restarts(spec):
+    if not _is_restarted(spec):
         raise InvalidArgument(f"label {label}: members have to be restarted, so they cannot be jobs or have a schedule")
     if any(
         config is not None and config.order == "start-first" for config in (spec.update_config, spec.rollback_config)
@@ -279,7 +279,7 @@ def _check_binds(spec: ServiceSpec) -> None:
             raise InvalidArgument(f"label {BINDS}: {sources[path]} is not a directory that keeps the service's data")
 
 
-def _restarts(spec: ServiceSpec) -> bool:
+def _is_restarted(spec: ServiceSpec) -> bool:
     policy = spec.task_template.restart_policy
     return not cron.is_labelled(spec.labels) and (policy is None or policy.condition != "none")
 

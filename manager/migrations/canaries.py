@@ -8,22 +8,22 @@ from msgspec.structs import replace
 
 from api.types.labelstate import CanaryStatus
 from api.types.objects import Service, Task, TaskState
-from manager.canary import has_template, initial, remembered
+from manager.canary import add_promotion_token, has_template, initial_status
 from manager.labels.canary import PROMOTE, count_of
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
 
 
-def migrated(service: Service, tasks: Sequence[Task]) -> Service:
+def migrate_service(service: Service, tasks: Sequence[Task]) -> Service:
     """The service with its state, if a leader of 0.1.0 wrote it last. No task has to restart for this state."""
-    status = initial(service.spec) if service.canary is None else None
+    status = initial_status(service.spec) if service.canary is None else None
     if status is None:
         return service
     previous, update = service.previous_spec, service.update_status
     token = service.spec.labels.get(PROMOTE)
     if previous is None or token != previous.labels.get(PROMOTE):
-        earlier = remembered([], previous) if previous is not None else []
-        return replace(service, canary=CanaryStatus(tokens=remembered(earlier, service.spec)))
+        earlier = add_promotion_token([], previous) if previous is not None else []
+        return replace(service, canary=CanaryStatus(tokens=add_promotion_token(earlier, service.spec)))
     live = sorted((task for task in tasks if task.desired_state <= TaskState.RUNNING), key=lambda t: t.meta.created_at)
     old = [task for task in live if not has_template(task, service)]
     updating = update is not None and update.state == updatestatus.UPDATING

@@ -21,7 +21,7 @@ from api.types.swarm import ServiceSpec
 from base.clock import NS
 from manager.data import records
 from manager.data.places import Place, of_slot, replicas_of, slots_of, written_places
-from manager.labels.volumelabels import moves
+from manager.labels.volumelabels import has_move_policy
 from manager.store.view import View
 
 TOGETHER_NS: Final = 2 * NS
@@ -36,13 +36,13 @@ class Migration:
         self._writers: dict[str, list[tuple[Service, Place]]] = {}
         for service in view.all(Service):
             for place in written_places(service.spec):
-                for name in _names(service, place):
+                for name in _place_names(service, place):
                     self._writers.setdefault(name, []).append((service, place))
 
     def _writers_of(self, service: Service, place: Place) -> list[tuple[Service, Place]]:
         found = {
             (other.id, theirs.name): (other, theirs)
-            for name in sorted(_names(service, place))
+            for name in sorted(_place_names(service, place))
             for other, theirs in self._writers[name]
         }
         return list(found.values())
@@ -56,7 +56,7 @@ class Migration:
         return replace(
             record,
             mounts=[self._with_earlier_places(service, mount) for mount in record.mounts],
-            grants=list(dict.fromkeys(self._grants(service))),
+            grants=list(dict.fromkeys(self._derive_grants(service))),
             replicas=replicas_of(deployed) if deployed is not None else _first_replicas(service),
             replicas_share=_replicas_have_shared(service),
             is_from_file=deployed is not None,
@@ -74,7 +74,7 @@ class Migration:
         earlier = [other.place for spec in specs for other in records.mounts_of(spec) if other.target == mount.target]
         return records.continued(mount, replace(mount, left=earlier))
 
-    def _grants(self, service: Service) -> Iterator[Grant]:
+    def _derive_grants(self, service: Service) -> Iterator[Grant]:
         for place in written_places(service.spec):
             for other, theirs in self._writers_of(service, place):
                 # One of the two records is enough.
@@ -101,7 +101,7 @@ class Migration:
         return place.is_guarded or theirs.is_guarded or (is_copy and is_one_stack)
 
 
-def _names(service: Service, place: Place) -> set[str]:
+def _place_names(service: Service, place: Place) -> set[str]:
     return {of_slot(place.name, slot) for slot in slots_of(replicas_of(service.spec))}
 
 
@@ -115,7 +115,7 @@ def _replicas_have_shared(service: Service) -> bool:
     slots = service.slots.values()
     if not is_exclusive(service.spec.labels):
         # Releases up to 0.3.1 let all replicas of a service with only backups share a volume.
-        return not moves(service.spec.labels) and not (slots and all(slot.upgraded for slot in slots))
+        return not has_move_policy(service.spec.labels) and not (slots and all(slot.upgraded for slot in slots))
     # Release 0.3.1 did not record it. Equal homes show it, unless a slot has moved: it may have come to the node while
     # the other one was waiting.
     first_homes = [

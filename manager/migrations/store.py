@@ -13,7 +13,7 @@ from manager.cron import runs
 from manager.data import homes
 from manager.migrations import canaries
 from manager.migrations.datarecords import Migration
-from manager.spec.releases import blockers
+from manager.spec.releases import find_blocking_nodes
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 
@@ -24,14 +24,14 @@ async def migrate(store: Store) -> None:
     def change(batch: Batch) -> None:
         nodes = batch.view.all(Node)
         # The nodes' records still name the release that ran last.
-        is_from_earlier_release = bool(blockers(nodes))
+        is_from_earlier_release = bool(find_blocking_nodes(nodes))
         data = Migration(batch.view)
         while left and not batch.full:
             if (stored := batch.view.get(Service, left.pop())) is None:
                 continue
-            with batch.isolated(stored.id):
+            with batch.isolate_errors(stored.id):
                 tasks = batch.view.tasks_of_service(stored.id)
-                service = canaries.migrated(stored, tasks)
+                service = canaries.migrate_service(stored, tasks)
                 # Release 0.1.0 stored no runs, and counted the service's last change as its last run.
                 service = runs.with_state(service, tasks, handled_until=stored.meta.updated_at)
                 # It stored no slots either, and releases up to 0.3.1 stored them for fewer services.

@@ -28,9 +28,9 @@ from manager.data.places import replicas_of
 from manager.labels.availability import min_available
 from manager.labels.definitions import moves_a_minute, volume_policy
 from manager.orchestrator.eviction import starts_beside
-from manager.orchestrator.restart import lost_with_node
+from manager.orchestrator.restart import was_lost_with_node
 from manager.orchestrator.slots import is_dirty, slots_of
-from manager.spec.reservations import occupies, reservations, reservations_of
+from manager.spec.reservations import occupies_resources, reservations_of, reserved_resources
 from manager.spec.updatestatus import OVER
 
 MINUTE_NS: Final = 60 * NS
@@ -56,7 +56,7 @@ class Cell(msgspec.Struct, frozen=True):
     memory_bytes: int
 
 
-def budget(service: Service, cluster: Cluster | None) -> int:
+def moves_per_minute(service: Service, cluster: Cluster | None) -> int:
     """Allowed moves a minute for the service; 0 is off. The service's own label wins over the swarm's."""
     for labels in (service.spec.labels, cluster.spec.labels if cluster is not None else {}):
         if (said := moves_a_minute(labels)) is not None:
@@ -64,7 +64,7 @@ def budget(service: Service, cluster: Cluster | None) -> int:
     return 0
 
 
-def moving(tasks: Iterable[Task]) -> bool:
+def is_moving(tasks: Iterable[Task]) -> bool:
     """Whether a move is under way: its task neither runs yet nor has ended."""
     return any(
         task.moved_from and task.desired_state <= TaskState.RUNNING and task.status.state < TaskState.RUNNING
@@ -72,7 +72,7 @@ def moving(tasks: Iterable[Task]) -> bool:
     )
 
 
-def allowed_at(own: Iterable[Task], moves: int, now: int) -> int:
+def next_allowed_time(own: Iterable[Task], moves: int, now: int) -> int:
     """The first time at which the budget allows a move, ns: `now` or later. `own` are the service's tasks, `moves` its
     budget."""
     lately = sorted(t.meta.created_at for t in own if t.moved_from and t.meta.created_at > now - MINUTE_NS)
@@ -82,14 +82,14 @@ def allowed_at(own: Iterable[Task], moves: int, now: int) -> int:
 def is_steady(service: Service, own: Sequence[Task]) -> bool:
     """Whether all slots of the service run as requested, so any of them can be spared for a moment."""
     update = service.update_status
-    if not _movable(service) or (update is not None and update.state not in OVER):
+    if not _is_movable(service) or (update is not None and update.state not in OVER):
         return False
     wanted = [slot.wanted for slot in slots_of(own).values()]
-    standing = [task for task in wanted if task is not None and _runs(task) and not is_dirty(task, service)]
+    standing = [task for task in wanted if task is not None and _is_running(task) and not is_dirty(task, service)]
     return len(standing) == len(wanted) == replicas_of(service.spec)
 
 
-def _movable(service: Service) -> bool:
+def _is_movable(service: Service) -> bool:
     """Whether the service's tasks may be anywhere, at any time. Tasks of jobs and scheduled runs may not, nor tasks
     with ports or generic resources of their node, nor tasks that `shoal.min-available` cannot spare."""
     policy = service.spec.task_template.restart_policy
@@ -113,14 +113,16 @@ def next_move(service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node]
         tasks: all tasks of the swarm.
     """
     own = [task for task in tasks if task.service_id == service.id]
-    return _best(service, own, tasks, nodes, _avoided(own, now)) if is_steady(service, own) else None
+    return (
+        _find_best_move(service, own, tasks, nodes, _find_avoided_nodes(own, now)) if is_steady(service, own) else None
+    )
 
 
-def hindrance(service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node], now: int) -> str:
+def why_blocked(service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node], now: int) -> str:
     """The reason against a helpful move now; empty without such a move, or if the move is made."""
     own = [task for task in tasks if task.service_id == service.id]
-    avoided = _avoided(own, now)
-    move = _best(service, own, tasks, nodes, {})
+    avoided = _find_avoided_nodes(own, now)
+    move = _find_best_move(service, own, tasks, nodes, {})
     if move is None:
         return ""
     update = service.update_status
@@ -128,44 +130,44 @@ def hindrance(service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node]
         return f"the service's update is {update.state}"
     if not is_steady(service, own):
         return "not all tasks of the service run as they should"
-    if move.target in avoided and _best(service, own, tasks, nodes, avoided) is None:
+    if move.target in avoided and _find_best_move(service, own, tasks, nodes, avoided) is None:
         left_s = (avoided[move.target] - now) // NS + 1
         return f"a task of the service failed on {nodes[move.target].shown_name}: no place to move to for {left_s} s"
     return ""
 
 
-def _avoided(own: Iterable[Task], now: int) -> dict[str, int]:
+def _find_avoided_nodes(own: Iterable[Task], now: int) -> dict[str, int]:
     """Nodes unfit as a target, and the end of this time, ns."""
     until: dict[str, int] = {}
     for task in own:
-        failed = task.status.state in (TaskState.FAILED, TaskState.REJECTED) and not lost_with_node(task)
+        failed = task.status.state in (TaskState.FAILED, TaskState.REJECTED) and not was_lost_with_node(task)
         if failed and now - task.status.timestamp < FAILED_LATELY_NS:
             until[task.node_id] = max(until.get(task.node_id, 0), task.status.timestamp + FAILED_LATELY_NS)
     return until
 
 
-def _best(
+def _find_best_move(
     service: Service, own: Sequence[Task], tasks: Sequence[Task], nodes: Mapping[str, Node], avoided: Container[str]
 ) -> Move | None:
     placement = service.spec.task_template.placement or Placement()
-    if not _movable(service) or placement.preferences:
+    if not _is_movable(service) or placement.preferences:
         return None
-    cells = _cells(service, tasks, nodes)
+    cells = _build_cells(service, tasks, nodes)
     parsed = constraints.parse(placement.constraints)
     targets = [cell for cell in cells.values() if cell.node.id not in avoided and _open(cell, parsed, service)]
-    movable = sorted((task for task in own if _runs(task) and task.node_id in cells), key=lambda task: -task.slot)
+    movable = sorted((task for task in own if _is_running(task) and task.node_id in cells), key=lambda task: -task.slot)
     best: Move | None = None
     gain = (0, 0)
     for source in sorted({task.node_id for task in movable}):
         for target in targets:
-            better = _gain(cells[source], target)
+            better = _gain_of_move(cells[source], target)
             if target.node.id != source and better > gain:
                 task = next(task for task in movable if task.node_id == source)
                 best, gain = Move(task, source, target.node.id), better
     return best
 
 
-def all_moves(
+def plan_all_moves(
     service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node], now: int
 ) -> tuple[list[Move], Sequence[Task]]:
     """All moves to an even state, one after the other, without any other event; and the swarm's tasks afterwards."""
@@ -177,19 +179,19 @@ def all_moves(
     return found, tasks
 
 
-def _runs(task: Task) -> bool:
+def _is_running(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state is TaskState.RUNNING and not task.eviction
 
 
-def _cells(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> dict[str, Cell]:
+def _build_cells(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> dict[str, Cell]:
     own, total = Counter[str](), Counter[str]()
     cpus, memory = Counter[str](), Counter[str]()
     for task in tasks:
-        if not occupies(task):
+        if not occupies_resources(task):
             continue
         total[task.node_id] += 1
         own[task.node_id] += task.service_id == service.id
-        held = reservations(task)
+        held = reserved_resources(task)
         cpus[task.node_id] += held.nano_cpus
         memory[task.node_id] += held.memory_bytes
     found = {}
@@ -210,10 +212,10 @@ def _open(cell: Cell, parsed: Sequence[constraints.Constraint], service: Service
     has_capacity = wanted.nano_cpus <= max(cell.nano_cpus, 0) and wanted.memory_bytes <= max(cell.memory_bytes, 0)
     placement = service.spec.task_template.placement or Placement()
     few = not placement.max_replicas or cell.own < placement.max_replicas
-    return has_capacity and few and constraints.satisfied(parsed, node)
+    return has_capacity and few and constraints.are_satisfied(parsed, node)
 
 
-def _gain(source: Cell, cell: Cell) -> tuple[int, int]:
+def _gain_of_move(source: Cell, cell: Cell) -> tuple[int, int]:
     """The effect of a move on the gap between two nodes: in the service's tasks, then in all. (0, 0): none.
 
     A gap of one would only change sides. If the service's own gap is one, its spread stays and the other gap counts.

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.types.objects import Task, TaskState
 from manager import canary
-from manager.orchestrator.slots import Context, Slot, fits, takes_each
+from manager.orchestrator.slots import Context, Slot, may_stay_on_node, takes_each
 
 
 class Targets(msgspec.Struct, frozen=True):
@@ -34,21 +34,23 @@ def targets_of(context: Context, slots: Mapping[str, Slot]) -> Targets:
     if status is None or status.promoted_spec is None:
         return Targets(context)
     promoted = replace(context, service=canary.as_promoted(context.service))
-    ranks = {key: rank for key, slot in slots.items() if (rank := _rank(context, promoted, slot)) is not None}
+    ranks = {key: rank for key, slot in slots.items() if (rank := _rank_slot(context, promoted, slot)) is not None}
     return Targets(context, promoted, frozenset(sorted(ranks, key=ranks.__getitem__)[: status.count]))
 
 
 def holds_canary(context: Context, slot: Slot) -> bool:
     service = context.service
-    return canary.promoted_spec(service) is not None and any(canary.has_template(t, service) for t in _present(slot))
+    return canary.promoted_spec(service) is not None and any(
+        canary.has_template(t, service) for t in _present_tasks(slot)
+    )
 
 
-def _present(slot: Slot) -> list[Task]:
+def _present_tasks(slot: Slot) -> list[Task]:
     """The slot's wanted tasks. A numbered slot that has none is about to get one like its last."""
     return slot.live or list(slot.tasks[-1:] if slot.number else ())
 
 
-def _rank(context: Context, promoted: Context, slot: Slot) -> tuple[int, int] | None:
+def _rank_slot(context: Context, promoted: Context, slot: Slot) -> tuple[int, int] | None:
     """Lower is better; None for a node that can get no canary."""
     if holds_canary(context, slot):
         return 0, 0
@@ -57,5 +59,5 @@ def _rank(context: Context, promoted: Context, slot: Slot) -> tuple[int, int] | 
         return 1, -max(others)
     if slot.node_id and not takes_each(context.service, context.nodes.get(slot.node_id)):
         return None
-    serves = any(task.status.state is TaskState.RUNNING and fits(task, context.nodes) for task in slot.live)
+    serves = any(task.status.state is TaskState.RUNNING and may_stay_on_node(task, context.nodes) for task in slot.live)
     return (2, 0) if serves else (3, 0)

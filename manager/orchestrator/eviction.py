@@ -28,8 +28,8 @@ from manager.data.homes import home_of
 from manager.data.places import replicas_of
 from manager.labels import availability
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
-from manager.labels.volumelabels import moves
-from manager.orchestrator.restart import runs_once, stopped
+from manager.labels.volumelabels import has_move_policy
+from manager.orchestrator.restart import has_stopped, runs_once
 from manager.orchestrator.slots import (
     Context,
     Slot,
@@ -37,10 +37,10 @@ from manager.orchestrator.slots import (
     end,
     eviction_cause,
     find_awaited_ports,
-    fits,
-    given_up,
+    give_up_task,
     is_dirty,
     is_outdated,
+    may_stay_on_node,
     plan_slot,
 )
 from manager.spec import updatestatus
@@ -82,7 +82,7 @@ def budget_of(context: Context, slots: Mapping[str, Slot], updating: Collection[
         return Budget()
     stopping = () if updatestatus.starts_first(context.service) else updating
     serving = sum(
-        any(_runs(task) and _cause(context, task) is not EvictionCause.NODE_DOWN for task in slot.tasks)
+        any(_is_running(task) and _find_cause(context, task) is not EvictionCause.NODE_DOWN for task in slot.tasks)
         for key, slot in slots.items()
         if key not in stopping
     )
@@ -94,7 +94,7 @@ def starts_beside(service: Service, old: TaskSpec | None = None) -> bool:
     spec = service.spec
     if not _may_run_twice(service):
         return False
-    mounts, before = _data(spec.task_template), _data(old or spec.task_template)
+    mounts, before = _data_mounts_of(spec.task_template), _data_mounts_of(old or spec.task_template)
     if spec.update_config is not None and spec.update_config.order == "start-first":
         return shared_mount([mount for mount in mounts if not is_local_volume(mount)], before) is None
     none_to_spare = availability.min_available(spec.labels) >= max(replicas_of(service.spec), 1)
@@ -107,7 +107,7 @@ def _may_run_twice(service: Service) -> bool:
     return replicated and not stays_with_data(labels) and not is_exclusive(labels)
 
 
-def _data(template: TaskSpec) -> list[Mount]:
+def _data_mounts_of(template: TaskSpec) -> list[Mount]:
     return [mount for mount in template.container_spec.mounts if not (mount.type == "bind" and _is_socket(mount))]
 
 
@@ -120,24 +120,30 @@ def plan_with_evictions(
 ) -> SlotPlan:
     """As `plan_slot`, but a running task that has to leave its node is kept for as long as it is needed."""
     live = slot.live
-    if len(live) == 1 and not may_update and _runs(live[0]) and not live[0].eviction and fits(live[0], context.nodes):
+    if (
+        len(live) == 1
+        and not may_update
+        and _is_running(live[0])
+        and not live[0].eviction
+        and may_stay_on_node(live[0], context.nodes)
+    ):
         return SlotPlan()  # nearly all slots
     if (cancelled := plan_cancellation(context, slot)) is not None:
         return cancelled
-    running = [task for task in live if _runs(task)]
-    leaving = [(task, cause) for task in running if (cause := _cause(context, task)) is not None]
+    running = [task for task in live if _is_running(task)]
+    leaving = [(task, cause) for task in running if (cause := _find_cause(context, task)) is not None]
     plan = None
     if leaving:
         task, cause = max(reversed(leaving), key=lambda each: each[1] is not EvictionCause.NODE_DOWN)
         case = _Case(
             task,
-            _eviction(context, task, cause),
-            _successors(slot, task),
+            _make_eviction(context, task, cause),
+            _find_successors(slot, task),
             update=may_update and is_outdated(context, slot),
             movable=may_create and not slot.node_id and not runs_once(task),
         )
-        if any(_runs(each) and _cause(context, each) is None for each in case.successors):
-            return SlotPlan([given_up(context, task)])
+        if any(_is_running(each) and _find_cause(context, each) is None for each in case.successors):
+            return SlotPlan([give_up_task(context, task)])
         if len(leaving) == len(running):  # else an older task still serves
             down = cause is EvictionCause.NODE_DOWN
             plan = _plan_down(context, slot, case) if down else _plan_handover(context, slot, case, budget)
@@ -147,7 +153,7 @@ def plan_with_evictions(
 def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
     """None: the task is given up."""
     service = context.service
-    has_data = _data(case.task.spec) or _data(service.spec.task_template)
+    has_data = _data_mounts_of(case.task.spec) or _data_mounts_of(service.spec.task_template)
     beside = case.movable and _may_run_twice(service) and not has_data
     placed = any(_has_node(context, each) for each in case.successors)
     if (placed and not beside) or (case.update and not case.successors):
@@ -164,19 +170,19 @@ def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) ->
     beside = case.movable and starts_beside(context.service, task.spec)
     expired = context.now >= case.eviction.deadline
     is_needed = beside or (budget.exhausted and not case.update) or bool(context.start_wait and case.movable)
-    if is_needed and not expired and not _blocks(task, case.successors):
+    if is_needed and not expired and not _blocks_successor(task, case.successors):
         return _keep(context, slot, case, may_create=beside, beside=beside)
     if moving and (expired or budget.exhausted):
         return _cancel(context, task, case.successors)
     if not case.update:
         budget.take()
     # A successor is released by the next plan, which measures its wait from the order to stop.
-    return SlotPlan([given_up(context, task)]) if case.successors or moving else None
+    return SlotPlan([give_up_task(context, task)]) if case.successors or moving else None
 
 
 def _has_volumes_to_move(service: Service, task: Task) -> bool:
     """A task from before the service got its volumes would wait for a move that never begins."""
-    if not moves(service.spec.labels):
+    if not has_move_policy(service.spec.labels):
         return False
     home = home_of(service, task.slot)
     if home:
@@ -187,10 +193,10 @@ def _has_volumes_to_move(service: Service, task: Task) -> bool:
 def _keep(context: Context, slot: Slot, case: _Case, *, may_create: bool, beside: bool) -> SlotPlan:
     """The task stays, and the rest of the slot is planned as if it were gone."""
     task, eviction = case.task, case.eviction
-    rest = _rest(context, slot, task, eviction.since)
+    rest = _slot_without_task(context, slot, task, eviction.since)
     plan = plan_slot(context, rest, may_update=case.update, may_create=may_create)
-    plan.puts = _held(context, plan.puts, rest, task, beside=beside)
-    eviction = replace(eviction, reason=_reason(context, eviction.cause, rest, beside=beside))
+    plan.puts = _hold_back_successors(context, plan.puts, rest, task, beside=beside)
+    eviction = replace(eviction, reason=_waiting_reason(context, eviction.cause, rest, beside=beside))
     if eviction != task.eviction:
         plan.puts.insert(0, replace(task, eviction=eviction))
     if eviction.deadline:
@@ -202,8 +208,8 @@ def plan_cancellation(context: Context, slot: Slot) -> SlotPlan | None:
     """The plan for a task that need not leave any more: its node is back, or it has ended. None without such a task."""
     for task in slot.tasks:
         marked = task.eviction is not None and task.desired_state <= TaskState.RUNNING
-        if marked and (task.status.state.terminal or _cause(context, task) is None):
-            return _cancel(context, task, _successors(slot, task))
+        if marked and (task.status.state.terminal or _find_cause(context, task) is None):
+            return _cancel(context, task, _find_successors(slot, task))
     return None
 
 
@@ -222,15 +228,15 @@ def _cancel(context: Context, task: Task, successors: list[Task]) -> SlotPlan:
     return SlotPlan(puts)
 
 
-def _runs(task: Task) -> bool:
+def _is_running(task: Task) -> bool:
     return task.status.state is task.desired_state is TaskState.RUNNING
 
 
-def _cause(context: Context, task: Task) -> EvictionCause | None:
+def _find_cause(context: Context, task: Task) -> EvictionCause | None:
     moving = task.eviction is not None and task.eviction.cause is EvictionCause.REBALANCE
     cause = eviction_cause(task, context.nodes)
     if (
-        moves(context.service.spec.labels)
+        has_move_policy(context.service.spec.labels)
         and cause in (None, EvictionCause.CONSTRAINT)
         and task.node_id in context.nodes
     ):
@@ -239,16 +245,16 @@ def _cause(context: Context, task: Task) -> EvictionCause | None:
     return cause or (EvictionCause.REBALANCE if moving else None)
 
 
-def _successors(slot: Slot, task: Task) -> list[Task]:
+def _find_successors(slot: Slot, task: Task) -> list[Task]:
     live = slot.live
     return live[live.index(task) + 1 :]
 
 
 def _has_node(context: Context, task: Task) -> bool:
-    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING and fits(task, context.nodes)
+    return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING and may_stay_on_node(task, context.nodes)
 
 
-def _blocks(task: Task, successors: list[Task]) -> bool:
+def _blocks_successor(task: Task, successors: list[Task]) -> bool:
     """Whether a move's successor has got the task's own node, and cannot run beside it there."""
     return any(each.moved_from and not _may_overlap(each, task) for each in successors)
 
@@ -256,10 +262,12 @@ def _blocks(task: Task, successors: list[Task]) -> bool:
 def _may_overlap(successor: Task, task: Task) -> bool:
     if successor.node_id != task.node_id:
         return True
-    return not successor.stop_first and shared_mount(_data(successor.spec), _data(task.spec)) is None
+    return (
+        not successor.stop_first and shared_mount(_data_mounts_of(successor.spec), _data_mounts_of(task.spec)) is None
+    )
 
 
-def _eviction(context: Context, task: Task, cause: EvictionCause) -> Eviction:
+def _make_eviction(context: Context, task: Task, cause: EvictionCause) -> Eviction:
     """The deadline counts from the first cause for which the task had to leave a node that is up."""
     down, known = cause is EvictionCause.NODE_DOWN, task.eviction
     since = min(known.since, context.now) if known is not None and task.unreachable is down else context.now
@@ -267,23 +275,23 @@ def _eviction(context: Context, task: Task, cause: EvictionCause) -> Eviction:
     return Eviction(cause=cause, since=since, deadline=deadline)
 
 
-def _rest(context: Context, slot: Slot, task: Task, since: int) -> Slot:
+def _slot_without_task(context: Context, slot: Slot, task: Task, since: int) -> Slot:
     """The slot without the task, and without the history before its eviction."""
     later = {each.id for each in slot.tasks[slot.tasks.index(task) + 1 :] if each.meta.created_at >= since}
     rest = [
         each
         for each in slot.tasks
         if each is not task
-        and (each.id in later or each.desired_state <= TaskState.RUNNING or not stopped(each, context.nodes))
+        and (each.id in later or each.desired_state <= TaskState.RUNNING or not has_stopped(each, context.nodes))
     ]
     return Slot(slot.number, slot.node_id, rest)
 
 
-def _held(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside: bool) -> list[Task]:
+def _hold_back_successors(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside: bool) -> list[Task]:
     """The changes of the rest of the slot, with no successor released before it may run beside the task."""
     known = {each.id: each for each in rest.tasks}
     home = task.node_id if volume_policy(context.service.spec.labels) else ""
-    is_reachable = _cause(context, task) is not EvictionCause.NODE_DOWN
+    is_reachable = _find_cause(context, task) is not EvictionCause.NODE_DOWN
     held = []
     for put in puts:
         if put.id not in known:
@@ -296,7 +304,7 @@ def _held(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside:
     return held
 
 
-def _reason(context: Context, cause: EvictionCause, rest: Slot, *, beside: bool) -> str:
+def _waiting_reason(context: Context, cause: EvictionCause, rest: Slot, *, beside: bool) -> str:
     if cause is EvictionCause.NODE_DOWN:
         return NODE_DOWN
     if not beside and context.start_wait:

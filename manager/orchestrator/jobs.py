@@ -19,14 +19,14 @@ from typing import NamedTuple
 from api.types.objects import EvictionCause, Service, Task, TaskState
 from manager.cron import runs
 from manager.orchestrator.eviction import Budget, plan_cancellation, plan_with_evictions
-from manager.orchestrator.restart import runs_once, stopped
+from manager.orchestrator.restart import has_stopped, runs_once
 from manager.orchestrator.slots import (
     Context,
     Slot,
     SlotPlan,
     end,
     eviction_cause,
-    settled,
+    is_settled,
     slots_of,
     takes_each,
 )
@@ -46,17 +46,21 @@ def plan_run(context: Context, tasks: Sequence[Task]) -> RunPlan:
     if not started_at:  # it waits for the first time of its cron schedule
         return RunPlan([])
     finished_at = run.finished_at if run is not None else 0
-    past = [task for task in tasks if not runs.belongs(task, service)]
-    slots = slots_of([task for task in tasks if runs.belongs(task, service)])
-    busy = Counter(_key(task) for task in past if not stopped(task, context.nodes))
+    past = [task for task in tasks if not runs.belongs_to_current_run(task, service)]
+    slots = slots_of([task for task in tasks if runs.belongs_to_current_run(task, service)])
+    busy = Counter(_slot_key(task) for task in past if not has_stopped(task, context.nodes))
     # Without a job, a finished run leaves tasks alone that a leader of 0.1.0 did not replace.
-    plans = [_over(context, task) for task in past if service.job is not None or not finished_at or _ended(task)]
+    plans = [
+        _retire_earlier_task(context, task)
+        for task in past
+        if service.job is not None or not finished_at or _has_ended(task)
+    ]
     if service.spec.mode.on_each_node:
         may_begin = service.job is not None or not finished_at  # a job catches up on a node that was away
         missing = _plan_global(context, slots, busy, plans, started_at if may_begin else -1)
     else:
         missing = _plan_replicated(context, slots, busy, plans, may_begin=not finished_at)
-    if missing or not all(_at_rest(context, slot) for slot in slots.values()):
+    if missing or not all(_is_at_rest(context, slot) for slot in slots.values()):
         return RunPlan(plans)
     return RunPlan(plans, finished_at or _end_of(slots.values(), started_at, context.now))
 
@@ -76,7 +80,7 @@ def _plan_replicated(
     context: Context, slots: dict[str, Slot], busy: Counter[str], plans: list[SlotPlan], *, may_begin: bool
 ) -> bool:
     """Returns whether tasks have yet to be created."""
-    total, job = _size(context.service), context.service.spec.mode.replicated_job
+    total, job = _run_size(context.service), context.service.spec.mode.replicated_job
     if job is None:  # `docker service scale` has made the run smaller
         for slot in sorted(slots.values(), key=lambda slot: slot.number)[total:]:
             plans.append(SlotPlan([end(task, TaskState.REMOVE) for task in slots.pop(str(slot.number)).tasks]))
@@ -84,7 +88,7 @@ def _plan_replicated(
     missing = total - len(slots) if may_begin else 0
     remaining = missing
     if job is not None:
-        active = sum(not _at_rest(context, slot) for slot in slots.values())
+        active = sum(not _is_at_rest(context, slot) for slot in slots.values())
         remaining = (job.max_concurrent or 0) - busy.total() - active
     free = (number for number in count(1) if str(number) not in slots)
     for _, number in zip(range(missing), free, strict=False):
@@ -96,7 +100,7 @@ def _plan_replicated(
     return missing > 0
 
 
-def _size(service: Service) -> int:
+def _run_size(service: Service) -> int:
     """The number of slots in a run of a replicated service."""
     job = service.spec.mode.replicated_job
     if job is not None:
@@ -104,21 +108,21 @@ def _size(service: Service) -> int:
     return service.schedule.run.tasks if service.schedule is not None and service.schedule.run is not None else 0
 
 
-def _key(task: Task) -> str:
+def _slot_key(task: Task) -> str:
     return str(task.slot or task.node_id)
 
 
-def _ended(task: Task) -> bool:
+def _has_ended(task: Task) -> bool:
     return task.status.state.terminal
 
 
-def _over(context: Context, task: Task) -> SlotPlan:
+def _retire_earlier_task(context: Context, task: Task) -> SlotPlan:
     """A task of an earlier run. As with dockerd, an ended task of a replicated job stays in the history of its
     slot, and all others go. With a cron schedule all stay: users look for runs that were replaced."""
     service = context.service
     scheduled = service.schedule is not None
-    remembered = task.node_id in context.nodes and scheduled if not task.slot else task.slot <= _size(service)
-    if remembered and _ended(task) and service.job is not None:
+    remembered = task.node_id in context.nodes and scheduled if not task.slot else task.slot <= _run_size(service)
+    if remembered and _has_ended(task) and service.job is not None:
         return SlotPlan()
     desired = TaskState.SHUTDOWN if remembered and scheduled else TaskState.REMOVE
     return SlotPlan([end(task, desired)] if task.desired_state < desired else [])
@@ -128,37 +132,37 @@ def _plan(context: Context, slot: Slot, *, may_create: bool = True) -> SlotPlan:
     """A task that has no node yet follows the service. All others keep their spec until the next run."""
     if (cancelled := plan_cancellation(context, slot)) is not None:
         return cancelled
-    if _done(slot):
-        ending = slot.live if context.service.job is None else [task for task in slot.live if not _ended(task)]
+    if _is_done(slot):
+        ending = slot.live if context.service.job is None else [task for task in slot.live if not _has_ended(task)]
         return SlotPlan([end(task) for task in ending])
     task = slot.wanted
-    if task is not None and task.status.state < TaskState.ASSIGNED and _excluded(context, slot):
+    if task is not None and task.status.state < TaskState.ASSIGNED and _is_excluded(context, slot):
         return SlotPlan([end(task, TaskState.REMOVE)])
     pending = task is not None and task.status.state < TaskState.ASSIGNED and may_create
     return plan_with_evictions(context, slot, Budget(), may_update=pending, may_create=may_create)
 
 
-def _excluded(context: Context, slot: Slot) -> bool:
+def _is_excluded(context: Context, slot: Slot) -> bool:
     """Whether the slot's node cannot take a task now. The slot is created again when it can."""
     return bool(slot.node_id) and not takes_each(context.service, context.nodes.get(slot.node_id))
 
 
-def _at_rest(context: Context, slot: Slot) -> bool:
+def _is_at_rest(context: Context, slot: Slot) -> bool:
     """Whether the run does not wait for the slot: it is done, was given up, or depends on a node that is away."""
     task = slot.wanted
-    if _done(slot):
+    if _is_done(slot):
         return True
     if task is None:
-        return settled(slot) or _excluded(context, slot)
+        return is_settled(slot) or _is_excluded(context, slot)
     down = eviction_cause(task, context.nodes) is EvictionCause.NODE_DOWN
     return down and task.status.state is TaskState.RUNNING and (bool(slot.node_id) or runs_once(task))
 
 
-def _done(slot: Slot) -> bool:
+def _is_done(slot: Slot) -> bool:
     return slot.newest is not None and slot.newest.status.state is TaskState.COMPLETE
 
 
 def _end_of(slots: Iterable[Slot], started_at: int, now: int) -> int:
     """When the last task ended, which a node may report much later."""
     last = [slot.newest for slot in slots if slot.newest is not None]
-    return min(now, max([started_at, *(task.status.timestamp if _ended(task) else now for task in last)]))
+    return min(now, max([started_at, *(task.status.timestamp if _has_ended(task) else now for task in last)]))

@@ -15,7 +15,7 @@ from base.ids import swarm_id
 from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
-from manager.spec.updatestatus import starts_first, under_way
+from manager.spec.updatestatus import is_under_way, starts_first
 from manager.startup.order import explain_wait_of_next_task
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
@@ -56,10 +56,10 @@ class Orchestrator:
     async def reconcile(self) -> None:
         """Plan and commit until no service is dirty."""
         while self._dirty:
-            await self._store.update(Component.ORCHESTRATOR, self._step)
+            await self._store.update(Component.ORCHESTRATOR, self._reconcile_batch)
             await self._throttle.rest()
 
-    def _step(self, batch: Batch) -> None:
+    def _reconcile_batch(self, batch: Batch) -> None:
         """As many services as fit into a transaction. A service too large for this transaction stays dirty and is
         planned again."""
         with self._throttle.work():
@@ -69,7 +69,7 @@ class Orchestrator:
             self._nodes = nodes
             while self._dirty and not batch.full:
                 service_id = self._dirty.pop()
-                with batch.isolated(service_id) as outcome:
+                with batch.isolate_errors(service_id) as outcome:
                     self._put(service_id, self._plan(service_id, batch, nodes), batch)
                 if outcome.failed:
                     self._dirty.discard(service_id)
@@ -122,9 +122,9 @@ class Orchestrator:
             self._dirty.add(change.id)
         elif change.table == "tasks":
             task = change.new or change.old
-            if task.service_id and (task_matters(change) or self._updating(task.service_id)):
+            if task.service_id and (is_relevant_task_change(change) or self._is_updating(task.service_id)):
                 self._dirty.add(task.service_id)
-        elif node_matters(change):
+        elif is_relevant_node_change(change):
             self._mark_node(change.id)
 
     def _mark_node(self, node_id: str) -> None:
@@ -133,14 +133,14 @@ class Orchestrator:
         self._dirty.update(task.service_id for task in view.tasks_on_node(node_id) if task.service_id)
         self._dirty.update(service.id for service in view.all(Service) if service.spec.mode.on_each_node)
 
-    def _updating(self, service_id: str) -> bool:
+    def _is_updating(self, service_id: str) -> bool:
         """Whether an update waits for the progress of the service's tasks, or an old task for its successor."""
         if service_id in self._following:
             return True
         service = self._store.view().get(Service, service_id)
         if service is None or service.update_status is None:
             return False
-        return under_way(service) or starts_first(service)
+        return is_under_way(service) or starts_first(service)
 
     def _mark_due(self) -> None:
         now = self._store.clock.now_ns()
@@ -152,7 +152,7 @@ class Orchestrator:
         return max(min(self._wake_at.values()) - self._store.clock.now_ns(), 0) / NS
 
 
-def task_matters(change: Change) -> bool:
+def is_relevant_task_change(change: Change) -> bool:
     """Whether a task's change can change the plan of its service. The normal progress of a healthy task can't."""
     old: Task | None = change.old
     new: Task | None = change.new
@@ -161,7 +161,7 @@ def task_matters(change: Change) -> bool:
     return new.status.state.terminal or old.node_id != new.node_id or old.eviction != new.eviction
 
 
-def node_matters(change: Change) -> bool:
+def is_relevant_node_change(change: Change) -> bool:
     """Whether a node's change can move tasks: the node came, went, or differs for the planners."""
     old, new = change.old, change.new
     if old is None or new is None:

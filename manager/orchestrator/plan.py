@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
@@ -33,9 +33,9 @@ from manager.orchestrator.slots import (
     Slot,
     SlotPlan,
     end,
-    fits,
     is_dirty,
-    shut_out,
+    is_node_excluded,
+    may_stay_on_node,
     slots_of,
     takes_each,
 )
@@ -88,7 +88,7 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored, nodes = context.service, context.nodes.values()
     with_homes = homes.recorded(stored, tasks, context.now, nodes)
-    with_records = served.recorded(hostnames.recorded(with_homes, tasks), tasks)
+    with_records = served.record_served_version(hostnames.recorded(with_homes, tasks), tasks)
     context = replace(context, service=record_served(with_records, tasks, context.now))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
@@ -99,9 +99,9 @@ def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[in
     if puts or service.spec is not stored.spec:
         service = homes.recorded(service, after, context.now, nodes)
     plan.service = None if service is stored or service == stored else service
-    if context.start_wait and (updatestatus.under_way(service) or _awaits_successor(after)):
+    if context.start_wait and (updatestatus.is_under_way(service) or _awaits_successor(after)):
         plan.wake(context.now + START_WAIT_POLL_NS)
-    if updatestatus.under_way(service) and any(awaits_first_port(service, task) for task in after):
+    if updatestatus.is_under_way(service) and any(awaits_first_port(service, task) for task in after):
         plan.wake(context.now + FIRST_PORT_POLL_NS)
     plan.follows_progress = homes.is_tracked(service) or _awaits_successor(after)
     return plan
@@ -116,17 +116,17 @@ def _awaits_successor(tasks: Sequence[Task]) -> bool:
 def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     plan, orphans = ServicePlan(), dict[str, Task]()
     for task in tasks:
-        if (when := _orphaned_at(task, context.nodes)) is not None and when > context.now:
+        if (when := _orphan_time_of(task, context.nodes)) is not None and when > context.now:
             plan.wake(when)
         elif when is not None:
-            orphans[task.id] = _orphan(task, context.now)
+            orphans[task.id] = _mark_orphaned(task, context.now)
             plan.groups.append([orphans[task.id]])
     present = [orphans.get(task.id, task) for task in tasks]
     if context.service.job is not None or runs.has_runs(context.service):
         _plan_run(context, present, plan)
         return plan
     if canary.promoted_spec(context.service) is None:
-        present = [_placed(context, task, plan) for task in present]
+        present = [_adopt_new_placement(context, task, plan) for task in present]
     slots = slots_of(present)
     if context.service.spec.mode.global_ is not None:
         _plan_global(context, slots, plan)
@@ -145,7 +145,7 @@ def _plan_run(context: Context, tasks: Sequence[Task], plan: ServicePlan) -> Non
         plan.service = replace(context.service, schedule=replace(status, run=run))
 
 
-def _placed(context: Context, task: Task, plan: ServicePlan) -> Task:
+def _adopt_new_placement(context: Context, task: Task, plan: ServicePlan) -> Task:
     """The task with the service's present spec, if only the placement differs and the node meets it: no such task is
     replaced."""
     service = context.service
@@ -155,7 +155,9 @@ def _placed(context: Context, task: Task, plan: ServicePlan) -> Task:
     if same or task.desired_state > TaskState.RUNNING or node is None:
         return task
     placed = msgspec.structs.replace(task, spec=msgspec.structs.replace(task.spec, placement=placement))
-    if is_dirty(placed, service) or not (fits(placed, context.nodes) and meets(node, placed.spec)):
+    if is_dirty(placed, service) or not (
+        may_stay_on_node(placed, context.nodes) and meets_placement(node, placed.spec)
+    ):
         return task
     placed = msgspec.structs.replace(placed, spec_version=service.spec_version)
     plan.groups.append([placed])
@@ -180,7 +182,7 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
     targets = targets_of(replace(context, first_slot=first_slot), wanted)
     update = plan_update(targets, present)
     if not update.roll_back:
-        targets, budget = _under(targets, update), budget_of(context, present, update.may_update)
+        targets, budget = _with_update_status(targets, update), budget_of(context, present, update.may_update)
         member_budget = MemberBudget(context, present)
         for key, slot in wanted.items():
             slot_plan = plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update)
@@ -200,16 +202,16 @@ def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) ->
     _finish(context.service, plan, update)
     if update.roll_back:
         return
-    targets, budget = _under(targets, update), budget_of(context, slots, update.may_update)
+    targets, budget = _with_update_status(targets, update), budget_of(context, slots, update.may_update)
     for key, slot in everywhere.items():
-        if shut_out(targets.of(key), slot):
+        if is_node_excluded(targets.of(key), slot):
             plan.groups.append([end(task) for task in slot.live])
         else:
             may_update, may_create = key in update.may_update, key in taking
             plan.add(plan_with_evictions(targets.of(key), slot, budget, may_update=may_update, may_create=may_create))
 
 
-def _under(targets: Targets, update: UpdatePlan) -> Targets:
+def _with_update_status(targets: Targets, update: UpdatePlan) -> Targets:
     """The contexts for the slots, with the update's new status. After a pause no new task may replace an old one."""
 
     def under(context: Context) -> Context:
@@ -225,7 +227,7 @@ def _finish(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
         plan.service = replace(service, update_status=update.status)
         if update.roll_back:
             spec = revisions.spec_after_failure(service)
-            status = canary.ended(service) or canary.initial(spec)
+            status = canary.status_after_end(service) or canary.initial_status(spec)
             plan.service = replace(plan.service, spec=spec, previous_spec=None, canary=status)
 
 
@@ -234,17 +236,17 @@ def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:
     if volume_policy(context.service.spec.labels):
         numbers = homes.removal_order(context.service, (slot.number for slot in slots.values()))
         return [slots[str(number)] for number in numbers]
-    return sorted(_expendable(list(slots.values())), key=lambda slot: holds_canary(context, slot))
+    return sorted(_sort_for_removal(list(slots.values())), key=lambda slot: holds_canary(context, slot))
 
 
-def _expendable(slots: list[Slot]) -> list[Slot]:
+def _sort_for_removal(slots: list[Slot]) -> list[Slot]:
     """In the order of removal: first slots without a running task, then slots on the fullest nodes, then the highest
     number."""
-    order = sorted((slot for slot in slots if not _runs(slot)), key=lambda slot: -slot.number)
+    order = sorted((slot for slot in slots if not _is_running(slot)), key=lambda slot: -slot.number)
     by_node: dict[str, list[Slot]] = {}
     for slot in sorted(slots, key=lambda slot: slot.number):
-        if _runs(slot):
-            by_node.setdefault(_node(slot), []).append(slot)
+        if _is_running(slot):
+            by_node.setdefault(_node_of(slot), []).append(slot)
     # An entry for each node: its number of slots and their highest number. The number falls with each taken slot.
     heap = [(-len(held), -held[-1].number, node_id) for node_id, held in by_node.items()]
     heapq.heapify(heap)
@@ -259,27 +261,27 @@ def _expendable(slots: list[Slot]) -> list[Slot]:
     return order
 
 
-def _runs(slot: Slot) -> bool:
+def _is_running(slot: Slot) -> bool:
     task = slot.wanted
     return task is not None and task.status.state is TaskState.RUNNING and not task.unreachable
 
 
-def _node(slot: Slot) -> str:
+def _node_of(slot: Slot) -> str:
     return slot.wanted.node_id if slot.wanted is not None else ""
 
 
-def _orphaned_at(task: Task, nodes: Mapping[str, Node]) -> int | None:
+def _orphan_time_of(task: Task, nodes: Mapping[str, Node]) -> int | None:
     """The time from which nobody is expected to report on a task again, ns: at once if its node has left the swarm, and
     a day after the last word of a node that is down. None: somebody will."""
     if not TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
         return None
     node = nodes.get(task.node_id)
     if node is None:
-        return fencing.fenced_at(task, None) if is_exclusive(task.labels) else 0
+        return fencing.fence_time_of(task, None) if is_exclusive(task.labels) else 0
     return node.meta.updated_at + DOWN_FOR_GOOD_NS if node.status.state is NodeState.DOWN else None
 
 
-def _orphan(task: Task, now: int) -> Task:
+def _mark_orphaned(task: Task, now: int) -> Task:
     status = msgspec.structs.replace(
         task.status, state=TaskState.ORPHANED, timestamp=now, message="node left the swarm"
     )

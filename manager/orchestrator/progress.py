@@ -20,7 +20,7 @@ class Progress(msgspec.Struct, frozen=True):
     of: int
 
 
-def progress(service: Service, tasks: Sequence[Task]) -> Progress | None:
+def measure_progress(service: Service, tasks: Sequence[Task]) -> Progress | None:
     """None unless an update or a rollback is under way, or paused.
 
     A service may have very many tasks, so specs are compared once for each version.

@@ -29,13 +29,13 @@ def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list
             larger number.
     """
     ordered = sorted(tasks, key=lambda task: (task.meta.created_at, task.id))
-    removable = [task for task in ordered if task.desired_state is TaskState.REMOVE and _over(task, nodes)]
+    removable = [task for task in ordered if task.desired_state is TaskState.REMOVE and _is_over(task, nodes)]
     rest = [task for task in ordered if task.desired_state is not TaskState.REMOVE]
     if not rest:
         return removable
     live = any(task.desired_state <= TaskState.RUNNING for task in rest)
     others = rest if live else rest[:-1]
-    never_ran = [task for task in others if task.desired_state is TaskState.SHUTDOWN and _unassigned(task)]
+    never_ran = [task for task in others if task.desired_state is TaskState.SHUTDOWN and _is_unassigned(task)]
     rest = [task for task in rest if task not in never_ran]
     attempts = attempts_to_remember(rest[-1])
     run = rest[-1].job_iteration
@@ -46,7 +46,7 @@ def reap(tasks: Sequence[Task], nodes: Mapping[str, Node], history: int) -> list
     oldest = [task for task in rest if task not in evidence][:surplus]
     # A completed task of a job stays wanted, also after the job's next run has begun.
     past = [task for task in oldest if task.desired_state is TaskState.SHUTDOWN or task.job_iteration != run]
-    return removable + never_ran + [task for task in past if _over(task, nodes)]
+    return removable + never_ran + [task for task in past if _is_over(task, nodes)]
 
 
 def _first_failures(ordered: Sequence[Task]) -> list[Task]:
@@ -60,12 +60,12 @@ def _first_failures(ordered: Sequence[Task]) -> list[Task]:
     return []
 
 
-def _unassigned(task: Task) -> bool:
+def _is_unassigned(task: Task) -> bool:
     return task.status.state < TaskState.ASSIGNED
 
 
-def _over(task: Task, nodes: Mapping[str, Node]) -> bool:
-    return task.status.state.terminal or _unassigned(task) or task.node_id not in nodes
+def _is_over(task: Task, nodes: Mapping[str, Node]) -> bool:
+    return task.status.state.terminal or _is_unassigned(task) or task.node_id not in nodes
 
 
 class Reaper:
@@ -88,32 +88,34 @@ class Reaper:
                     self.mark(self._store.view().all(Task))
                 nodes = {node.id: node for node in self._store.view().all(Node)}
                 changed = [change for change in batch.changes if change.table == "tasks" and change.new]
-                self.mark([change.new for change in changed if _over(change.new, nodes)])
+                self.mark([change.new for change in changed if _is_over(change.new, nodes)])
                 # A new task makes its slot's history longer, also where nothing else ends: its predecessor has failed.
-                self._slots.update(_slot(change.new) for change in changed if not change.old and change.new.service_id)
+                self._slots.update(
+                    _slot_key(change.new) for change in changed if not change.old and change.new.service_id
+                )
                 if self._slots:
                     await asyncio.sleep(LINGER_S)
 
     async def sweep(self) -> None:
         """Reap every changed slot."""
         while self._slots:
-            await self._store.update(Component.REAPER, self._step)
+            await self._store.update(Component.REAPER, self._reap_batch)
 
-    def _step(self, batch: Batch) -> None:
+    def _reap_batch(self, batch: Batch) -> None:
         nodes = {node.id: node for node in batch.view.all(Node)}
         history = history_limit(batch.view.cluster())
         while self._slots and not batch.full:
             service_id, slot, node_id = self._slots.pop()
-            with batch.isolated(service_id):
+            with batch.isolate_errors(service_id):
                 for task in reap(batch.view.tasks_of_slot(service_id, slot, node_id), nodes, history):
                     batch.delete(task)
 
     def mark(self, tasks: Sequence[Task]) -> None:
         ended = (task for task in tasks if task.desired_state > TaskState.RUNNING or task.job_iteration is not None)
-        self._slots.update(_slot(task) for task in ended if task.service_id)
+        self._slots.update(_slot_key(task) for task in ended if task.service_id)
 
 
-def _slot(task: Task) -> tuple[str, int, str]:
+def _slot_key(task: Task) -> tuple[str, int, str]:
     return task.service_id, task.slot, "" if task.slot else task.node_id
 
 

@@ -50,22 +50,22 @@ class Rebalancer:
 
     async def step(self) -> int | None:
         """Make a move, if any is due. Returns the time of the next look, ns; None: after the next change."""
-        return await self._store.update(Component.ORCHESTRATOR, _step)
+        return await self._store.update(Component.ORCHESTRATOR, _start_due_moves)
 
 
-def _step(batch: Batch) -> int | None:
+def _start_due_moves(batch: Batch) -> int | None:
     view = batch.view
     budgets = budgets_of(view.all(Service), view.cluster())
     if not budgets:
         return None
     wake_at = batch.now + int(LOOK_AGAIN_S * NS)
     tasks = view.all(Task)
-    if balance.moving(tasks):
+    if balance.is_moving(tasks):
         return wake_at
     nodes = {node.id: node for node in view.all(Node)}
     for service, moves_a_minute in budgets:
-        with batch.isolated(service.id):
-            due = balance.allowed_at(view.tasks_of_service(service.id), moves_a_minute, batch.now)
+        with batch.isolate_errors(service.id):
+            due = balance.next_allowed_time(view.tasks_of_service(service.id), moves_a_minute, batch.now)
             if due > batch.now:
                 wake_at = min(wake_at, due)
             elif (move := balance.next_move(service, tasks, nodes, batch.now)) is not None:
@@ -90,7 +90,7 @@ def budgets_of(services: Sequence[Service], cluster: Cluster | None) -> list[tup
     """The services with a budget, each with its moves a minute."""
     if cluster is None or REBALANCE not in cluster.spec.labels:
         services = [service for service in services if REBALANCE in service.spec.labels]
-    return [(service, count) for service in services if (count := balance.budget(service, cluster))]
+    return [(service, count) for service in services if (count := balance.moves_per_minute(service, cluster))]
 
 
 class Preview(msgspec.Struct, frozen=True):
@@ -103,18 +103,18 @@ class Preview(msgspec.Struct, frozen=True):
     """The reason for a delay of the next move; empty without a delay, or with a budget of 0."""
 
 
-def preview(view: View, now: int) -> list[Preview]:
+def preview_moves(view: View, now: int) -> list[Preview]:
     """All helpful moves of all services, also without a budget, or the reason against moves now. Even services are left
     out."""
     cluster, tasks = view.cluster(), list[Task](view.all(Task))
     nodes = {node.id: node for node in view.all(Node)}
     found: list[Preview] = []
     for service in view.all(Service):
-        hindrance = balance.hindrance(service, tasks, nodes, now)
-        moves, after = balance.all_moves(service, tasks, nodes, now)
-        budget = balance.budget(service, cluster)
+        hindrance = balance.why_blocked(service, tasks, nodes, now)
+        moves, after = balance.plan_all_moves(service, tasks, nodes, now)
+        budget = balance.moves_per_minute(service, cluster)
         if moves and budget:
-            due = balance.allowed_at(view.tasks_of_service(service.id), budget, now)
+            due = balance.next_allowed_time(view.tasks_of_service(service.id), budget, now)
             hindrance = f"the rate limit allows the next move in {(due - now) // NS + 1} s" if due > now else ""
         if moves or hindrance:
             found.append(Preview(service, budget, moves, hindrance))

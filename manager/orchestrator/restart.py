@@ -16,7 +16,7 @@ from api.types.objects import REPORT_NS, Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from base.clock import NS
 from manager.cron.schedule import is_labelled
-from manager.fencing import fenced_at
+from manager.fencing import fence_time_of
 from manager.labels.stopdelay import stop_delay_ns
 from manager.spec.runtime import has_worked
 from manager.spec.specequal import specs_equal
@@ -38,7 +38,7 @@ def runs_once(task: Task) -> bool:
     return policy_of(task).condition == "none" and task.job_iteration is None
 
 
-def lost_with_node(task: Task) -> bool:
+def was_lost_with_node(task: Task) -> bool:
     """Whether the task ended because its host did. That says nothing about its spec. A host that shuts down sends its
     containers a signal, so any exit while the node was down counts."""
     if task.status.state not in SELF_ENDED:
@@ -58,11 +58,11 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
     if policy.condition == "none":
         return False
     completed = task.status.state is TaskState.COMPLETE
-    if lost_with_node(task) and not (completed and is_labelled(task.labels)):
+    if was_lost_with_node(task) and not (completed and is_labelled(task.labels)):
         return True
     if policy.condition == "on-failure" and completed:
         return False
-    if not policy.max_attempts or _found_no_space(task):
+    if not policy.max_attempts or _failed_on_full_disk(task):
         return True
     window = policy.window or 0
     attempts = [
@@ -71,14 +71,14 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
         if other.id != task.id
         and other.spec_version == task.spec_version
         and other.status.state in SELF_ENDED
-        and not lost_with_node(other)
-        and not _found_no_space(other)
+        and not was_lost_with_node(other)
+        and not _failed_on_full_disk(other)
         and (not window or task.status.timestamp - other.status.timestamp < window)
     ]
     return len(attempts) < policy.max_attempts
 
 
-def _found_no_space(task: Task) -> bool:
+def _failed_on_full_disk(task: Task) -> bool:
     """Its program never started, because another task may have filled the disk. That is no attempt of its own."""
     return task.status.state is TaskState.REJECTED and failure_of(task.status.err) is Failure.NO_SPACE
 
@@ -88,7 +88,7 @@ def attempts_to_remember(task: Task) -> int:
     return (policy_of(task).max_attempts or 0) + 1
 
 
-def stopped(task: Task, nodes: Mapping[str, Node]) -> bool:
+def has_stopped(task: Task, nodes: Mapping[str, Node]) -> bool:
     """Whether nothing of the task runs any more, as far as known: a dead node's tasks count as gone."""
     if task.status.state.terminal or task.status.state < TaskState.ASSIGNED:
         return True
@@ -104,17 +104,19 @@ def _may_share_data(task: Task, other: Task) -> bool:
     return shared_mount(mounts, other.spec.container_spec.mounts) is not None
 
 
-def _fence(task: Task, nodes: Mapping[str, Node]) -> int | None:
-    """As `fenced_at`. The task of a removed node is orphaned at that time, which releases its successor."""
+def _find_fence_time(task: Task, nodes: Mapping[str, Node]) -> int | None:
+    """As `fence_time_of`. The task of a removed node is orphaned at that time, which releases its successor."""
     node = nodes.get(task.node_id)
-    when = fenced_at(task, node)
+    when = fence_time_of(task, node)
     return None if when and node is None else when
 
 
 def release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) -> int | None:
     """The earliest start of a task held at READY, in ns, if no earlier task stops until then; 0: at once. None: only
     after the stop of an earlier task, which has ports or resources of the same node, or may write to the same data."""
-    fences = [_fence(other, nodes) for other in before if is_exclusive(task.labels) or is_exclusive(other.labels)]
+    fences = [
+        _find_fence_time(other, nodes) for other in before if is_exclusive(task.labels) or is_exclusive(other.labels)
+    ]
     times = [_release_time(task, before, nodes), *fences]
     return None if None in times else max(time or 0 for time in times)
 
@@ -128,7 +130,7 @@ def _is_restart(task: Task, last: Task) -> bool:
 
 
 def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) -> int | None:
-    stopping = [other for other in before if not stopped(other, nodes)]
+    stopping = [other for other in before if not has_stopped(other, nodes)]
     if (task.host_ports or task.generic_resources) and any(other.node_id == task.node_id for other in stopping):
         return None
     if any(_may_share_data(task, other) for other in stopping):
@@ -138,7 +140,7 @@ def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node])
     if not before:
         return 0
     last = before[-1]
-    if last.status.state not in SELF_ENDED or lost_with_node(last):
+    if last.status.state not in SELF_ENDED or was_lost_with_node(last):
         return 0
     delay = policy_of(task).delay
     if delay is not None and _is_restart(task, last):

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from api.rules import httplabels
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.types.labels import PORT_CHECK
 from api.types.lease import is_exclusive
 from api.types.objects import (
@@ -36,7 +36,14 @@ from api.types.volumelocations import LOCATION_LABEL
 from base.clock import NS
 from manager.data import homes, hostnames
 from manager.labels.definitions import stays_with_data
-from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, release_time, runs_once, should_restart
+from manager.orchestrator.restart import (
+    FAILURES,
+    SELF_ENDED,
+    release_time,
+    runs_once,
+    should_restart,
+    was_lost_with_node,
+)
 from manager.spec import served
 from manager.spec.logins import login_for
 from manager.spec.specequal import specs_equal
@@ -95,7 +102,7 @@ class Slot(msgspec.Struct, frozen=True):
     def newest(self) -> Task | None:
         return self.tasks[-1] if self.tasks else None
 
-    def without(self, task: Task | None) -> Slot:
+    def without_task(self, task: Task | None) -> Slot:
         """The slot without this task."""
         return self if task is None else Slot(self.number, self.node_id, [each for each in self.tasks if each != task])
 
@@ -122,7 +129,7 @@ def is_dirty(task: Task, service: Service) -> bool:
     if task.endpoint is None:
         return False
     if task.desired_state > TaskState.RUNNING:
-        return not (service.spec.endpoint_spec or EndpointSpec()).granted_by(task.endpoint.ports)
+        return not (service.spec.endpoint_spec or EndpointSpec()).is_granted_by(task.endpoint.ports)
     if httplabels.replaces_task(task.labels, service.spec):
         return True
     return set(task.host_ports) != set(service.spec.host_ports) or _misses_a_network(task, service)
@@ -138,14 +145,14 @@ def _misses_a_network(task: Task, service: Service) -> bool:
     return task.desired_state <= TaskState.RUNNING and any(vip.network_id not in network_ids for vip in addresses)
 
 
-def standing(context: Context, slot: Slot) -> Task | None:
+def find_current_task(context: Context, slot: Slot) -> Task | None:
     """The task that stands for the slot: the newest wanted task, or an older running task that needs no successor. Such
     a task has the present spec already (after a rollback), or the update has paused."""
     live = slot.live
     if len(live) < 2:
         return slot.wanted
     running = [task for task in live if _runs_well(context, task)]
-    if running and _paused(context.service):
+    if running and _is_update_paused(context.service):
         return running[0]
     present = [task for task in running if not is_dirty(task, context.service)]
     return present[-1] if present else live[-1]
@@ -155,10 +162,10 @@ def is_outdated(context: Context, slot: Slot) -> bool:
     """Whether the slot has had no task of the present spec yet. With `start-first`, an update tries each slot once: the
     old task may run on after the new task has failed."""
     service, newest = context.service, slot.newest
-    task = standing(context, slot) or newest
+    task = find_current_task(context, slot) or newest
     if task is None or newest is None:
         return False
-    over = task.status.state.terminal and settled(slot)
+    over = task.status.state.terminal and is_settled(slot)
     if not is_dirty(end(task) if over else task, service):
         return False
     status = service.update_status
@@ -170,40 +177,40 @@ def is_outdated(context: Context, slot: Slot) -> bool:
 
 
 def _runs_well(context: Context, task: Task) -> bool:
-    return task.status.state is task.desired_state is TaskState.RUNNING and fits(task, context.nodes)
+    return task.status.state is task.desired_state is TaskState.RUNNING and may_stay_on_node(task, context.nodes)
 
 
-def _paused(service: Service) -> bool:
+def _is_update_paused(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state in PAUSES
 
 
-def fits(task: Task, nodes: Mapping[str, Node]) -> bool:
+def may_stay_on_node(task: Task, nodes: Mapping[str, Node]) -> bool:
     """Whether a task may stay on its node: the node exists, is up, not drained, and meets the constraints. Those don't
     count while the node is paused: its user is at work there."""
     node = nodes.get(task.node_id)
-    return not task.node_id or (node is not None and _takes_part(node) and not _misplaced(task, node))
+    return not task.node_id or (node is not None and _takes_part(node) and not _is_misplaced(task, node))
 
 
 def _takes_part(node: Node) -> bool:
     return node.status.state is not NodeState.DOWN and node.spec.availability != "drain"
 
 
-def _misplaced(task: Task, node: Node) -> bool:
-    return node.spec.availability != "pause" and not meets(node, task.spec)
+def _is_misplaced(task: Task, node: Node) -> bool:
+    return node.spec.availability != "pause" and not meets_placement(node, task.spec)
 
 
 def takes_each(service: Service, node: Node | None) -> bool:
     """Whether a node gets a task of a global service."""
     if node is None or node.status.state is not NodeState.READY or node.spec.availability != "active":
         return False
-    return meets(node, service.spec.task_template)
+    return meets_placement(node, service.spec.task_template)
 
 
-def shut_out(context: Context, slot: Slot) -> bool:
+def is_node_excluded(context: Context, slot: Slot) -> bool:
     """Whether a global service has got a placement that excludes the slot's node. No update comes to such a slot."""
     node, spec = context.nodes.get(slot.node_id), context.service.spec.task_template
     moved = any(task.spec.placement != spec.placement for task in slot.live)
-    return moved and node is not None and not meets(node, spec)
+    return moved and node is not None and not meets_placement(node, spec)
 
 
 def end(task: Task, desired: TaskState = TaskState.SHUTDOWN) -> Task:
@@ -220,10 +227,10 @@ def eviction_cause(task: Task, nodes: Mapping[str, Node]) -> EvictionCause | Non
         return EvictionCause.NODE_DOWN
     if node.spec.availability == "drain":
         return EvictionCause.DRAIN
-    return EvictionCause.CONSTRAINT if _misplaced(task, node) else None
+    return EvictionCause.CONSTRAINT if _is_misplaced(task, node) else None
 
 
-def given_up(context: Context, task: Task) -> Task:
+def give_up_task(context: Context, task: Task) -> Task:
     """The task, no longer wanted. It records that its node is down, or no longer meets the constraints."""
     cause = eviction_cause(task, context.nodes)
     if cause is EvictionCause.CONSTRAINT:
@@ -236,7 +243,7 @@ def given_up(context: Context, task: Task) -> Task:
 def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -> Task:
     """A task of the service's present spec. It may run at once if no delay is due, and nothing of the slot runs but
     `serving`."""
-    service, slot = context.service, whole_slot.without(serving)
+    service, slot = context.service, whole_slot.without_task(serving)
     task = Task(
         id=context.new_id(),
         service_id=service.id,
@@ -249,15 +256,15 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         job_iteration=service.job.iteration if service.job is not None else None,
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=login_for(service, service.spec.task_template),
-        home=_home(service, slot, context.nodes.values()),
+        home=_find_home_node(service, slot, context.nodes.values()),
         hostname=hostnames.of_next_task(service, slot.number, whole_slot.tasks),
         stop_first=service.job is None and not starts_first(service),
         requires_ports=served.is_unproven(service, whole_slot.tasks),
         awaited_ports=find_awaited_ports(context, serving) if starts_first(service) else [],
         replaces_running=_replaces_running(context, whole_slot),
     )
-    if slot.newest is not None and not _ended_with_host(context, slot.newest):
-        task = _after_crashes(_after_failures(task, slot.newest), slot.newest)
+    if slot.newest is not None and not _has_ended_with_host(context, slot.newest):
+        task = _inherit_crash_count(_inherit_failure_count(task, slot.newest), slot.newest)
     held = release_time(task, slot.tasks, context.nodes) != 0
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
 
@@ -287,7 +294,7 @@ def _replaces_running(context: Context, slot: Slot) -> bool:
     return is_inherited or has_running_task(context, slot)
 
 
-def _home(service: Service, slot: Slot, nodes: Iterable[Node]) -> str:
+def _find_home_node(service: Service, slot: Slot, nodes: Iterable[Node]) -> str:
     """The node to which the slot's next task returns; "" without that label, or before the first task has run."""
     last = slot.newest
     inherited = ""
@@ -296,7 +303,7 @@ def _home(service: Service, slot: Slot, nodes: Iterable[Node]) -> str:
     return homes.home_of(service, slot.number, inherited)
 
 
-def _away_from_home(context: Context, task: Task) -> bool:
+def _is_away_from_home(context: Context, task: Task) -> bool:
     """Whether a task that has not started got its node before `shoal.volumes=stay` applied to it."""
     if (
         not stays_with_data(context.service.spec.labels)
@@ -308,10 +315,10 @@ def _away_from_home(context: Context, task: Task) -> bool:
         return False
     # A deployment can send a task to the location of its data, if its constraints exclude its home.
     is_relocated = LOCATION_LABEL in task.labels and task.home == task.node_id
-    return not is_relocated or meets(context.nodes[home], task.spec)
+    return not is_relocated or meets_placement(context.nodes[home], task.spec)
 
 
-def _after_failures(task: Task, last: Task) -> Task:
+def _inherit_failure_count(task: Task, last: Task) -> Task:
     """The task with its predecessor's count of failures. A run of `STEADY_NS` or another spec ends the count."""
     if last.status.state not in SELF_ENDED or last.spec_version != task.spec_version:
         return task
@@ -322,13 +329,13 @@ def _after_failures(task: Task, last: Task) -> Task:
     return msgspec.structs.replace(task, failures=last.failures + 1, failing_since=since)
 
 
-def _ended_with_host(context: Context, task: Task) -> bool:
+def _has_ended_with_host(context: Context, task: Task) -> bool:
     """That is neither a failure of the service nor a crash."""
     node = context.nodes.get(task.node_id)
-    return lost_with_node(task) or (node is not None and 0 < task.status.timestamp <= node.away_until)
+    return was_lost_with_node(task) or (node is not None and 0 < task.status.timestamp <= node.away_until)
 
 
-def _after_crashes(task: Task, last: Task) -> Task:
+def _inherit_crash_count(task: Task, last: Task) -> Task:
     """The task with its predecessor's count of crashes."""
     if last.status.state not in FAILURES or not specs_equal(last.spec, task.spec):
         return task
@@ -346,27 +353,32 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
         may_create: false if the slot shall stay empty after its task's end (a node unfit for a global service).
     """
     plan = SlotPlan()
-    task, newest = standing(context, slot), slot.newest
+    task, newest = find_current_task(context, slot), slot.newest
     awaiting_image = _awaiting_image(context, slot, task)
-    serving = awaiting_image or _serving(context, slot, task, plan)
-    rest = slot.without(serving)
+    serving = awaiting_image or _find_serving_task(context, slot, task, plan)
+    rest = slot.without_task(serving)
     update = may_update and is_outdated(context, slot)
     replace = False
     if task is None:
-        replace = newest is None or not settled(slot) or update
+        replace = newest is None or not is_settled(slot) or update
     elif task.status.state.terminal:
-        if not update and not _due(context, rest, task, plan):
+        if not update and not _is_due(context, rest, task, plan):
             return plan
         replace = should_restart(task, slot.tasks)
         plan.puts.append(end(task))
-    elif not fits(task, context.nodes) or update or _away_from_home(context, task):
-        replace = update or not runs_once(task) or task.status.state < TaskState.ASSIGNED or fits(task, context.nodes)
+    elif not may_stay_on_node(task, context.nodes) or update or _is_away_from_home(context, task):
+        replace = (
+            update
+            or not runs_once(task)
+            or task.status.state < TaskState.ASSIGNED
+            or may_stay_on_node(task, context.nodes)
+        )
         if task is not serving:
-            plan.puts.append(given_up(context, task))
+            plan.puts.append(give_up_task(context, task))
     elif task.desired_state is TaskState.READY and not _follows_wanted_task(context, slot, task):
         _release(context, rest, task, plan)
     plan.puts.extend(
-        end(other) if other.status.state.terminal else given_up(context, other)
+        end(other) if other.status.state.terminal else give_up_task(context, other)
         for other in slot.tasks
         if other.desired_state <= TaskState.RUNNING and other is not task and other is not serving
     )
@@ -391,7 +403,7 @@ def _awaiting_image(context: Context, slot: Slot, task: Task | None) -> Task | N
     if task is None or not _fetches_first(service):
         return None
     old = next((other for other in slot.live if _runs_well(context, other)), None)
-    if old is None or runs_once(old) or _image(old.spec) == _image(service.spec.task_template):
+    if old is None or runs_once(old) or _image_of(old.spec) == _image_of(service.spec.task_template):
         return None
     if task is old or is_dirty(task, service):
         return old
@@ -406,7 +418,7 @@ def _awaiting_image(context: Context, slot: Slot, task: Task | None) -> Task | N
     return old
 
 
-def _image(template: TaskSpec) -> tuple[str, str]:
+def _image_of(template: TaskSpec) -> tuple[str, str]:
     return template.container_spec.image, template.pinned_image.id if template.pinned_image is not None else ""
 
 
@@ -415,7 +427,7 @@ def _follows_wanted_task(context: Context, slot: Slot, task: Task) -> bool:
     return _fetches_first(context.service) and any(other is not task for other in slot.live)
 
 
-def _serving(context: Context, slot: Slot, task: Task | None, plan: SlotPlan) -> Task | None:
+def _find_serving_task(context: Context, slot: Slot, task: Task | None, plan: SlotPlan) -> Task | None:
     """With `start-first`, the running task that may not stop yet: `task`, or an older task until `task` has run for
     some time. A broken version often runs for a moment before it fails."""
     if task is None or not starts_first(context.service):
@@ -445,7 +457,7 @@ def _keep_until_verdict(context: Context, slot: Slot, old: Task, new: Task, plan
     return True
 
 
-def settled(slot: Slot) -> bool:
+def is_settled(slot: Slot) -> bool:
     """Whether the slot's last task ended without an order, and the restart policy wants no successor; or a task that
     runs only once has ended in any way."""
     newest = slot.newest
@@ -457,11 +469,11 @@ def settled(slot: Slot) -> bool:
 
 
 def _release(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> None:
-    if _due(context, slot, task, plan):
+    if _is_due(context, slot, task, plan):
         plan.puts.append(end(task, TaskState.RUNNING))
 
 
-def _due(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> bool:
+def _is_due(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> bool:
     """Whether a task held at READY is due; otherwise the plan has the time of the next look.
 
     A held task that fails gets its successor only after the restart delay. Otherwise a task with a failing preparation

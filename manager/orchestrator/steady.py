@@ -17,9 +17,9 @@ from api.types.swarm import ServiceMode
 from manager import canary
 from manager.data import homes
 from manager.labels import availability
-from manager.orchestrator.slots import Context, fits, is_dirty
+from manager.orchestrator.slots import Context, is_dirty, may_stay_on_node
 from manager.spec.specequal import specs_equal
-from manager.spec.updatestatus import under_way
+from manager.spec.updatestatus import is_under_way
 
 
 class SteadySlots(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ def _has_independent_slots(service: Service) -> bool:
     spec = service.spec
     if spec.mode.replicated is None or service.job is not None or service.schedule is not None:
         return False
-    if under_way(service) or canary.promoted_spec(service) is not None:
+    if is_under_way(service) or canary.promoted_spec(service) is not None:
         return False
     return not homes.is_tracked(service) and not availability.min_available(spec.labels)
 
@@ -63,4 +63,4 @@ def _is_steady(context: Context, task: Task) -> bool:
         return False
     service = context.service
     present = specs_equal(task.spec, service.spec.task_template) and not is_dirty(task, service)
-    return present and fits(task, context.nodes)
+    return present and may_stay_on_node(task, context.nodes)

@@ -22,8 +22,16 @@ from manager import canary
 from manager.data.places import replicas_of
 from manager.labels.definitions import is_replicated
 from manager.orchestrator.canaries import Targets
-from manager.orchestrator.restart import SELF_ENDED, lost_with_node
-from manager.orchestrator.slots import Context, Slot, has_running_task, is_dirty, is_outdated, settled, standing
+from manager.orchestrator.restart import SELF_ENDED, was_lost_with_node
+from manager.orchestrator.slots import (
+    Context,
+    Slot,
+    find_current_task,
+    has_running_task,
+    is_dirty,
+    is_outdated,
+    is_settled,
+)
 from manager.spec import updatestatus
 from manager.startup.checks import awaits_first_port
 from manager.startup.serving import find_awaited_node, lacks_node
@@ -58,48 +66,52 @@ def plan_update(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
     if status is None:
         if not dirty:
             return UpdatePlan(frozenset(), None)
-        status = _begun(context)
-    config = updatestatus.rules(service)
+        status = _begin_update_status(context)
+    config = updatestatus.active_update_config(service)
     if config.failure_action != "continue":
-        ended = [(slot, task) for slot in slots.values() if (task := _ended(context, slot, status)) is not None]
-        failures = [task for slot, task in ended if _counts(context, task, config) and not _runs_once(slot, task)]
+        ended = [
+            (slot, task) for slot in slots.values() if (task := _find_failed_task(context, slot, status)) is not None
+        ]
+        failures = [
+            task for slot, task in ended if _counts_as_failure(context, task, config) and not _runs_once(slot, task)
+        ]
         changed = len(dirty) + sum(
-            any(_made_now(context, task, status) for task in slot.tasks) for slot in slots.values()
+            any(_was_made_by_update(context, task, status) for task in slot.tasks) for slot in slots.values()
         )
         if failures and len(failures) > config.max_failure_ratio * changed:
-            return _failure(context, failures[0], status, config)
+            return _plan_after_failure(context, failures[0], status, config)
     return _advance(targets, slots, dirty, status, config)
 
 
-def _begun(context: Context) -> UpdateStatus:
+def _begin_update_status(context: Context) -> UpdateStatus:
     return UpdateStatus(state=updatestatus.UPDATING, started_at=context.now, message=updatestatus.IN_PROGRESS)
 
 
 def _plan_canary(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
     """Before the promotion. The update only completes for a service that is too small to keep any old task."""
     context, status = targets.current, targets.current.service.update_status
-    dirty = [key for key, slot in slots.items() if _lags(targets, key, slot)]
+    dirty = [key for key, slot in slots.items() if _is_slot_outdated(targets, key, slot)]
     dirty.sort(key=targets.is_held)
     small = _is_small(context)
     if status is not None and status.state == updatestatus.COMPLETED and small and not dirty:
         return UpdatePlan(frozenset(), status)
     if status is None or status.state != updatestatus.UPDATING:
-        status = _begun(context)
-    config = updatestatus.rules(context.service)
+        status = _begin_update_status(context)
+    config = updatestatus.active_update_config(context.service)
     failed = (task for slot in slots.values() for task in slot.tasks if _fails_canary(context, task, status))
     if (task := next(failed, None)) is not None:
-        return _failure(context, task, status, canary.rules(config))
+        return _plan_after_failure(context, task, status, canary.canary_update_config(config))
     plan = _advance(targets, slots, dirty, status, config)
     if small and plan.status is not None and plan.status.state == updatestatus.COMPLETED:
         return plan
-    present = [standing(context, slot) for key, slot in slots.items() if not targets.is_held(key)]
+    present = [find_current_task(context, slot) for key, slot in slots.items() if not targets.is_held(key)]
     new = sum(task is not None and not is_dirty(task, context.service) for task in present)
     if new == len(targets.canaries) and not small:
-        status = msgspec.structs.replace(status, message=canary.waiting(new, len(slots)))
+        status = msgspec.structs.replace(status, message=canary.format_waiting_message(new, len(slots)))
     return UpdatePlan(plan.may_update, status, plan.wake_at)
 
 
-def _lags(targets: Targets, key: str, slot: Slot) -> bool:
+def _is_slot_outdated(targets: Targets, key: str, slot: Slot) -> bool:
     """Outside the canary only unpromoted tasks are replaced. New ports and networks wait for the promotion, and so does
     the rest of an earlier update, which may have been paused for a reason."""
     context = targets.of(key)
@@ -129,7 +141,7 @@ def _fails_canary(context: Context, task: Task, status: UpdateStatus) -> bool:
     return fresh and task.spec_version > state.after_version and canary.has_template(task, context.service)
 
 
-def _failure(context: Context, task: Task, status: UpdateStatus, config: UpdateConfig) -> UpdatePlan:
+def _plan_after_failure(context: Context, task: Task, status: UpdateStatus, config: UpdateConfig) -> UpdatePlan:
     why = f"due to failure or early termination of task {task.id}"
     if status.state == updatestatus.ROLLING_BACK:
         # In dockerd's words. Only a rollback that would have to be rolled back is called by its name.
@@ -167,7 +179,7 @@ def _advance(
             busy += 1
             wake_at = until if wake_at is None or (until is not None and until < wake_at) else wake_at
     back = status.state == updatestatus.ROLLING_BACK
-    is_starting = back and any(_will_start(standing(context, slot)) for slot in slots.values())
+    is_starting = back and any(_will_start(find_current_task(context, slot)) for slot in slots.values())
     if not dirty and not busy and not is_starting and not _is_untried(context, slots, status):
         done = UpdateStatus(
             state=updatestatus.ROLLED_BACK if back else updatestatus.COMPLETED,
@@ -179,7 +191,7 @@ def _advance(
         return UpdatePlan(frozenset(), done)
     remaining = max(config.parallelism - busy, 0) if config.parallelism else len(dirty)
     # An update may interrupt an earlier update. Slots that are starting serve nobody yet, so they are replaced first.
-    order = sorted(dirty, key=lambda key: not _starting(slots[key]))
+    order = sorted(dirty, key=lambda key: not _is_starting(slots[key]))
     if is_replicated(context.service.spec.labels):
         # A member that does not serve may always be stopped, and the update may be what repairs it.
         order.sort(key=lambda key: has_running_task(context, slots[key]))
@@ -189,7 +201,7 @@ def _advance(
 
 
 def _extra_watch_ns(context: Context, slot: Slot) -> int:
-    task = standing(context, slot)
+    task = find_current_task(context, slot)
     return 0 if task is None else updatestatus.extra_watch_ns(context.service, task)
 
 
@@ -206,7 +218,7 @@ def _is_untried(context: Context, slots: dict[str, Slot], status: UpdateStatus) 
     back when a node returns."""
     if status.state != updatestatus.UPDATING or not slots:
         return False
-    tasks = [(slot, standing(context, slot)) for slot in slots.values()]
+    tasks = [(slot, find_current_task(context, slot)) for slot in slots.values()]
     return all(task is not None and _is_missing_anyway(context, slot, task) for slot, task in tasks)
 
 
@@ -223,19 +235,19 @@ def _has_node(slot: Slot) -> bool:
     return slot.wanted is not None and slot.wanted.status.state >= TaskState.ASSIGNED
 
 
-def _starting(slot: Slot) -> bool:
+def _is_starting(slot: Slot) -> bool:
     task = slot.wanted
     return task is not None and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
 
 
 def _busy_until(context: Context, slot: Slot, status: UpdateStatus, delay: int) -> int | None:
     """The end of the slot's busy time, ns; 0: not busy. None: depends on its task's progress."""
-    ended = _ended(context, slot, status)
+    ended = _find_failed_task(context, slot, status)
     if ended is not None:
         return ended.status.timestamp + delay  # the slot had its turn; the restart policy goes on with it
-    task = standing(context, slot)
+    task = find_current_task(context, slot)
     if task is None:
-        return 0 if settled(slot) else None
+        return 0 if is_settled(slot) else None
     if is_dirty(task, context.service) or task.meta.created_at < status.started_at:
         return 0
     if _is_missing_anyway(context, slot, task):
@@ -253,13 +265,13 @@ def _is_missing_anyway(context: Context, slot: Slot, task: Task) -> bool:
     return not task.replaces_running or find_awaited_node(task, slot.tasks, context.nodes) is not None
 
 
-def _made_now(context: Context, task: Task, status: UpdateStatus) -> bool:
+def _was_made_by_update(context: Context, task: Task, status: UpdateStatus) -> bool:
     """Whether this update has made the task. The version alone does not tell: a client that only scales the service
     sends the same template in another form."""
     return task.meta.created_at >= status.started_at and canary.has_template(task, context.service)
 
 
-def _counts(context: Context, ended: Task, config: UpdateConfig) -> bool:
+def _counts_as_failure(context: Context, ended: Task, config: UpdateConfig) -> bool:
     """Whether a task's end speaks against the update: it came before the task ran, or while it was monitored."""
     status = ended.status
     watched_ns = config.monitor + updatestatus.extra_watch_ns(context.service, ended)
@@ -274,14 +286,16 @@ def _runs_once(slot: Slot, ended: Task) -> bool:
     return policy is not None and policy.condition in ("none", "on-failure") and states == [TaskState.COMPLETE] * 2
 
 
-def _ended(context: Context, slot: Slot, status: UpdateStatus) -> Task | None:
+def _find_failed_task(context: Context, slot: Slot, status: UpdateStatus) -> Task | None:
     """The slot's first task of the new spec that has failed since the update began."""
-    return next((task for task in slot.tasks if _has_failed(context, task) and _made_now(context, task, status)), None)
+    return next(
+        (task for task in slot.tasks if _has_failed(context, task) and _was_made_by_update(context, task, status)), None
+    )
 
 
 def _has_failed(context: Context, task: Task) -> bool:
     """Whether it has ended by itself, keeps refusing the connections of the HTTP proxy, or never opens a port."""
-    has_ended = task.status.state in SELF_ENDED and not lost_with_node(task)
+    has_ended = task.status.state in SELF_ENDED and not was_lost_with_node(task)
     return has_ended or task.status.port_check is PortCheck.FAILED or _is_past_time_limit(context, task)
 
 

@@ -25,13 +25,13 @@ from base.clock import NS
 from manager import canary
 from manager.autoscaler import decide as autoscaling
 from manager.controlapi.counts import count_tasks
-from manager.controlapi.pendingreasons import waiting
+from manager.controlapi.pendingreasons import list_waiting_tasks
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.data import homes
 from manager.labels.canary import count_of
 from manager.labels.definitions import is_replicated
-from manager.problems.rules import of_service, unprocessable
+from manager.problems.rules import of_service, unprocessable_problem
 from manager.replication import members
 from manager.site.report import time_text
 from manager.spec import updatestatus
@@ -58,7 +58,7 @@ def report(view: View, stored: Service, now: int) -> ServiceReport:
             volumes=None,
             waiting=[],
             leaving=[],
-            problems=[unprocessable(stored, repr(error))],
+            problems=[unprocessable_problem(stored, repr(error))],
         )
 
 
@@ -75,13 +75,13 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
         running_tasks=counts.running_tasks,
         completed_tasks=counts.completed_tasks,
         desired_tasks=counts.desired_tasks,
-        rollout=_rollout(service, tasks),
-        canary=_canary(service, tasks),
-        schedule=_schedule(view, service, tasks, now),
-        scaling=_scaling(service),
-        volumes=_volumes(view, service, now),
-        waiting=_waiting(view, tasks),
-        leaving=_leaving(view, tasks),
+        rollout=_report_rollout(service, tasks),
+        canary=_report_canary(service, tasks),
+        schedule=_report_schedule(view, service, tasks, now),
+        scaling=_report_scaling(service),
+        volumes=_report_volumes(view, service, now),
+        waiting=_report_waiting_tasks(view, tasks),
+        leaving=_report_leaving_tasks(view, tasks),
         problems=list(of_service(view, service, now)),
         has_served=has_version_served(service, tasks, now),
         awaited_nodes={slot: node.shown_name for slot, node in awaited.items()},
@@ -89,12 +89,12 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
     )
 
 
-def _updated(service: Service, tasks: Sequence[Task]) -> int:
+def _count_updated_slots(service: Service, tasks: Sequence[Task]) -> int:
     running = (task for task in tasks if task.wanted and task.status.state is TaskState.RUNNING)
     return len({task.slot or task.node_id for task in running if canary.has_template(task, service)})
 
 
-def _rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
+def _report_rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
     status = service.update_status
     if status is None:
         return None
@@ -105,7 +105,7 @@ def _rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
         state=status.state,
         message=status.message,
         started_at=time_text(status.started_at),
-        updated_tasks=_updated(service, tasks),
+        updated_tasks=_count_updated_slots(service, tasks),
         last_failure="" if status.state in (updatestatus.UPDATING, updatestatus.COMPLETED) else _last_failure(tasks),
     )
 
@@ -116,20 +116,20 @@ def _last_failure(tasks: Sequence[Task]) -> str:
     return f"task {last.id}: {last.status.err}" if last is not None else ""
 
 
-def _canary(service: Service, tasks: Sequence[Task]) -> CanaryReport | None:
+def _report_canary(service: Service, tasks: Sequence[Task]) -> CanaryReport | None:
     promoted = canary.promoted_spec(service)
     if service.canary is None or (promoted is None and not count_of(service.spec)):
         return None
     return CanaryReport(
         waiting=promoted is not None,
         count=service.canary.count or count_of(service.spec),
-        running_tasks=_updated(service, tasks) if promoted is not None else 0,
+        running_tasks=_count_updated_slots(service, tasks) if promoted is not None else 0,
         image=service.spec.task_template.container_spec.image,
         promoted_image=(promoted or service.spec).task_template.container_spec.image,
     )
 
 
-def _schedule(view: View, service: Service, tasks: Sequence[Task], now: int) -> ScheduleReport | None:
+def _report_schedule(view: View, service: Service, tasks: Sequence[Task], now: int) -> ScheduleReport | None:
     labels, status = service.spec.labels, service.schedule
     if not cron.is_labelled(labels):
         return None
@@ -152,7 +152,7 @@ def _run(service: Service, tasks: Sequence[Task]) -> RunReport | None:
     run = service.schedule.run if service.schedule is not None else None
     if run is None:
         return None
-    states = [task.status.state for task in tasks if runs.belongs(task, service)]
+    states = [task.status.state for task in tasks if runs.belongs_to_current_run(task, service)]
     return RunReport(
         scheduled_at=time_text(run.scheduled_at),
         started_at=time_text(run.started_at),
@@ -162,7 +162,7 @@ def _run(service: Service, tasks: Sequence[Task]) -> RunReport | None:
     )
 
 
-def _scaling(service: Service) -> ScalingReport | None:
+def _report_scaling(service: Service) -> ScalingReport | None:
     policy, step = autoscaling.of_labels(service.spec.labels), service.last_scaling
     if policy is None:
         return None
@@ -176,7 +176,7 @@ def _scaling(service: Service) -> ScalingReport | None:
     )
 
 
-def _volumes(view: View, service: Service, now: int) -> VolumesReport | None:
+def _report_volumes(view: View, service: Service, now: int) -> VolumesReport | None:
     if not homes.is_tracked(service):
         return None
     found = [
@@ -184,7 +184,7 @@ def _volumes(view: View, service: Service, now: int) -> VolumesReport | None:
             slot=number - service.spec.mode.is_job,
             node_id=slot.home,
             node=view.node_name(slot.home),
-            node_state=_state(view.get(Node, slot.home)),
+            node_state=_node_state(view.get(Node, slot.home)),
             scaled_away=bool(slot.removed_at),
         )
         for number, slot in sorted(service.slots.items())
@@ -198,14 +198,14 @@ def _volumes(view: View, service: Service, now: int) -> VolumesReport | None:
     return report
 
 
-def _state(node: Node | None) -> str:
+def _node_state(node: Node | None) -> str:
     if node is None:
         return "removed"
     available = node.status.state is not NodeState.READY or node.spec.availability == "active"
     return node.status.state.value if available else node.spec.availability
 
 
-def _waiting(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
+def _report_waiting_tasks(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
     return [
         WaitReport(
             task_id=each.task_id,
@@ -215,11 +215,11 @@ def _waiting(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
             reason=each.reason,
             hint=each.hint,
         )
-        for each in waiting(tasks)
+        for each in list_waiting_tasks(tasks)
     ]
 
 
-def _leaving(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
+def _report_leaving_tasks(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
     return [
         WaitReport(
             task_id=task.id,

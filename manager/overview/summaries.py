@@ -11,18 +11,18 @@ from api.types.overview import NodeSummary, OverviewMessage, PortSummary, Servic
 from api.types.usage import NodeUsage
 from base.clock import NS
 from manager import canary
-from manager.controlapi.pendingreasons import waiting
+from manager.controlapi.pendingreasons import list_waiting_tasks
 from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.httpproxy.report import urls
+from manager.httpproxy.report import list_urls
 from manager.httpproxy.routes import config_of
-from manager.orchestrator.progress import progress
+from manager.orchestrator.progress import measure_progress
 from manager.spec.reservations import reservations_of
 from manager.store.memory import Change
 from manager.store.view import View
 
 
-def changed(view: View, changes: Iterable[Change]) -> OverviewMessage:
+def summarize_changes(view: View, changes: Iterable[Change]) -> OverviewMessage:
     """The sum of the changes, each object once. `view` is the state after the changes."""
     last = {(change.table, change.id): change for change in changes}
     shown = {(change.table, change.id) for change in changes if change.table != "tasks" or _was_shown(change)}
@@ -42,10 +42,12 @@ def changed(view: View, changes: Iterable[Change]) -> OverviewMessage:
     return message
 
 
-def updating(view: View, service_ids: Iterable[str]) -> OverviewMessage:
+def summarize_updates(view: View, service_ids: Iterable[str]) -> OverviewMessage:
     """The progress of these services' updates, canaries and runs; nothing for other services."""
     services = [service for each in service_ids if (service := view.get(Service, each)) is not None]
-    summaries = [service_summary(view, service) for service in services if service.update_status or _finishes(service)]
+    summaries = [
+        service_summary(view, service) for service in services if service.update_status or _runs_to_completion(service)
+    ]
     return OverviewMessage(services=[summary for summary in summaries if _follows_tasks(summary)])
 
 
@@ -53,17 +55,17 @@ def _follows_tasks(summary: ServiceSummary) -> bool:
     return bool(summary.update_of or summary.run_state) or summary.canary_tasks is not None
 
 
-def _finishes(service: Service) -> bool:
+def _runs_to_completion(service: Service) -> bool:
     return cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels)
 
 
 def _run(view: View, service: Service) -> tuple[str, int]:
     """`ServiceSummary.run_state` and `run_completed`."""
-    if not _finishes(service):
+    if not _runs_to_completion(service):
         return "", 0
     tasks = view.tasks_of_service(service.id)
     if service.job is not None or service.schedule is not None:
-        tasks = [task for task in tasks if runs.belongs(task, service)]
+        tasks = [task for task in tasks if runs.belongs_to_current_run(task, service)]
     newest = {task.slot or task.node_id: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
     states = [task.status.state for task in newest.values()]
     completed = states.count(TaskState.COMPLETE)
@@ -121,7 +123,7 @@ def usage_summary(node_id: str, usage: NodeUsage) -> UsageSummary:
 def service_summary(view: View, service: Service) -> ServiceSummary:
     """`view`: has the service's tasks, which show the progress of an update."""
     spec, mode, status = service.spec, service.spec.mode, service.update_status
-    now = progress(service, view.tasks_of_service(service.id)) if status is not None else None
+    now = measure_progress(service, view.tasks_of_service(service.id)) if status is not None else None
     wanted = reservations_of(spec.task_template)
     replicas, (run_state, run_completed) = 0, _run(view, service)
     if mode.replicated_job is not None:
@@ -142,7 +144,7 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
         nano_cpus=wanted.nano_cpus,
         memory_bytes=wanted.memory_bytes,
         ports=_published_ports(service),
-        urls=[url for route in httplabels.routes(spec.labels) for url in urls(config_of(view), route)],
+        urls=[url for route in httplabels.routes(spec.labels) for url in list_urls(config_of(view), route)],
         canary_tasks=_canary_tasks(view, service),
         scheduled=cron.is_labelled(spec.labels),
         run_state=run_state,
@@ -154,7 +156,7 @@ def task_summary(view: View, task: Task) -> TaskSummary:
     """`view`: has the other tasks of the slot: one of them may be the reason for this task's wait."""
     state, since, reason = task.status.state, task.status.timestamp or task.meta.created_at, task.status.err
     if state < TaskState.RUNNING and task.desired_state <= TaskState.RUNNING:
-        for entry in waiting(view.tasks_of_slot(task.service_id, task.slot, task.node_id)):
+        for entry in list_waiting_tasks(view.tasks_of_slot(task.service_id, task.slot, task.node_id)):
             if entry.task_id == task.id:
                 since, reason = entry.since, entry.reason
     return TaskSummary(

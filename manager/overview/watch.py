@@ -19,18 +19,18 @@ from api.errors import Unavailable
 from api.rules import httplabels
 from api.types.httpproxy import HttpReport
 from api.types.objects import Node, Service, Task
-from api.types.overview import OverviewMessage, Problem, complete
+from api.types.overview import OverviewMessage, Problem, with_consequence_entries
 from api.types.servicestatus import ServiceReport
 from manager.httpproxy.report import route_report, swarm_report
 from manager.operations import Usages
 from manager.overview.status import report
 from manager.overview.summaries import (
-    changed,
     is_shown,
     node_summary,
     service_summary,
+    summarize_changes,
+    summarize_updates,
     task_summary,
-    updating,
     usage_summary,
 )
 from manager.problems.nodehealth import NodeHealth
@@ -122,14 +122,14 @@ class OverviewWatch:
                 self._wake = self._woken.set
 
     def _emit_header(self) -> None:
-        now = OverviewMessage(leader=self._problem_list.leading(), silent=sorted(self._node_health.silent))
+        now = OverviewMessage(leader=self._problem_list.leader_node_id(), silent=sorted(self._node_health.silent))
         if now != self._about:
             self._about = now
             self._emit(now)
 
     async def _emit_problems(self) -> None:
         """All that is wrong, if that has changed."""
-        found = complete(await self._problem_list.look())
+        found = with_consequence_entries(await self._problem_list.look())
         if found != self._problems:
             self._problems = found
             self._emit(OverviewMessage(problems=found))
@@ -138,14 +138,14 @@ class OverviewWatch:
         """As `ProblemList.judge`."""
         return await self._problem_list.judge()
 
-    async def reports(self, services: Sequence[Service]) -> list[ServiceReport]:
+    async def report_services(self, services: Sequence[Service]) -> list[ServiceReport]:
         """See `manager.overview.status.report`."""
         routed = any(httplabels.HOST in service.spec.labels for service in services)
         usages = await self._node_health.usages() if routed else {}
         view, now = self._store.view(), self._store.clock.now_ns()
         found = [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
         listed: dict[str, dict[str, Problem]] = {}
-        for problem in complete(await self._problem_list.look()):
+        for problem in with_consequence_entries(await self._problem_list.look()):
             listed.setdefault(problem.id, {})[problem.key] = replace(problem, consequences=[])
         return [
             replace(each, problems=[*({x.key: x for x in each.problems} | listed.get(each.id, {})).values()])
@@ -164,7 +164,7 @@ class OverviewWatch:
     def _emit_progress(self) -> None:
         """The progress of updates, at most once in LOOK_S."""
         if self._moved and self._store.clock.monotonic() - self._progress_emitted >= LOOK_S:
-            self._emit(updating(self._store.view(), self._moved))
+            self._emit(summarize_updates(self._store.view(), self._moved))
             self._moved, self._progress_emitted = set(), self._store.clock.monotonic()
 
     async def _emit_changes(self, batch: Changes) -> None:
@@ -172,7 +172,7 @@ class OverviewWatch:
             for reader in self._readers:
                 reader.forget()
         elif batch.changes:
-            self._emit(changed(self._store.view(), batch.changes))
+            self._emit(summarize_changes(self._store.view(), batch.changes))
             self._moved |= {task.service_id for each in batch.changes if isinstance(task := each.new, Task)}
             await asyncio.sleep(PAUSE_S)
 
@@ -203,7 +203,7 @@ class OverviewWatch:
         for reader in readers:
             reader.begun = True
         self._emit(first, readers)
-        for part in _parts(tasks, TASKS_AT_ONCE):
+        for part in _split_into_parts(tasks, TASKS_AT_ONCE):
             self._emit(OverviewMessage(tasks=[task_summary(view, task) for task in part]), readers)
             await asyncio.sleep(0)
         self._emit(OverviewMessage(whole=True), readers)
@@ -256,5 +256,5 @@ class _Reader:
         return data
 
 
-def _parts(items: Sequence[T], size: int) -> Iterable[Sequence[T]]:
+def _split_into_parts(items: Sequence[T], size: int) -> Iterable[Sequence[T]]:
     return (items[at : at + size] for at in range(0, len(items), size))

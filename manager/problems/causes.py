@@ -7,14 +7,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.rules.taskerrors import Failure, failure_of
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import DOWN, FAULT, WARNING, Problem
 from api.types.volumesets import VolumeSet
 from base.clock import NS, parse_time
 from manager.problems.planned import ends_by_itself
-from manager.spec.checks import as_down, as_warning, check_of, key
+from manager.spec.checks import as_down, as_warning, check_of, problem_key
 from manager.startup.order import find_awaited_service
 from manager.store.view import View
 
@@ -46,27 +46,27 @@ _OF_SAME_OBJECT: Final = {
 """By check: the checks that explain it. There are no cycles."""
 
 
-def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Problem]:
+def group_by_cause(view: View, problems: Sequence[Problem], now: int = 0) -> list[Problem]:
     """The problems without a known cause, faults first, each with all its consequences."""
-    by_key = _by_key(problems)
+    by_key = _merge_by_key(problems)
     by_key = {name: as_down(each) if _has_become_outage(each, by_key) else each for name, each in by_key.items()}
-    causes = {name: _cause(view, problem, by_key) for name, problem in by_key.items()}
-    chains = {name: list(_chain(causes, name)) for name in by_key}
+    causes = {name: _find_cause(view, problem, by_key) for name, problem in by_key.items()}
+    chains = {name: list(_iter_cause_chain(causes, name)) for name in by_key}
     groups: dict[str, list[Problem]] = {name: [] for name in by_key if not causes[name]}
     for name, chain in chains.items():
         if chain:
             groups[chain[-1]].append(by_key[name])
-    found = [_with_levels(_group(view, by_key[name], members, now), chains) for name, members in groups.items()]
+    found = [_with_levels(_build_group(view, by_key[name], members, now), chains) for name, members in groups.items()]
     return sorted(found, key=lambda problem: (problem.severity != FAULT, problem.level != DOWN))
 
 
 def _has_become_outage(problem: Problem, by_key: Mapping[str, Problem]) -> bool:
     """Failing requests rise with their site, so that a receiver that knows of them is told at once."""
-    outage = by_key.get(key("site-down", problem.key.partition("/")[2]))
+    outage = by_key.get(problem_key("site-down", problem.key.partition("/")[2]))
     return check_of(problem) == "http-errors" and outage is not None and outage.severity == FAULT
 
 
-def _chain(causes: Mapping[str, str], name: str) -> Iterator[str]:
+def _iter_cause_chain(causes: Mapping[str, str], name: str) -> Iterator[str]:
     """The cause of a problem, then the cause of that, and so on."""
     while name := causes[name]:
         yield name
@@ -80,7 +80,7 @@ def _with_levels(root: Problem, chains: Mapping[str, Sequence[str]]) -> Problem:
     return replace(as_down(root) if outages else root, consequences=consequences)
 
 
-def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
+def _merge_by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     """Several findings with one key are one problem."""
     found: dict[str, Problem] = {}
     for problem in problems:
@@ -90,7 +90,7 @@ def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     return found
 
 
-def _group(view: View, cause: Problem, consequences: list[Problem], now: int) -> Problem:
+def _build_group(view: View, cause: Problem, consequences: list[Problem], now: int) -> Problem:
     """What follows from a planned absence is planned too, for a time. The worst member decides for the group."""
     if check_of(cause) in ("node-down", "missing-tasks") and cause.severity == WARNING:
         consequences = [as_warning(problem) if _is_excused(view, problem, now) else problem for problem in consequences]
@@ -107,50 +107,50 @@ def _is_excused(view: View, problem: Problem, now: int) -> bool:
     return check_of(problem) not in _NEVER_PLANNED
 
 
-def _cause(view: View, problem: Problem, by_key: Mapping[str, Problem]) -> str:
+def _find_cause(view: View, problem: Problem, by_key: Mapping[str, Problem]) -> str:
     """Empty if none is known. A fault comes first, so that a planned absence does not excuse what a fault causes."""
-    leaderless = by_key.get(key("no-leader"))
+    leaderless = by_key.get(problem_key("no-leader"))
     # Without a leader nothing is repaired or updated, so the loss of the leader is the cause to act on.
     if leaderless is not None and leaderless.severity == FAULT and check_of(problem) in _SEEN_WITHOUT_LEADER:
         return leaderless.key
-    causes = [name for name in _causes(view, problem) if name in by_key]
+    causes = [name for name in _iter_possible_causes(view, problem) if name in by_key]
     return min(causes, key=lambda name: by_key[name].severity != FAULT, default="")
 
 
-def _causes(view: View, problem: Problem) -> Iterator[str]:
+def _iter_possible_causes(view: View, problem: Problem) -> Iterator[str]:
     """The keys of possible causes, the most likely first."""
     check = check_of(problem)
     service = view.get(Service, problem.id) if problem.kind == "service" else None
     if service is not None:
-        yield from (key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
+        yield from (problem_key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
         yield from _of_hosts(view, service, check)
         if check in _OF_WAITING_TASKS:
             yield from _of_dependencies(view, service)
     if check == "http-errors":
-        yield key("site-down", problem.key.partition("/")[2])
+        yield problem_key("site-down", problem.key.partition("/")[2])
     if check == "no-backup":
-        yield key("backup", problem.key.partition("/")[2])
-    yield from (key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))
+        yield problem_key("backup", problem.key.partition("/")[2])
+    yield from (problem_key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))
 
 
 def _of_dependencies(view: View, service: Service) -> Iterator[str]:
     """The problems of the services for which the scheduler holds this one's tasks back."""
     for task in view.tasks_of_service(service.id):
         if (awaited := find_awaited_service(view, task)) is not None:
-            yield from (key(check, awaited.id) for check in _OF_DEPENDENCIES)
+            yield from (problem_key(check, awaited.id) for check in _OF_DEPENDENCIES)
 
 
 def _of_hosts(view: View, service: Service, check: str) -> Iterator[str]:
     """The problems of the service's nodes that explain one of its own."""
     for task in view.tasks_of_service(service.id):
         if check in ("crash-loop", "run-failed") and failure_of(task.status.err) is Failure.NO_SPACE:
-            yield from (key("disk", task.node_id), key("inodes", task.node_id))
+            yield from (problem_key("disk", task.node_id), problem_key("inodes", task.node_id))
         elif check in ("crash-loop", "run-failed") and failure_of(task.status.err) is Failure.HOST_OUT_OF_MEMORY:
-            yield key("memory", task.node_id)
+            yield problem_key("memory", task.node_id)
         elif check in ("route", "http-errors") and task.wanted:
-            yield key("overlay", task.node_id)
+            yield problem_key("overlay", task.node_id)
     if check == "route":  # also the proxy's own node may be cut off
-        yield from (key("overlay", node.id) for node in view.all(Node))
+        yield from (problem_key("overlay", node.id) for node in view.all(Node))
 
 
 def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[str]:
@@ -187,9 +187,9 @@ def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
                 placed = (earlier for earlier in slot if earlier.node_id)
                 last = max(placed, key=lambda earlier: earlier.meta.created_at, default=None)
                 # The slot ran on that node, and could run there again if it came back.
-                if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
+                if last is not None and last.node_id in down and meets_placement(down[last.node_id], task.spec):
                     yield last.node_id
-                suited = [node.id for node in view.all(Node) if meets(node, task.spec)]
+                suited = [node.id for node in view.all(Node) if meets_placement(node, task.spec)]
                 # One suitable node that is up would mean that the task waits for another reason.
                 if down.keys() >= set(suited):
                     yield from suited

@@ -13,7 +13,7 @@ from api.types.wireguard import LINK, Phase
 from manager.spec.checks import node_problem
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.networks6 import MTU_MIN
-from manager.spec.underlay import underlay
+from manager.spec.underlay import underlay_address_of
 from manager.store.view import View
 from manager.wireguard import plans as wireguard
 
@@ -32,7 +32,9 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
             what = f"WireGuard does not work on node {node.shown_name}"
             yield node_problem("overlay", node, what, error, "see shoal wireguard", part="wireguard")
     # A node whose absence is planned is not expected to respond.
-    for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):
+    for node, others in _find_broken_paths(
+        {key: node for key, node in ready.items() if node.away_until <= now}, usages
+    ):
         hint = f"check that firewalls allow UDP port {port} between these nodes, in both directions"
         if config is None:
             hint += _nat_hint([member for member in ready.values() if member.shown_name in (node.shown_name, *others)])
@@ -41,7 +43,7 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
         yield node_problem(
             "overlay",
             node,
-            f"Node {node.shown_name} is unreachable on overlay networks from {listed(others)}",
+            f"Node {node.shown_name} is unreachable on overlay networks from {format_names(others)}",
             "probes over VXLAN get no response, so containers on these nodes cannot reach each other",
             hint,
         )
@@ -65,7 +67,10 @@ def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, No
     reporter = min(filter(mtus.get, mtus), key=mtus.__getitem__, default="")
     if not reporter:
         return
-    mtu, cause = mtus[reporter], _cause(ready, [usages[key] for key in usages if mtus.get(key) == mtus[reporter]])
+    mtu, cause = (
+        mtus[reporter],
+        _find_narrow_node(ready, [usages[key] for key in usages if mtus.get(key) == mtus[reporter]]),
+    )
     node = cause or ready[reporter]
     # A network whose MTU the user has set does not follow the path MTU.
     adapting = any(OPTION_MTU not in network.spec.driver_configuration.options for network in view.all(SwarmNetwork))
@@ -93,20 +98,20 @@ def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, No
             )
 
 
-def _cause(nodes: Mapping[str, Node], usages: Collection[NodeUsage]) -> Node | None:
+def _find_narrow_node(nodes: Mapping[str, Node], usages: Collection[NodeUsage]) -> Node | None:
     """The one node at the end of all narrowest paths. A low MTU on all paths, or between sites, has none."""
     named = {address for usage in usages for address in usage.network.narrowest}
-    return next((node for node in nodes.values() if {underlay(node)} == named), None)
+    return next((node for node in nodes.values() if {underlay_address_of(node)} == named), None)
 
 
-def listed(names: Collection[str]) -> str:
+def format_names(names: Collection[str]) -> str:
     more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
     return ", ".join(sorted(names)[:NAMED_MAX]) + more
 
 
-def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Iterator[tuple[Node, list[str]]]:
+def _find_broken_paths(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Iterator[tuple[Node, list[str]]]:
     """Each broken path once, at the end that has more of them, with the names of the other ends."""
-    by_address = {underlay(node): node.id for node in nodes.values()}
+    by_address = {underlay_address_of(node): node.id for node in nodes.values()}
     ends: dict[str, set[str]] = {}
     for node_id in nodes.keys() & usages.keys():
         for other in filter(None, map(by_address.get, usages[node_id].unreachable)):

@@ -146,7 +146,7 @@ def _of_replicas(service: Service, where: str) -> Problem:
         service,
         f"Several replicas of {name} write to {where}",
         f"it was deployed with one replica, and {WHY}",
-        f"docker service scale {name}=1. {_consent(name)}",
+        f"docker service scale {name}=1. {_consent_hint(name)}",
         part="replicas",
     )
 
@@ -161,10 +161,10 @@ def _of_services(service: Service, other: Service, where: str) -> Problem:
         service,
         f"{other.spec.name} and {name} both write to {where}",
         f"no file or label says that they share it, and {WHY}",
-        f"{hint}. {_consent(name)}",
+        f"{hint}. {_consent_hint(name)}",
         part=other.id,
     )
 
 
-def _consent(name: str) -> str:
+def _consent_hint(name: str) -> str:
     return f"If the program supports several writers: docker service update -d --label-add {SHARE_LABEL}=true {name}"

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from api.rules.hints import hint
+from api.rules.hints import hint_for_task
 from api.rules.taskerrors import Failure, failure_of, has_started
 from api.types.objects import Hold, Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import RESTART_DELAY_NS
 from base.clock import NS
-from manager.controlapi.pendingreasons import span, with_check_output
+from manager.controlapi.pendingreasons import format_duration, with_check_output
 from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, policy_of
+from manager.orchestrator.restart import FAILURES, SELF_ENDED, policy_of, was_lost_with_node
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
@@ -30,7 +30,7 @@ def runs_to_end(service: Service) -> bool:
     return service.job is not None or runs.has_runs(service)
 
 
-def predecessor(view: View, task: Task) -> Task | None:
+def find_predecessor(view: View, task: Task) -> Task | None:
     """The task of its slot that ended last, which may be the task itself."""
     slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
     ended = [other for other in slot if other.status.state.terminal]
@@ -41,7 +41,7 @@ def is_periodic(view: View, task: Task) -> bool:
     """Whether the user repeats a successful task with a long restart delay."""
     if (policy_of(task).delay or 0) <= RESTART_DELAY_NS or task.crashes:
         return False
-    last = predecessor(view, task)
+    last = find_predecessor(view, task)
     return last is None or last.status.state is TaskState.COMPLETE
 
 
@@ -52,11 +52,11 @@ def may_loop(task: Task) -> bool:
     return task.wanted and (task.failures > 1 or task.crashes > 1)
 
 
-def in_loop(view: View, task: Task, now: int) -> bool:
+def is_in_crash_loop(view: View, task: Task, now: int) -> bool:
     """Whether the task's predecessors ended again and again, and it has not yet outlived them."""
     if not may_loop(task) or is_periodic(view, task):
         return False
-    last = predecessor(view, task)
+    last = find_predecessor(view, task)
     lived = last.status.timestamp - last.status.ran_at if last is not None and last.status.ran_at else 0
     if task.crashes > max(task.failures, 1):
         interval = (task.meta.created_at - task.crashing_since) // (task.crashes - 1)
@@ -74,24 +74,26 @@ def series_of(task: Task) -> tuple[int, int]:
 def loop_text(view: View, task: Task, now: int) -> str:
     """How the predecessors of a task end, and how often."""
     count, since = series_of(task)
-    return f"{_end(predecessor(view, task))}, {count} times in {span(now - since)}"
+    return f"{_end(find_predecessor(view, task))}, {count} times in {format_duration(now - since)}"
 
 
 def crash_loop(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
-    loops = [task for task in tasks if in_loop(view, task, now)]
+    loops = [task for task in tasks if is_in_crash_loop(view, task, now)]
     if loops and now - min(series_of(task)[1] for task in loops) > TOLERANCE_NS:
         worst = max(loops, key=lambda task: series_of(task)[0])
-        last, what = predecessor(view, worst), f"{service.spec.name} {loop_text(view, worst, now)}"
+        last, what = find_predecessor(view, worst), f"{service.spec.name} {loop_text(view, worst, now)}"
         why = last.status.err if last is not None and not last.status.exit_code else ""
         if why and last is not None:
             why = with_check_output(last.status)
         # That the next task waits for another service does not explain the crashes.
-        own_hint = "" if worst.status.hold is Hold.SERVICE else hint(worst)
-        yield service_problem("crash-loop", service, what, why, own_hint or _hint(service, last))
+        own_hint = "" if worst.status.hold is Hold.SERVICE else hint_for_task(worst)
+        yield service_problem("crash-loop", service, what, why, own_hint or _failure_hint(service, last))
 
 
-def _hint(service: Service, last: Task | None) -> str:
-    return (hint(last) if last is not None else "") or f"see its output: docker service logs {service.spec.name}"
+def _failure_hint(service: Service, last: Task | None) -> str:
+    return (
+        hint_for_task(last) if last is not None else ""
+    ) or f"see its output: docker service logs {service.spec.name}"
 
 
 def _end(last: Task | None) -> str:
@@ -103,7 +105,7 @@ def _end(last: Task | None) -> str:
         return f"cannot pull its image {last.spec.container_spec.image}"
     # What ends at once may never have been seen to run.
     lived_ns = status.timestamp - status.ran_at if status.ran_at else 0
-    lived = f"after {span(lived_ns)}" if lived_ns >= NS else "immediately"
+    lived = f"after {format_duration(lived_ns)}" if lived_ns >= NS else "immediately"
     if failure is Failure.UNHEALTHY:
         return f"becomes unhealthy {lived}" if status.ran_at else "never passes its health check"
     if not status.ran_at and status.err and not has_started(status.err):
@@ -123,15 +125,15 @@ def run_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterator[
     if ONE_OFF_LABEL in service.spec.labels:
         return
     name = service.spec.name
-    if (failed := _failure(tasks)) is not None:
+    if (failed := _find_failed_task(tasks)) is not None:
         yield service_problem(
             "run-failed",
             service,
             f"The last run of {name} failed",
             failed.status.err,
-            f"{_hint(service, failed)}; docker service update -d --force {name} starts another run",
+            f"{_failure_hint(service, failed)}; docker service update -d --force {name} starts another run",
         )
-    yield from _overdue(service, now)
+    yield from _check_overdue_run(service, now)
 
 
 def slots_by_run(tasks: Sequence[Task]) -> list[list[list[Task]]]:
@@ -143,11 +145,11 @@ def slots_by_run(tasks: Sequence[Task]) -> list[list[list[Task]]]:
     return [list(by_run[number].values()) for number in sorted(by_run, reverse=True)]
 
 
-def _failure(tasks: Sequence[Task]) -> Task | None:
+def _find_failed_task(tasks: Sequence[Task]) -> Task | None:
     """A failed task of the newest run that has a result."""
     for slots in slots_by_run(tasks):
         for slot in slots:
-            ended = [task for task in slot if task.status.state in SELF_ENDED and not lost_with_node(task)]
+            ended = [task for task in slot if task.status.state in SELF_ENDED and not was_lost_with_node(task)]
             first_retry = len(ended) == 1 and any(task.wanted for task in slot)
             if ended and ended[-1].status.state in FAILURES and not first_retry:
                 return ended[-1]
@@ -156,7 +158,7 @@ def _failure(tasks: Sequence[Task]) -> Task | None:
     return None
 
 
-def _overdue(service: Service, now: int) -> Iterator[Problem]:
+def _check_overdue_run(service: Service, now: int) -> Iterator[Problem]:
     """A warning when the run has delayed one scheduled time; a fault at the next one, or an hour later."""
     run = service.schedule.run if service.schedule is not None else None
     table = cron.of_labels(service.spec.labels) if run is not None and not run.finished_at else None
@@ -169,7 +171,7 @@ def _overdue(service: Service, now: int) -> Iterator[Problem]:
     problem = service_problem(
         "run-overdue",
         service,
-        f"The scheduled run of {name} has not ended after {span(now - run.started_at)}",
+        f"The scheduled run of {name} has not ended after {format_duration(now - run.started_at)}",
         f"later runs {'are skipped' if table.overlap == 'skip' else 'wait'} until it ends",
         f"see its output: docker service logs {name}. docker service update -d --force {name} replaces it",
     )

@@ -19,15 +19,15 @@ HINT: Final = "correct or remove it; the labels are listed in the manual"
 
 
 def label_problems(view: View) -> Iterator[Problem]:
-    for kind, name, warnings in _warnings(view):
+    for kind, name, warnings in _iter_warnings(view):
         if warnings:
             what = f"{kind.capitalize()} {name} has a label without effect"
             yield swarm_problem("label", what, "; ".join(warnings), HINT, part=f"{kind}/{name}")
 
 
-def _warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
+def _iter_warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
     for kind in TYPES:
-        for dependency in view.dependencies(kind):
+        for dependency in view.list_dependencies(kind):
             found = object_warnings(kind, dependency.spec.labels)
             if follow.names_nothing(view, kind, dependency):
                 value = dependency.spec.labels[FOLLOW][:80]
@@ -36,11 +36,13 @@ def _warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
     for network in view.all(SwarmNetwork):
         yield "network", network.spec.name, object_warnings("network", network.spec.labels)
     for node in view.all(Node):
-        unused = [name for name in node.spec.labels if name.lower().startswith(NAMESPACE) and not _selects(view, name)]
+        unused = [
+            name for name in node.spec.labels if name.lower().startswith(NAMESPACE) and not _is_label_used(view, name)
+        ]
         yield "node", node.shown_name, object_warnings("node", unused)
 
 
-def _selects(view: View, label: str) -> bool:
+def _is_label_used(view: View, label: str) -> bool:
     """Whether a service names this label of nodes: in a constraint, a placement preference or a label of its own."""
     return any(
         f"{OF_NODE}{label}" in f"{service.spec.task_template.placement} {service.spec.labels}"

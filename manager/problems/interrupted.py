@@ -18,13 +18,13 @@ from manager.store.view import View
 def deployment_problems(view: View, now: int) -> Iterator[Problem]:
     for stack in sorted({revision.stack for revision in view.all(StackRevision) if revision.result is Result.RUNNING}):
         *earlier, last = history.of_stack(view, stack)
-        lock = locks.live(view, stack, now)
+        lock = locks.find_live_lock(view, stack, now)
         is_interrupted = last.result is Result.RUNNING and (lock is None or lock.revision != last.number)
-        if is_interrupted and _exists(view, stack):
+        if is_interrupted and _has_stack(view, stack):
             yield from _of_revision(view, last, earlier)
 
 
-def _exists(view: View, stack: str) -> bool:
+def _has_stack(view: View, stack: str) -> bool:
     """The deployment may have removed the only service. The removal of a stack also removes its networks."""
     has_network = any(network.spec.labels.get(STACK_LABEL) == stack for network in view.all(SwarmNetwork))
     return has_network or bool(history.services_of(view, stack))

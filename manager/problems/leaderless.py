@@ -10,9 +10,9 @@ from api.rules import httplabels
 from api.types.objects import Node, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
-from manager.problems.datapaths import listed
+from manager.problems.datapaths import format_names
 from manager.spec.checks import as_warning, service_problem, swarm_problem
-from manager.spec.underlay import underlay
+from manager.spec.underlay import underlay_address_of
 from manager.store.view import View
 
 
@@ -29,37 +29,41 @@ class Contacts(msgspec.Struct, frozen=True):
 
 def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None) -> Iterator[Problem]:
     """`usage`: this node's own report."""
-    here = _names(view, [contacts.own]) or "This manager"
+    here = _format_node_names(view, [contacts.own]) or "This manager"
     if contacts.is_removed:  # the swarm has others to speak for it
         hint = f"docker swarm leave --force on {here}, then join it again if it is needed"
         yield as_warning(swarm_problem("no-leader", f"{here} was removed from the swarm", hint=hint))
         return
-    cut_off = {node.id for node in view.all(Node) if usage is not None and underlay(node) in usage.unreachable}
+    cut_off = {
+        node.id for node in view.all(Node) if usage is not None and underlay_address_of(node) in usage.unreachable
+    }
     refusing = usage.http_proxy.unreachable if usage is not None and usage.http_proxy is not None else []
     at_risk = []
     for service in view.all(Service):
-        site = next(iter(httplabels.sites(httplabels.routes(service.spec.labels)).values()), "")
+        site = next(iter(httplabels.site_names(httplabels.routes(service.spec.labels)).values()), "")
         if not site:
             continue
         what = f"The site {site} is down at {here}"
         tasks = view.tasks_of_service(service.id)
         nodes = {task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
         if nodes and nodes <= cut_off:
-            yield service_problem("site-down", service, what, f"its tasks on {_names(view, nodes)} are unreachable")
+            yield service_problem(
+                "site-down", service, what, f"its tasks on {_format_node_names(view, nodes)} are unreachable"
+            )
         elif service.id in refusing:
             # Without a leader, the store does not learn that tasks have ended, and nothing restarts them.
             yield service_problem("site-down", service, what, f"no task of {service.spec.name} accepts connections")
         elif nodes and nodes <= contacts.unreachable | cut_off:  # tasks outlive their daemon
             at_risk.append(site)
-    yield _no_leader(view, contacts, here, at_risk)
+    yield _no_leader_problem(view, contacts, here, at_risk)
 
 
-def _no_leader(view: View, contacts: Contacts, here: str, at_risk: Collection[str]) -> Problem:
+def _no_leader_problem(view: View, contacts: Contacts, here: str, at_risk: Collection[str]) -> Problem:
     managers = sum(node.manager_status is not None for node in view.all(Node))
-    lost = _names(view, contacts.unreachable)
+    lost = _format_node_names(view, contacts.unreachable)
     stopped = "no lost task is replaced, and no schedule or backup runs"
     if contacts.led:
-        why = f"{_names(view, contacts.led)} has one, so the swarm goes on without {here}"
+        why = f"{_format_node_names(view, contacts.led)} has one, so the swarm goes on without {here}"
         hint = f"check the network and firewall of {here}"
     elif not contacts.own:
         # The others have not been asked yet, and may have a quorum.
@@ -76,11 +80,11 @@ def _no_leader(view: View, contacts: Contacts, here: str, at_risk: Collection[st
             "docker swarm init --force-new-cluster"
         )
     if at_risk:
-        why = f"{listed(at_risk)} may be down, with all tasks on unreachable nodes; {why}"
+        why = f"{format_names(at_risk)} may be down, with all tasks on unreachable nodes; {why}"
     if lost:
         return swarm_problem("no-leader", f"{here} has no leader, and cannot reach {lost}", why, hint)
     return swarm_problem("no-leader", f"{here} has no leader" if contacts.led else "The swarm has no leader", why, hint)
 
 
-def _names(view: View, node_ids: Collection[str]) -> str:
-    return listed([node.shown_name for node in view.all(Node) if node.id in node_ids])
+def _format_node_names(view: View, node_ids: Collection[str]) -> str:
+    return format_names([node.shown_name for node in view.all(Node) if node.id in node_ids])

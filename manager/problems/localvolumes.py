@@ -53,7 +53,7 @@ def _takes_volumes_along(task: Task) -> bool:
     return task.labels.get(VOLUMES) == MOVE or bool(task.volumes)
 
 
-def moves(service: Service, tasks: Iterable[Task], now: int | None = None) -> Iterator[Move]:
+def find_moves(service: Service, tasks: Iterable[Task], now: int | None = None) -> Iterator[Move]:
     """At most one for each slot. `now`: None to count a move in spite of the label, whatever its age."""
     reported = set()
     for number, slot in sorted(service.slots.items()):

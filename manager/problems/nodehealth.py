@@ -46,7 +46,7 @@ class NodeHealth:
                 members: ops.Members = await self._execute(ops.GetMembers())
             except ShoalError:
                 continue
-            now = silent(self._store.view(), members)
+            now = find_silent_managers(self._store.view(), members)
             if now & before != self.silent:
                 self.silent = now & before
                 self._changed.set()
@@ -77,7 +77,7 @@ class NodeHealth:
         return found
 
 
-def silent(view: View, members: ops.Members) -> Silent:
+def find_silent_managers(view: View, members: ops.Members) -> Silent:
     """Members without a vote are on their way, and don't count. Pure."""
     lost = {raft_id for raft_id, member in members.items() if member.votes and not member.reachable}
     return frozenset(

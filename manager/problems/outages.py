@@ -12,11 +12,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules import httplabels
-from api.rules.descriptions import description
+from api.rules.descriptions import hide_quotation
 from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from base.clock import NS
-from manager.controlapi.pendingreasons import waiting
+from manager.controlapi.pendingreasons import list_waiting_tasks
 from manager.orchestrator.restart import FAILURES
 from manager.problems import failures
 from manager.problems.failures import TOLERANCE_NS
@@ -37,7 +37,7 @@ def add_outage(view: View, service: Service, tasks: Sequence[Task], problems: li
     """Returns the problems of a service's tasks, with its outage if it has one."""
     if httplabels.HOST in service.spec.labels:
         return [*problems, *_site_down(view, service, tasks, now, is_explained=bool(problems))]
-    if any(_serves(view, task, now) for task in tasks):
+    if any(_is_serving(view, task, now) for task in tasks):
         return problems
     if problems:
         return [as_down(replace(problem, what=f"{problem.what}, and is down")) for problem in problems]
@@ -45,7 +45,7 @@ def add_outage(view: View, service: Service, tasks: Sequence[Task], problems: li
     if is_left_on_nodes(tasks):
         return [service_problem("service-down", service, what, "all its nodes are down")]
     if _waits_too_long(view, service, tasks, now):
-        return [service_problem("service-down", service, what, _explain(tasks), _advise(service, tasks))]
+        return [service_problem("service-down", service, what, _explain(tasks), _outage_hint(service, tasks))]
     return []  # it may be meant to end
 
 
@@ -53,7 +53,7 @@ def find_new_sites_down(view: View, turned_away: Collection[str], now: int) -> I
     """A first start may take long, unless visitors already ask for the site. `turned_away`: IDs of services."""
     for service_id in sorted(turned_away):
         service, tasks = view.get(Service, service_id), view.tasks_of_service(service_id)
-        if service is None or not _is_first_start(service, tasks) or not waiting(tasks):
+        if service is None or not _is_first_start(service, tasks) or not list_waiting_tasks(tasks):
             continue
         if now - find_outage_start(tasks, now) > NO_TASK_NS:
             yield from _describe_site(service, tasks, is_explained=False)
@@ -89,7 +89,7 @@ def _site_down(
 
 
 def _describe_site(service: Service, tasks: Sequence[Task], *, is_explained: bool) -> Iterator[Problem]:
-    site = next(iter(httplabels.sites(httplabels.routes(service.spec.labels)).values()), "")
+    site = next(iter(httplabels.site_names(httplabels.routes(service.spec.labels)).values()), "")
     if not site:
         return
     name = service.spec.name
@@ -97,19 +97,19 @@ def _describe_site(service: Service, tasks: Sequence[Task], *, is_explained: boo
     hint = f"see why with docker service ps --no-trunc {name}"
     if not is_explained and any(task.wanted and task.status.err for task in tasks):
         why = f"{why}: {_explain(tasks)}"
-        hint = _advise(service, tasks)
+        hint = _outage_hint(service, tasks)
     yield service_problem("site-down", service, f"The site {site} is down", why, hint)
 
 
 def _explain(tasks: Sequence[Task]) -> str:
     """Readers and receivers get these checks' reasons unchanged, so they must not quote a program."""
     errors = {task.id: task.status.err for task in tasks}
-    reasons = (errors[entry.task_id] or entry.reason for entry in waiting(tasks))
-    return " / ".join(dict.fromkeys(map(description, reasons)))
+    reasons = (errors[entry.task_id] or entry.reason for entry in list_waiting_tasks(tasks))
+    return " / ".join(dict.fromkeys(map(hide_quotation, reasons)))
 
 
-def _advise(service: Service, tasks: Sequence[Task]) -> str:
-    hints = (entry.hint for entry in waiting(tasks))
+def _outage_hint(service: Service, tasks: Sequence[Task]) -> str:
+    hints = (entry.hint for entry in list_waiting_tasks(tasks))
     return next(filter(None, hints), f"shoal status {service.spec.name} shows what it waits for")
 
 
@@ -122,7 +122,7 @@ def _waits_too_long(view: View, service: Service, tasks: Sequence[Task], now: in
 def _find_waits(view: View, tasks: Sequence[Task]) -> list[Waiting]:
     """A task that the user repeats with a long restart delay is meant to pause."""
     periodic = {task.id for task in tasks if task.wanted and not task.status.err and failures.is_periodic(view, task)}
-    return [entry for entry in waiting(tasks) if entry.task_id not in periodic]
+    return [entry for entry in list_waiting_tasks(tasks) if entry.task_id not in periodic]
 
 
 def _is_first_start(service: Service, tasks: Sequence[Task]) -> bool:
@@ -141,11 +141,11 @@ def _is_on_lost_node(view: View, task: Task) -> bool:
     return node is not None and node.status.state is NodeState.DOWN
 
 
-def _serves(view: View, task: Task, now: int) -> bool:
+def _is_serving(view: View, task: Task, now: int) -> bool:
     """A restart between two long runs is no outage, and a run of a few seconds between two crashes does not end one."""
     status = task.status
     if _is_running(view, task):
-        return now - status.ran_at >= STEADY_NS or not failures.in_loop(view, task, now)
+        return now - status.ran_at >= STEADY_NS or not failures.is_in_crash_loop(view, task, now)
     if _is_on_lost_node(view, task):  # no restart follows there
         return False
     has_just_ended = status.state.terminal and now - status.timestamp < TOLERANCE_NS

@@ -25,7 +25,7 @@ from base.clock import NS
 from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.orchestrator.restart import FAILURES
-from manager.problems.causes import grouped
+from manager.problems.causes import group_by_cause
 from manager.problems.deployments import with_deployments
 from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
@@ -92,10 +92,10 @@ class ProblemList:
             try:
                 while True:
                     await asyncio.sleep(LOOK_S)
-                    self._suspect(await watch.next(0))
+                    self._mark_for_recheck(await watch.next(0))
                     await self._ask_leader()
                     await self._look_around()
-                    self._requests.read(self._store.view(), self._usages(REPORT_KEPT_S), self._monotonic_ns())
+                    self._requests.read(self._store.view(), self._recent_usages(REPORT_KEPT_S), self._monotonic_ns())
                     await self.look()
                     if (times := dict(self.start_times.times)) != saved:
                         saved = times
@@ -109,22 +109,22 @@ class ProblemList:
     async def judge(self) -> list[Problem]:
         """All that is wrong now, with the newest reports of the nodes."""
         await self._ask_leader()
-        return self._all()
+        return self._list_all()
 
     def problems(self, usages: ops.Usages) -> list[Problem]:
         """All that is wrong now. `usages`: reports that are newer than those kept here."""
         self._keep(usages)
-        return self._all()
+        return self._list_all()
 
-    def _all(self) -> list[Problem]:
+    def _list_all(self) -> list[Problem]:
         view = self._store.view()
-        found = judge(view, view.all(Service), self._observations(), self._store.clock.now_ns())
-        return self._listed(view, found)
+        found = judge(view, view.all(Service), self._collect_observations(), self._store.clock.now_ns())
+        return self._finish_list(view, found)
 
     async def look(self) -> list[Problem]:
         """As `problems`, but cheap enough for every second: services without a change are judged once."""
         view, now, found = self._store.view(), self._store.clock.now_ns(), list[Problem]()
-        self._suspect(self._watch.take() if self._watch is not None else Changes((), rescan=True))
+        self._mark_for_recheck(self._watch.take() if self._watch is not None else Changes((), rescan=True))
         for number, service_id in enumerate(sorted(self._suspects), 1):
             service = view.get(Service, service_id)
             if service is None or is_sound(view, service):
@@ -134,13 +134,13 @@ class ProblemList:
             # Judging many services must not block the event loop.
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        return self._listed(view, judge(view, [], self._observations(), now) + found)
+        return self._finish_list(view, judge(view, [], self._collect_observations(), now) + found)
 
-    def _listed(self, view: View, found: Iterable[Problem]) -> list[Problem]:
+    def _finish_list(self, view: View, found: Iterable[Problem]) -> list[Problem]:
         now = self._store.clock.now_ns()
         self.start_times.follow_clock(now, self._monotonic_ns())
-        problems = grouped(view, self.start_times.stamped(found, now), now)
-        problems = self.start_times.backdated(problems, partial(self._find_first_failure, view, now), now)
+        problems = group_by_cause(view, self.start_times.add_start_times(found, now), now)
+        problems = self.start_times.backdate(problems, partial(self._find_first_failure, view, now), now)
         problems = with_deployments(view, problems)
         self.start_times.count(problems, now)
         return problems
@@ -161,13 +161,13 @@ class ProblemList:
     def _monotonic_ns(self) -> int:
         return int(self._store.clock.monotonic() * NS)
 
-    def leading(self) -> str:
+    def leader_node_id(self) -> str:
         """The leading manager's node; "" without a leader."""
         raft_id = self._leader()
         nodes = self._store.view().all(Node) if raft_id else ()
         return next((node.id for node in nodes if node.manager_status and node.manager_status.raft_id == raft_id), "")
 
-    def _suspect(self, batch: Changes) -> None:
+    def _mark_for_recheck(self, batch: Changes) -> None:
         if batch.rescan:
             self._suspects = {service.id for service in self._store.view().all(Service)}
         for change in batch.changes:
@@ -201,17 +201,17 @@ class ProblemList:
             and (now - at < REPORT_KEPT_S or not self._leader())
         } | {node_id: (now, usage) for node_id, usage in usages.items()}
 
-    def _usages(self, age_max_s: float = math.inf) -> ops.Usages:
+    def _recent_usages(self, age_max_s: float = math.inf) -> ops.Usages:
         now = self._store.clock.monotonic()
         return {node_id: usage for node_id, (at, usage) in self._reports.items() if now - at < age_max_s}
 
-    def _observations(self) -> Observations:
-        leader = self.leading()
+    def _collect_observations(self) -> Observations:
+        leader = self.leader_node_id()
         silent = self._node_health.silent if leader or not self._contacts.own else self._contacts.unreachable
         return Observations(
             leader=leader,
             silent=silent,
-            usages=self._usages(),
+            usages=self._recent_usages(),
             since=self.start_times.times,
             split=self._split(),
             http_errors=self._requests.problems,

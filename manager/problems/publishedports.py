@@ -9,7 +9,7 @@ from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
 from base.text import whole
-from manager.problems.datapaths import listed
+from manager.problems.datapaths import format_names
 from manager.spec.checks import service_problem
 from manager.store.view import View
 
@@ -28,7 +28,7 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
             yield service_problem(
                 "port",
                 service,
-                f"{service.spec.name} publishes port {port[:20]}, which another program uses on {listed(nodes)}",
+                f"{service.spec.name} publishes port {port[:20]}, which another program uses on {format_names(nodes)}",
                 "only one of them gets the connections",
                 f"stop that program, publish another port, or choose the addresses with the label {PREFIX}PORT. "
                 f"If this is intended, list the port in the label {TAKE_PORTS}",
@@ -41,7 +41,7 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
                 yield service_problem(
                     "address",
                     service,
-                    f"{service.spec.name} publishes a port on {listed([word[:80] for word in nowhere])}, "
+                    f"{service.spec.name} publishes a port on {format_names([word[:80] for word in nowhere])}, "
                     "which no ready node has",
                     "",
                     f"correct the label {PREFIX}PORT, or add the address to a node",

@@ -20,7 +20,7 @@ from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import WAITS_S, ForwardedCounts, NodeUsage, ProxyUsage, RouteTraffic
 from base.clock import NS
-from manager.controlapi.pendingreasons import span
+from manager.controlapi.pendingreasons import format_duration
 from manager.spec.checks import service_problem
 from manager.store.view import View
 
@@ -100,17 +100,17 @@ class _Tally(NamedTuple):
         return self.failures / self.requests if self.requests else 0.0
 
 
-def _tally(readings: Sequence[_Reading], overdue: int = 0) -> _Tally:
+def _tally_readings(readings: Sequence[_Reading], overdue: int = 0) -> _Tally:
     answered, errors = sum(each.answered for each in readings), sum(each.errors for each in readings)
     unanswered = overdue + sum(each.abandoned for each in readings)
     return _Tally(answered + errors + unanswered, errors, unanswered)
 
 
-def _sum(counts: Iterable[Mapping[int, int]]) -> Counter[int]:
+def _sum_counts(counts: Iterable[Mapping[int, int]]) -> Counter[int]:
     return sum(map(Counter, counts), Counter())
 
 
-def _from(wait_s: int, counts: Mapping[int, int]) -> int:
+def _count_waiting_at_least(wait_s: int, counts: Mapping[int, int]) -> int:
     """How many have waited at least this long."""
     return sum(count for step, count in counts.items() if step >= wait_s)
 
@@ -119,7 +119,7 @@ def _next_step(wait_s: int) -> int:
     return next((step for step in WAITS_S if step > wait_s), wait_s)
 
 
-def _shorter(wait_s: int, counts: Mapping[int, int]) -> Counter[int]:
+def _counts_below_wait(wait_s: int, counts: Mapping[int, int]) -> Counter[int]:
     return Counter({step: count for step, count in counts.items() if step < wait_s})
 
 
@@ -157,18 +157,18 @@ class _Route:
 
     def add(self, increases: Sequence[RouteTraffic], now: int) -> None:
         """`increases`: one for each node."""
-        slow, gave_up = _sum(each.slow for each in increases), _sum(each.abandoned for each in increases)
+        slow, gave_up = _sum_counts(each.slow for each in increases), _sum_counts(each.abandoned for each in increases)
         answered, errors = sum(each.answered for each in increases), sum(each.errors for each in increases)
-        waited, self.waiting = self.waiting, _sum(each.waiting for each in increases)
+        waited, self.waiting = self.waiting, _sum_counts(each.waiting for each in increases)
         if self.recovery is not None:
             # The requests of a past hang say nothing of the present, however they end. The proxy's timeout is a 504.
             old_s = self.recovery.shortest_wait_s(now)
-            errors = max(errors - _from(old_s, gave_up + slow), 0)
-            if not _from(old_s, self.waiting):
+            errors = max(errors - _count_waiting_at_least(old_s, gave_up + slow), 0)
+            if not _count_waiting_at_least(old_s, self.waiting):
                 self.recovery = None
-            slow = _shorter(old_s, slow)
-            gave_up = _shorter(old_s, gave_up)
-            self.waiting = _shorter(old_s, self.waiting)
+            slow = _counts_below_wait(old_s, slow)
+            gave_up = _counts_below_wait(old_s, gave_up)
+            self.waiting = _counts_below_wait(old_s, self.waiting)
         self.answered += answered
         self._learn(slow, now)
         self.readings = [each for each in self.readings if now - each.at < QUIET_WINDOW_NS]
@@ -177,27 +177,31 @@ class _Route:
             self._count_abandoned(now)
 
         # A hang lasts until there are responses, at a time when the new proxy's requests would be overdue too.
-        vanished = _from(OVERDUE_S, waited) - _from(OVERDUE_S, self.waiting + slow + gave_up)
+        vanished = _count_waiting_at_least(OVERDUE_S, waited) - _count_waiting_at_least(
+            OVERDUE_S, self.waiting + slow + gave_up
+        )
         if self.is_failing and vanished > 0:
             self.lost, self.lost_at = min(self.lost + vanished, self.overdue), now
         elif now - self.lost_at > (WINDOW_NS if answered else QUIET_WINDOW_NS):
             self.lost = 0
-        self.overdue = max(self._overdue(), self.lost)
+        self.overdue = max(self._count_overdue(), self.lost)
         if self.overdue and (recovery := self._find_recovery(now)):
             self.recovery = recovery
-            self.waiting = _shorter(recovery.wait_s, self.waiting)
+            self.waiting = _counts_below_wait(recovery.wait_s, self.waiting)
             self.overdue = 0
             self.lost = 0
 
     def _find_recovery(self, now: int) -> _Recovery | None:
         """A task that serves again may never respond to the requests that it has lost, and their clients may stay."""
         # The route's usual long polls always wait, and are no sign that the hang goes on.
-        polls = WAITING_FACTOR * max((_from(POLL_S, counts) for counts in self.usual.values()), default=0)
+        polls = WAITING_FACTOR * max(
+            (_count_waiting_at_least(POLL_S, counts) for counts in self.usual.values()), default=0
+        )
         waits = sorted(step for step in self.waiting.elements() if step >= POLL_S)[polls:]
         if not waits or waits[0] < OVERDUE_S:
             return None
         interval_s = (_next_step(waits[-1]) - waits[0]) / len(waits)
-        since_last = _tally([reading for reading in self.readings if now - reading.at < waits[0] * NS])
+        since_last = _tally_readings([reading for reading in self.readings if now - reading.at < waits[0] * NS])
         successes = since_last.requests - since_last.failures
         if waits[0] < RECOVERY_GAPS * interval_s or successes < FAILURES_IN_A_ROW_MIN:
             return None
@@ -213,15 +217,15 @@ class _Route:
         self.slow = [each for each in self.slow if now < each.until and now - self.waited_at <= WINDOW_NS]
         hour = now // HOUR_NS
         self.usual = {at: counts for at, counts in self.usual.items() if hour - at < USUAL_KEPT_HOURS}
-        if usual := _sum({each.wait_s: each.responses} for each in self.slow if each.is_usual):
+        if usual := _sum_counts({each.wait_s: each.responses} for each in self.slow if each.is_usual):
             self.usual[hour] = self.usual.get(hour, Counter()) | usual
 
-    def _recent(self) -> Counter[int]:
-        return _sum({each.wait_s: each.responses} for each in self.slow)
+    def _recent_slow_responses(self) -> Counter[int]:
+        return _sum_counts({each.wait_s: each.responses} for each in self.slow)
 
-    def _polls(self) -> dict[int, int]:
+    def _allowed_long_polls(self) -> dict[int, int]:
         """By wait, how many long polls the route may have."""
-        most = self._recent()
+        most = self._recent_slow_responses()
         for counts in self.usual.values():
             most |= counts
         return {wait_s: count for wait_s, count in most.items() if wait_s >= POLL_S}
@@ -229,30 +233,35 @@ class _Route:
     def _count_abandoned(self, now: int) -> None:
         """The last minute's clients that gave up count if they outnumber the responses that took as long."""
         minute = [each for each in self.readings if now - each.at < WINDOW_NS]
-        gave_up, slow = _sum(each.gave_up for each in minute), self._recent()
-        left, responses = _from(1, gave_up), sum(each.answered + each.errors for each in minute)
-        excused_s = max(self._polls(), default=0) if left < LEAVING_SHARE * (left + responses) else 0
-        if steps := [step for step in gave_up if step > excused_s and _from(step, gave_up) > _from(step, slow)]:
+        gave_up, slow = _sum_counts(each.gave_up for each in minute), self._recent_slow_responses()
+        left, responses = _count_waiting_at_least(1, gave_up), sum(each.answered + each.errors for each in minute)
+        excused_s = max(self._allowed_long_polls(), default=0) if left < LEAVING_SHARE * (left + responses) else 0
+        if steps := [
+            step
+            for step in gave_up
+            if step > excused_s and _count_waiting_at_least(step, gave_up) > _count_waiting_at_least(step, slow)
+        ]:
             self.readings[-len(minute) :] = [
-                each._replace(abandoned=max(each.abandoned, _from(min(steps), each.gave_up))) for each in minute
+                each._replace(abandoned=max(each.abandoned, _count_waiting_at_least(min(steps), each.gave_up)))
+                for each in minute
             ]
 
-    def _overdue(self) -> int:
-        longest_s, polls = max(self.waiting, default=0), self._polls()
+    def _count_overdue(self) -> int:
+        longest_s, polls = max(self.waiting, default=0), self._allowed_long_polls()
         may_be_first_polls = self.answered < QUICK_RESPONSES and longest_s < FIRST_SLOW_S
         began_together = len(self.waiting) < PILE_STEPS and longest_s < LONGEST_POLL_S
         if (may_be_first_polls or began_together) and not self.overdue:
             return 0
         if self.waiting.total() > WAITING_FACTOR * sum(polls.values()):
-            return _from(OVERDUE_S, self.waiting)
+            return _count_waiting_at_least(OVERDUE_S, self.waiting)
 
         def excess(step: int) -> int:
             as_slow = sum(count for wait_s, count in polls.items() if OVERDUE_FACTOR * _next_step(wait_s) > step)
-            return max(_from(step, self.waiting) - WAITING_FACTOR * as_slow, 0)
+            return max(_count_waiting_at_least(step, self.waiting) - WAITING_FACTOR * as_slow, 0)
 
         return max(excess(step) for step in WAITS_S if step >= OVERDUE_S)
 
-    def window(self, now: int) -> Sequence[_Reading]:
+    def recent_readings(self, now: int) -> Sequence[_Reading]:
         """The readings of the last minute, and on a quiet route as many more as it takes."""
         if self.overdue:
             return [each for each in self.readings if now - each.at < WINDOW_NS]
@@ -260,20 +269,20 @@ class _Route:
         in_a_row = list(takewhile(lambda each: not each.answered, reversed(self.readings)))[::-1]
         if in_a_row and now - in_a_row[0].at >= SILENT_NS:
             in_a_row = [each._replace(abandoned=each.gave_up.total()) for each in in_a_row]
-        if _tally(in_a_row).failures >= FAILURES_IN_A_ROW_MIN and now - in_a_row[0].at >= LASTING_NS:
+        if _tally_readings(in_a_row).failures >= FAILURES_IN_A_ROW_MIN and now - in_a_row[0].at >= LASTING_NS:
             return in_a_row
         start, failures = len(self.readings), 0
         while start and (now - self.readings[start - 1].at < WINDOW_NS or failures < FAILURES_MIN):
             start -= 1
-            failures += _tally([self.readings[start]]).failures
+            failures += _tally_readings([self.readings[start]]).failures
         first_bad = (at for at in range(start, len(self.readings)) if _is_bad(self.readings[at]))
         return self.readings[next(first_bad, len(self.readings)) :]
 
     def find_first_failure(self, now: int) -> int:
         """Returns when the first of the failed requests that are judged now was sent."""
-        first = len(self.readings) - len(self.window(now))
+        first = len(self.readings) - len(self.recent_readings(now))
         # The window may leave out the reading in which good requests turned into failures.
-        window = [*self.readings[max(first - 1, 0) : first], *self.window(now)]
+        window = [*self.readings[max(first - 1, 0) : first], *self.recent_readings(now)]
         starts = [reading.at for reading in window if reading.errors]
         starts += [reading.at - max(reading.gave_up) * NS for reading in window if reading.abandoned]
         if self.overdue:
@@ -283,13 +292,13 @@ class _Route:
     def latest(self, window: Sequence[_Reading], now: int) -> _Tally:
         """The end of the window, with enough requests that one ping of a monitor does not decide."""
         start = sum(now - each.at >= LASTING_NS for each in window)
-        while start and _tally(window[start:], self.overdue).requests < FAILURES_IN_A_ROW_MIN:
+        while start and _tally_readings(window[start:], self.overdue).requests < FAILURES_IN_A_ROW_MIN:
             start -= 1
-        return _tally(window[start:], self.overdue)
+        return _tally_readings(window[start:], self.overdue)
 
 
 def _is_bad(reading: _Reading) -> bool:
-    return _tally([reading]).share >= DEGRADED_SHARE
+    return _tally_readings([reading]).share >= DEGRADED_SHARE
 
 
 class FailingRequests:
@@ -313,17 +322,19 @@ class FailingRequests:
         """A node's first report is only the base for the next one. That of a node without a proxy is empty, so the
         first responses of a new proxy count: they may be all that shows a route's long polls."""
         before = self._reports
-        self._reports = {node: _traffic(view, usage.http_proxy or ProxyUsage()) for node, usage in usages.items()}
+        self._reports = {
+            node: _traffic_by_route(view, usage.http_proxy or ProxyUsage()) for node, usage in usages.items()
+        }
         increases: dict[RouteKey, list[RouteTraffic]] = {key: [] for key in self._routes}
         for node_id in before.keys() & self._reports.keys():
             for key, report in self._reports[node_id].items():
-                increases.setdefault(key, []).append(_increase(before[node_id].get(key), report))
+                increases.setdefault(key, []).append(_traffic_increase(before[node_id].get(key), report))
         self.problems = []
         self.first_failures = {}
         refusals: Counter[str] = Counter()
         for key, of_nodes in sorted(increases.items()):
             service = view.get(Service, key[0])
-            if service is None or key[1] not in _sites(service):
+            if service is None or key[1] not in _site_names_of(service):
                 self._routes.pop(key, None)
                 continue
             route = self._routes.setdefault(key, _Route())
@@ -342,16 +353,16 @@ class FailingRequests:
         self._refusals = refusals
 
 
-def _sites(service: Service) -> dict[str, str]:
-    return httplabels.sites(httplabels.routes(service.spec.labels))
+def _site_names_of(service: Service) -> dict[str, str]:
+    return httplabels.site_names(httplabels.routes(service.spec.labels))
 
 
-def _traffic(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
+def _traffic_by_route(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
     found = {(each.service_id, each.route): each for each in proxy.routes or ()}
     if proxy.routes is None:  # release 0.4.0 sums up a service's routes
         for service_id, counts in proxy.services.items():
             service = view.get(Service, service_id)
-            if service is not None and (sites := _sites(service)):
+            if service is not None and (sites := _site_names_of(service)):
                 # Its errors include the 503 of routes in maintenance.
                 errors = counts.errors if len(sites) == len(httplabels.routes(service.spec.labels)) else 0
                 requests, responses = proxy.forwarded.get(service_id, ForwardedCounts(0, 0))
@@ -365,7 +376,7 @@ def _traffic(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
     return found
 
 
-def _increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:
+def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:
     """Counts fall when a daemon starts again. That costs one reading."""
     old = old or RouteTraffic(service_id=new.service_id)
     return RouteTraffic(
@@ -382,13 +393,13 @@ def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterat
     overdue = route.overdue
     if not overdue and not any(each.errors or each.gave_up for each in route.readings):
         return
-    window = route.window(now)
-    tally, lasted_ns = _tally(window, overdue), WINDOW_NS if overdue else now - window[0].at if window else 0
+    window = route.recent_readings(now)
+    tally, lasted_ns = _tally_readings(window, overdue), WINDOW_NS if overdue else now - window[0].at if window else 0
     enough = FAILURES_IN_A_ROW_MIN if tally.failures == tally.requests else FAILURES_MIN
     share = min(tally.share, route.latest(window, now).share)
     if tally.failures < enough or lasted_ns < LASTING_NS or share < DEGRADED_SHARE:
         return
-    name, site = service.spec.name, _sites(service)[route_name]
+    name, site = service.spec.name, _site_names_of(service)[route_name]
     counts = {"got status 5xx": tally.errors, "got no response": tally.unanswered}
     how = ", and ".join(f"{count} {outcome}" for outcome, count in counts.items() if count)
     hint = _errors_hint(name)
@@ -398,7 +409,7 @@ def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterat
             f"{name}: it may wait for another service, such as a database with a lock"
         )
     what = f"{name} fails {tally.share:.0%} of its requests" + (f" for {site}" if route_name else "")
-    why = f"of {tally.requests} requests in {span(lasted_ns)}, {how}"
+    why = f"of {tally.requests} requests in {format_duration(lasted_ns)}, {how}"
     yield service_problem("http-errors", service, what, why, hint, part=route_name)
     if share > DOWN_SHARE:
         yield service_problem(
@@ -413,8 +424,10 @@ def _errors_hint(name: str) -> str:
 def _persistent_errors(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
     readings = [each for each in route.readings if now - each.at < PERSISTENT_MINUTES * WINDOW_NS]
     if len({(now - each.at) // WINDOW_NS for each in readings if each.errors}) == PERSISTENT_MINUTES:
-        name, tally = service.spec.name, _tally(readings)
-        what = f"{name} keeps failing some requests" + (f" for {_sites(service)[route_name]}" if route_name else "")
+        name, tally = service.spec.name, _tally_readings(readings)
+        what = f"{name} keeps failing some requests" + (
+            f" for {_site_names_of(service)[route_name]}" if route_name else ""
+        )
         why = f"of {tally.requests} requests in {PERSISTENT_MINUTES} min, {tally.errors} got status 5xx"
         # Under the key of `http-errors`, it would keep that fault from being resolved and sent again.
         yield service_problem("rare-errors", service, what, why, _errors_hint(name), part=route_name)

@@ -15,8 +15,8 @@ from cryptography import x509
 from api.errors import InvalidArgument
 from api.rules import httplabels
 from api.rules.backups import refuse_password
-from api.rules.constraints import meets
-from api.rules.hints import hint as hint_for
+from api.rules.constraints import meets_placement
+from api.rules.hints import hint_for_task as hint_for
 from api.rules.taskerrors import WAITING_FOR_SERVICE
 from api.types.labels import BACKUP_REPOSITORY, VOLUMES
 from api.types.levels import OLDEST_RELEASE
@@ -26,13 +26,13 @@ from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
 from base.clock import NS
 from manager.access.expiry import expiry_problems
-from manager.controlapi.pendingreasons import span, waiting
+from manager.controlapi.pendingreasons import format_duration, list_waiting_tasks
 from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import MOVE, PREFER, is_replicated
-from manager.orchestrator.progress import progress
+from manager.orchestrator.progress import measure_progress
 from manager.problems import failures, outages, stalls
 from manager.problems.alertproblems import alert_problems
 from manager.problems.datapaths import path_problems
@@ -42,13 +42,13 @@ from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.interrupted import deployment_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
-from manager.problems.localvolumes import left_behind, moves, services_with_data
+from manager.problems.localvolumes import find_moves, left_behind, services_with_data
 from manager.problems.outages import LONG_NS
 from manager.problems.planned import awaits_move_from
 from manager.problems.publishedports import port_problems
 from manager.site.report import SUSPENDED_CHECKS, site_problems
 from manager.spec import releases, updatestatus
-from manager.spec.checks import as_down, as_warning, check_of, key, node_problem, service_problem, swarm_problem
+from manager.spec.checks import as_down, as_warning, check_of, node_problem, problem_key, service_problem, swarm_problem
 from manager.startup.serving import is_serving
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
@@ -118,8 +118,8 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found: list[Problem] = []
     if not observations.leader:
         found += leaderless_problems(view, observations.contacts, observations.usages.get(observations.contacts.own))
-    found += [*_split(view, observations.split), *_nodes(view, observations, now)]
-    found += _background(view, observations)
+    found += [*_split(view, observations.split), *_check_nodes(view, observations, now)]
+    found += _check_background_tasks(view, observations)
     found += proxy_problems(view, observations.usages)
     found += observations.http_errors
     found += outages.find_new_sites_down(view, observations.turned_away, now)
@@ -167,7 +167,7 @@ def _split(view: View, split: Split) -> Iterator[Problem]:
             )
 
 
-def _background(view: View, observations: Observations) -> Iterator[Problem]:
+def _check_background_tasks(view: View, observations: Observations) -> Iterator[Problem]:
     """Background tasks of daemons. Only the leader can blame a service: other nodes speak for themselves."""
     for node_id, usage in observations.usages.items():
         if not usage.background or (node := view.get(Node, node_id)) is None:
@@ -176,12 +176,12 @@ def _background(view: View, observations: Observations) -> Iterator[Problem]:
         for problem in usage.background[:BACKGROUND_PROBLEMS_MAX]:
             why = problem.message[:MESSAGE_CHARACTERS_MAX]
             if node_id == observations.leader and (service := view.get(Service, problem.object_id)) is not None:
-                yield unprocessable(service, why, hint)
+                yield unprocessable_problem(service, why, hint)
             else:
                 yield node_problem("daemon", node, f"The daemon of {node.shown_name} has a problem", why, hint)
 
 
-def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
+def unprocessable_problem(service: Service, why: str, hint: str = "") -> Problem:
     """An unexpected error about one service."""
     name = service.spec.name
     hint = "; ".join(filter(None, (f"undo the last change of {name}", hint)))
@@ -192,12 +192,12 @@ def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
 # --- nodes ------------------------------------------------------------------------------------------------------------
 
 
-def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem]:
+def _check_nodes(view: View, observations: Observations, now: int) -> Iterator[Problem]:
     nodes = view.all(Node)
     for node in nodes:
         if node.status.state is not NodeState.READY or node.id in observations.silent:
-            yield _absent(view, node, observations, now)
-    for node in releases.blockers(nodes):
+            yield _absent_node_problem(view, node, observations, now)
+    for node in releases.find_blocking_nodes(nodes):
         what = f"Node {node.shown_name} runs a release that is too old"
         why = "upgraded managers accept no changes and replace no tasks"
         yield node_problem("old-release", node, what, why, releases.REMEDY)
@@ -207,15 +207,15 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             yield node_problem(
                 "flapping",
                 node,
-                f"Node {node.shown_name} is flapping: down {len(losses)} times in {span(now - losses[0])}",
+                f"Node {node.shown_name} is flapping: down {len(losses)} times in {format_duration(now - losses[0])}",
                 "",
                 _hint_for_flapping(view, node),
             )
         usage = observations.usages.get(node.id)
         if usage is not None and usage.tight:
             yield _full_disk(node, usage, observations, now)
-        yield from _certificate(node, now)
-        yield from _identity(node, now)
+        yield from _check_certificate(node, now)
+        yield from _check_identity(node, now)
 
 
 def _full_disk(node: Node, usage: NodeUsage, observations: Observations, now: int) -> Problem:
@@ -233,7 +233,7 @@ def _full_disk(node: Node, usage: NodeUsage, observations: Observations, now: in
     return as_warning(problem) if is_new and not is_measured else problem
 
 
-def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:
+def _absent_node_problem(view: View, node: Node, observations: Observations, now: int) -> Problem:
     """A fault, unless the node announced its stop or its drain has finished."""
     name, manager = node.shown_name, node.manager_status is not None
     if node.description is None and now - node.meta.created_at < JOIN_NS:
@@ -247,12 +247,12 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
     else:
         what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
         hint = _hint_for_lost(view, node)
-    absent_ns = now - observations.since.get(key("node-down", node.id), now)
+    absent_ns = now - observations.since.get(problem_key("node-down", node.id), now)
     drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
     # The user expects that service on another node, and it stays down until this one returns or a failover.
     drained = drained and not awaits_move_from(view, node)
     if now < node.away_until and not node.has_returned:
-        why = [f"it was stopped, and is expected back within {span(node.away_until - now)}"]
+        why = [f"it was stopped, and is expected back within {format_duration(node.away_until - now)}"]
     elif drained:
         why.append("it is drained")
     elif node.away_until > now - absent_ns and not node.has_returned:
@@ -307,7 +307,7 @@ def _hint_for_flapping(view: View, node: Node) -> str:
     return f"{hint}: the service label {VOLUMES}=stay keeps their tasks with the data"
 
 
-def _identity(node: Node, now: int) -> Iterator[Problem]:
+def _check_identity(node: Node, now: int) -> Iterator[Problem]:
     """Signs of a data root that was copied, or put back."""
     if node.clone_addr:
         yield node_problem(
@@ -324,16 +324,16 @@ def _identity(node: Node, now: int) -> Iterator[Problem]:
             "raft-log",
             node,
             f"The Raft log of {node.shown_name} was rolled back, lost or damaged",
-            f"the manager set it aside and joined again {span(now - rejoined_at)} ago",
+            f"the manager set it aside and joined again {format_duration(now - rejoined_at)} ago",
             "nothing, if its disk was restored from a snapshot; otherwise check that disk",
         )
 
 
-def _certificate(node: Node, now: int) -> Iterator[Problem]:
-    begins, ends = _life(node.certificate.certificate_pem) if node.certificate.certificate_pem else (0, 0)
+def _check_certificate(node: Node, now: int) -> Iterator[Problem]:
+    begins, ends = _validity_period(node.certificate.certificate_pem) if node.certificate.certificate_pem else (0, 0)
     left = ends - now
     if ends and left < RENEWAL_SHARE * (ends - begins):
-        when = f"expires in {span(left)}" if left > 0 else "has expired"
+        when = f"expires in {format_duration(left)}" if left > 0 else "has expired"
         problem = node_problem(
             "node-certificate",
             node,
@@ -345,7 +345,7 @@ def _certificate(node: Node, now: int) -> Iterator[Problem]:
 
 
 @lru_cache(maxsize=10_000)
-def _life(certificate_pem: bytes) -> tuple[int, int]:
+def _validity_period(certificate_pem: bytes) -> tuple[int, int]:
     """Begin and end, ns."""
     certificate = x509.load_pem_x509_certificate(certificate_pem)
     times = (certificate.not_valid_before_utc, certificate.not_valid_after_utc)
@@ -363,7 +363,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             if view.is_site or check_of(problem) not in SUSPENDED_CHECKS:
                 yield problem
     except Exception as error:  # noqa: BLE001 - one service must not hide the problems of all others
-        yield unprocessable(service, repr(error))
+        yield unprocessable_problem(service, repr(error))
 
 
 def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
@@ -373,7 +373,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         return service_problem(check, service, what, why, hint, part=part)
 
     yield from service_problems(view, service, now)
-    if ignored := label_names.warnings(service.spec):
+    if ignored := label_names.find_warnings(service.spec):
         yield problem("label", f"{name} has a label without effect", "; ".join(ignored), HINT)
     try:
         refuse_password(service.spec.labels.get(BACKUP_REPOSITORY, ""))
@@ -382,7 +382,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield problem("label", what, refusal.message, "change that password, and remove it from the label", "login")
     status = service.update_status
     if status is not None and status.state in PAUSED:
-        far = progress(service, tasks)
+        far = measure_progress(service, tasks)
         what = f"{name}: {PAUSED[status.state]}" + (f" at {far.done} of {far.of} tasks" if far is not None else "")
         yield problem(
             "update", what, status.message, f"docker service rollback {name}, or fix the service and update it again"
@@ -397,10 +397,10 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             f"{advice}. Fix the cause and update again; any change of the service ends this report",
         )
     if failures.runs_to_end(service):
-        found = [*failures.run_problems(service, tasks, now), *_missing(view, service, tasks, now)]
+        found = [*failures.run_problems(service, tasks, now), *_check_missing_tasks(view, service, tasks, now)]
         found += stalls.schedule_problems(view, service, tasks, now)
     else:
-        found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
+        found = [*failures.crash_loop(view, service, tasks, now), *_check_missing_tasks(view, service, tasks, now)]
         found = outages.add_outage(view, service, tasks, found, now)
     yield from found
     yield from stalls.update_problems(service, tasks, now)
@@ -416,31 +416,31 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield problem(
             "eviction",
             f"{what} for {name}",
-            f"{first.reason}; the wait ends in {span(max(first.deadline - now, 0))}",
+            f"{first.reason}; the wait ends in {format_duration(max(first.deadline - now, 0))}",
             f"{remedy}, or end the wait: docker service update -d --label-add {DRAIN_TIMEOUT}=0s {name}",
             f"{node_id}/{cause}",
         )
     if error := cron.error_of(service.spec.labels):
         yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
-    yield from (left_behind(view, service, move) for move in moves(service, tasks, now))
+    yield from (left_behind(view, service, move) for move in find_moves(service, tasks, now))
     yield from volume_problems.of_service(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
 
 
-def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
+def _check_missing_tasks(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
     """Tasks that wait for too long, or were given up. A warning if they all wait for a drained or paused node."""
     by_id, late = {task.id: task for task in tasks}, []
     # Without a serving task, the service's outage is the problem, and a first start may take long.
     is_incomplete = any(map(is_serving, tasks)) and now - service.meta.created_at > LONG_NS
-    for entry in waiting(tasks):
+    for entry in list_waiting_tasks(tasks):
         task = by_id[entry.task_id]
         if failures.runs_to_end(service):
             reported = task.status.state.terminal or task.failures > 1
         else:
             held = task.desired_state is TaskState.READY and failures.is_periodic(view, task)
-            reported = held or failures.in_loop(view, task, now)
+            reported = held or failures.is_in_crash_loop(view, task, now)
         if not reported and _is_late(task, entry, now, is_incomplete=is_incomplete):
             late.append(entry)
     if late:
@@ -455,7 +455,7 @@ def _awaits_activation(view: View, task: Task) -> bool:
     if node_id := task.home or ("" if task.slot else task.node_id):
         nodes = [node for node in view.all(Node) if node.id == node_id]
     else:
-        nodes = [node for node in view.all(Node) if meets(node, task.spec)]
+        nodes = [node for node in view.all(Node) if meets_placement(node, task.spec)]
         placed = [other for other in view.tasks_of_slot(task.service_id, task.slot, "") if other.node_id]
         last = max(placed, key=lambda other: other.meta.created_at, default=None)
         # The other nodes have no room for a task that a drain has stopped.
@@ -489,10 +489,10 @@ def with_reason(view: View, task: Task, now: int) -> Task:
     """
     status, eviction = task.status, task.eviction
     if eviction is not None and eviction.reason and task.desired_state <= TaskState.RUNNING and not status.err:
-        left = f"; it stops within {span(max(eviction.deadline - now, 0))}" if eviction.deadline else ""
+        left = f"; it stops within {format_duration(max(eviction.deadline - now, 0))}" if eviction.deadline else ""
         reason = eviction.reason if task.unreachable else f"{_LEAVES[eviction.cause]}, but {eviction.reason}{left}"
         return msgspec.structs.replace(task, status=msgspec.structs.replace(status, message=reason, err=reason))
-    if status.err or status.state.terminal or not failures.in_loop(view, task, now):
+    if status.err or status.state.terminal or not failures.is_in_crash_loop(view, task, now):
         return task
     if now - failures.series_of(task)[1] <= TOLERANCE_NS:
         return task
@@ -506,17 +506,17 @@ def is_sound(view: View, service: Service) -> bool:
     status = service.update_status
     if (status is not None and (status.state in PAUSED or status.failure)) or failures.runs_to_end(service):
         return False
-    if updatestatus.under_way(service):
+    if updatestatus.is_under_way(service):
         return False
-    if start_first_warning(service.spec) or any(moves(service, tasks)):
+    if start_first_warning(service.spec) or any(find_moves(service, tasks)):
         return False
     if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
         return False
-    if label_names.warnings(service.spec) or outages.is_left_on_nodes(tasks):
+    if label_names.find_warnings(service.spec) or outages.is_left_on_nodes(tasks):
         return False
     if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False
-    return not waiting(tasks) and not any(map(failures.may_loop, tasks))
+    return not list_waiting_tasks(tasks) and not any(map(failures.may_loop, tasks))
 
 
 def _is_late(task: Task, entry: Waiting, now: int, *, is_incomplete: bool) -> bool:

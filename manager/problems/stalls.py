@@ -10,7 +10,7 @@ from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS
 from manager import canary
-from manager.controlapi.pendingreasons import span
+from manager.controlapi.pendingreasons import format_duration
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.labels import volumelabels
@@ -36,7 +36,9 @@ def schedule_problems(view: View, service: Service, tasks: Sequence[Task], now: 
     attempts = [current.started_at] if current is not None and not current.finished_at else []
     for slots in slots_by_run(tasks):
         began = min(slot[0].meta.created_at for slot in slots)
-        unfinished = current is not None and not current.finished_at and runs.belongs(slots[0][0], service)
+        unfinished = (
+            current is not None and not current.finished_at and runs.belongs_to_current_run(slots[0][0], service)
+        )
         if not unfinished and all(slot[-1].status.state is TaskState.COMPLETE for slot in slots):
             succeeded_at = max(slot[-1].status.timestamp for slot in slots)
             took_ns = succeeded_at - began
@@ -53,7 +55,7 @@ def schedule_problems(view: View, service: Service, tasks: Sequence[Task], now: 
             "no-success",
             service,
             f"No scheduled run of {name} has succeeded for two periods",
-            f"the last success was {span(now - succeeded_at)} ago"
+            f"the last success was {format_duration(now - succeeded_at)} ago"
             if succeeded_at
             else "none of its kept runs completed",
             f"see its runs with docker service ps --no-trunc {name}, and their output with shoal logs {name}",
@@ -79,7 +81,9 @@ def backup_problems(service: Service, now: int) -> Iterator[Problem]:
                 "no-backup",
                 service,
                 f"{service.spec.name}.{number} has not been backed up for two periods",
-                f"the last backup is {span(now - status.taken_at)} old" if status.taken_at else "it has no backup",
+                f"the last backup is {format_duration(now - status.taken_at)} old"
+                if status.taken_at
+                else "it has no backup",
                 "shoal volume ls shows its state",
                 part=str(number),
             )
@@ -88,9 +92,9 @@ def backup_problems(service: Service, now: int) -> Iterator[Problem]:
 def update_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
     """A canary waits for its promotion for as long as the user likes."""
     status = service.update_status
-    if status is None or not updatestatus.under_way(service) or canary.promoted_spec(service) is not None:
+    if status is None or not updatestatus.is_under_way(service) or canary.promoted_spec(service) is not None:
         return
-    rules = updatestatus.rules(service)
+    rules = updatestatus.active_update_config(service)
     container = service.spec.task_template.container_spec
     waits_ns = rules.delay + rules.monitor + (container.stop_grace_period or 0)
     if container.healthcheck is not None:
@@ -103,7 +107,7 @@ def update_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterat
         yield service_problem(
             "update-stalled",
             service,
-            f"The update of {name} has made no progress for {span(still_ns)}",
+            f"The update of {name} has made no progress for {format_duration(still_ns)}",
             "",
             f"shoal status {name} shows what it waits for; docker service rollback {name} ends it",
         )

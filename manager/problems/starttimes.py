@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.overview import DOWN, FAULT, WARNING, Problem, ProblemEntry, flattened
+from api.types.overview import DOWN, FAULT, WARNING, Problem, ProblemEntry, flatten_problems
 from base.clock import NS, rfc3339nano
 from manager.spec.checks import CHECKS, Entry, check_of
 
@@ -30,7 +30,7 @@ ENDS_KEPT_NS: Final = 3 * 3600 * NS
 class StartTimes:
     def __init__(self) -> None:
         self.times: dict[str, int] = {}
-        """By key, when each problem was first listed, ns. Also has the times of `backdated`, under other keys."""
+        """By key, when each problem was first listed, ns. Also has the times of `backdate`, under other keys."""
         self._seen: dict[str, int] = {}
         self._grace_began: dict[str, int] = {}
         self._taken: set[str] = set()
@@ -67,7 +67,7 @@ class StartTimes:
                 times.update({key: time + step for key, time in times.items()})
             self._looked += step
 
-    def stamped(self, problems: Iterable[Problem], now: int) -> list[Problem]:
+    def add_start_times(self, problems: Iterable[Problem], now: int) -> list[Problem]:
         """The problems with their start times. One within the grace period of its check is a warning."""
         # A time from a clock that is ahead would prolong the grace period.
         for times in (self.times, self._seen, self._grace_began):
@@ -89,7 +89,7 @@ class StartTimes:
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))
         return found
 
-    def backdated(
+    def backdate(
         self, problems: Iterable[Problem], find_first_failure: Callable[[ProblemEntry], int | None], now: int
     ) -> list[Problem]:
         """The grouped problems, each since its first failure. A rule takes up to minutes to be sure of an outage, but
@@ -115,11 +115,11 @@ class StartTimes:
         self._fault_ns = {key: self._fault_ns[key] for key in self._fault_seen}
         self._ends = {key: end for key, end in self._ends.items() if now - end <= ENDS_KEPT_NS}
         self._last_states = {key: state for key, state in self._last_states.items() if key in self._ends}
-        for problem in flattened(problems):
+        for problem in flatten_problems(problems):
             self._ends[problem.key] = now
             self._last_states[problem.key] = problem
             if problem.level == DOWN:
-                self._ends[_while_down(problem.key)] = now
+                self._ends[_key_while_down(problem.key)] = now
             if problem.severity == FAULT:
                 continues = self._fault_seen.get(problem.key) == self._looked
                 if problem.key == "no-leader" and not continues:
@@ -149,7 +149,7 @@ class StartTimes:
 
     def improved_ns(self, key: str) -> int:
         """For how long the problem has not had the level `DOWN`. As `gone_ns`."""
-        return self.gone_ns(_while_down(key))
+        return self.gone_ns(_key_while_down(key))
 
     def last_seen(self, key: str) -> str:
         """Empty if this manager has not seen the problem."""
@@ -170,5 +170,5 @@ def _first_failure(key: str) -> str:
     return f"first-failure {key}"
 
 
-def _while_down(key: str) -> str:
+def _key_while_down(key: str) -> str:
     return f"{DOWN} {key}"

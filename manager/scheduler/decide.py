@@ -26,10 +26,10 @@ from base.clock import NS
 from manager.data.locations import NodeLimit
 from manager.labels.definitions import stays_with_data
 from manager.labels.volumelabels import volume_names
-from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_ports
+from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, awaited_slot_of, host_ports
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
-from manager.spec.reservations import occupies, reservations
+from manager.spec.reservations import occupies_resources, reserved_resources
 from manager.spec.runtime import has_worked
 
 FAILURES_MAX = 3
@@ -75,11 +75,13 @@ def decide(
         replaced: tasks that still take their space, and will stop once the successor in their slot runs.
         successors: the IDs of the pending tasks that may go to a node with a full disk, if no other one fits.
     """
-    infos = {node.id: _info(node, (totals or {}).get(node.id)) for node in nodes}
+    infos = {node.id: _build_node_info(node, (totals or {}).get(node.id)) for node in nodes}
     failures: Counter[tuple[str, int, str]] = Counter()
-    followed = {(task.service_id, task.slot) for task in pending if task.slot and task.stop_first and follows(task)}
+    followed = {
+        (task.service_id, task.slot) for task in pending if task.slot and task.stop_first and awaited_slot_of(task)
+    }
     for task in placed:
-        if task.node_id in infos and occupies(task):
+        if task.node_id in infos and occupies_resources(task):
             infos[task.node_id].add(task)
             if followed and (task.service_id, task.slot) in followed:
                 infos[task.node_id].lend_ports(task)
@@ -92,7 +94,7 @@ def decide(
             infos[task.node_id].replaced[task.service_id] += 1
     decisions: list[Decision] = []
     limits = limits or {}
-    for group in _groups(pending, limits):
+    for group in _group_tasks(pending, limits):
         limit = limits.get(group[0].id) or NodeLimit()
         found = {decision.task.id: decision for decision in _schedule_group(group, infos, failures, limit)}
         # A restart or an update must not leave a service down on a node that has a little space left.
@@ -118,9 +120,9 @@ def rank_nodes(
     tasks: Sequence[Task], nodes: Iterable[Node], placed: Iterable[Task]
 ) -> tuple[list[str], dict[str, str]]:
     """The nodes that can take all of `tasks` together, the best first; and the reason against each other node."""
-    infos = {node.id: _info(node) for node in nodes}
+    infos = {node.id: _build_node_info(node) for node in nodes}
     for task in placed:
-        if task.node_id in infos and occupies(task):
+        if task.node_id in infos and occupies_resources(task):
             infos[task.node_id].add(task)
     refused: dict[str, str] = {}
     for task in tasks:
@@ -129,11 +131,11 @@ def rank_nodes(
             if (stage := next((stage for stage, check in checks if not check(info)), None)) is not None:
                 refused.setdefault(node_id, stage.explain(1).removesuffix(" on 1 node").removeprefix("1 node "))
             info.add(task)
-    rank = _ranking(tasks[0], {}) if tasks else lambda info: (0, 0, info.tasks, info.node.id)
+    rank = _make_rank_function(tasks[0], {}) if tasks else lambda info: (0, 0, info.tasks, info.node.id)
     return [info.node.id for info in sorted(infos.values(), key=rank) if info.node.id not in refused], refused
 
 
-def _info(node: Node, totals: Totals | None = None) -> NodeInfo:
+def _build_node_info(node: Node, totals: Totals | None = None) -> NodeInfo:
     description, taken = node.description, totals or Totals()
     return NodeInfo(
         node,
@@ -145,11 +147,19 @@ def _info(node: Node, totals: Totals | None = None) -> NodeInfo:
     )
 
 
-def _groups(pending: Sequence[Task], limits: Mapping[str, NodeLimit]) -> list[list[Task]]:
+def _group_tasks(pending: Sequence[Task], limits: Mapping[str, NodeLimit]) -> list[list[Task]]:
     groups: dict[Hashable, list[Task]] = {}
     for task in pending:
         spec = msgspec.msgpack.encode(task.spec)
-        key = (task.service_id, task.node_id, task.home, task.spec_version, spec, host_ports(task), follows(task))
+        key = (
+            task.service_id,
+            task.node_id,
+            task.home,
+            task.spec_version,
+            spec,
+            host_ports(task),
+            awaited_slot_of(task),
+        )
         groups.setdefault((key, limits.get(task.id)), []).append(task)
     return list(groups.values())
 
@@ -157,7 +167,7 @@ def _groups(pending: Sequence[Task], limits: Mapping[str, NodeLimit]) -> list[li
 def _can_return(task: Task, home: NodeInfo, limit: NodeLimit) -> bool:
     """For a task that only prefers its home. It does not wait for a node that another replica has taken."""
     is_taken = limit.alone and home.node.id in limit.excluded and bool(home.service_tasks.get(task.service_id))
-    return not is_taken and _Checks(task).passed(home)
+    return not is_taken and _Checks(task).accepts_node(home)
 
 
 def _schedule_group(
@@ -182,19 +192,19 @@ def _schedule_group(
         # New replicas must not share a volume with each other either.
         if info.node.id in limit.excluded or (limit.alone and info.service_tasks.get(first.service_id)):
             return False
-        return checks.passed(info)
+        return checks.accepts_node(info)
 
-    sites = _Sites(first, candidates, fits, _ranking(first, failures))
+    sites = _Sites(first, candidates, fits, _make_rank_function(first, failures))
     decisions = []
     for task in group:
         info = sites.best()
         if info is None:
             decisions.append(Decision(task, "", checks.reason() + explanation))
             continue
-        if wanted := reservations(task).generic_resources:
+        if wanted := reserved_resources(task).generic_resources:
             task = msgspec.structs.replace(task, generic_resources=info.generic_resources.choose(wanted))
         info.add(task)
-        sites.taken()
+        sites.count_assignment()
         decisions.append(Decision(task, info.node.id))
     return decisions
 
@@ -223,7 +233,7 @@ class _Checks:
         self._refused = [0] * len(self._stages)
         self._chosen = bool(task.node_id)
 
-    def passed(self, info: NodeInfo) -> bool:
+    def accepts_node(self, info: NodeInfo) -> bool:
         for position, check in enumerate(self._checks):
             if not check(info):
                 self._refused[position] += 1
@@ -239,13 +249,13 @@ class _Checks:
         return f"{NO_SUITABLE_NODE} ({parts})" if parts else NO_SUITABLE_NODE
 
 
-def _ranking(task: Task, failures: Failures) -> Callable[[NodeInfo], Rank]:
+def _make_rank_function(task: Task, failures: Failures) -> Callable[[NodeInfo], Rank]:
     service_id, spec_version = task.service_id, task.spec_version
 
     def rank(info: NodeInfo) -> Rank:
         failed_here = failures.get((service_id, spec_version, info.node.id), 0) if failures else 0
         avoided = failed_here if failed_here >= FAILURES_MAX else 0
-        return avoided, info.staying(service_id), info.tasks, info.node.id
+        return avoided, info.count_staying_tasks(service_id), info.tasks, info.node.id
 
     return rank
 
@@ -268,8 +278,8 @@ class _Sites:
         self._best: Site = ()
         keys = constraints.spread_keys(task.spec.placement)
         for info in candidates:
-            site = tuple(constraints.label(key, info.node) for key in keys)
-            self._held.update(dict.fromkeys(_around(site), info.staying(task.service_id)))
+            site = tuple(constraints.spread_value_of(key, info.node) for key in keys)
+            self._held.update(dict.fromkeys(_enclosing_sites(site), info.count_staying_tasks(task.service_id)))
             if fits(info):
                 self._heaps.setdefault(site, []).append((rank(info), info))
         for heap in self._heaps.values():
@@ -287,18 +297,18 @@ class _Sites:
                 del self._heaps[self._best]
         return None
 
-    def taken(self) -> None:
+    def count_assignment(self) -> None:
         """The best node has one task more."""
         heap = self._heaps[self._best]
         info = heap[0][1]
-        self._held.update(_around(self._best))
+        self._held.update(_enclosing_sites(self._best))
         heapq.heapreplace(heap, (self._rank(info), info))
 
     def _site_rank(self, site: Site) -> tuple[int, list[int], Rank]:
         best = self._heaps[site][0][0]
-        return best[0], [self._held[each] for each in _around(site)], best
+        return best[0], [self._held[each] for each in _enclosing_sites(site)], best
 
 
-def _around(site: Site) -> list[Site]:
+def _enclosing_sites(site: Site) -> list[Site]:
     """The site and the larger sites around, the largest first."""
     return [site[:depth] for depth in range(1, len(site) + 1)]

@@ -12,12 +12,12 @@ from api.rules import constraints, publishing, runoptions
 from api.rules.architectures import architecture_of
 from api.rules.taskerrors import INSUFFICIENT_RESOURCES
 from api.types.levels import (
-    need,
+    level_needed_by,
 )
 from api.types.objects import Node, NodeState, Task, TaskState
 from base.diskerrors import NO_SPACE
 from manager.spec.genericresources import GenericResourcePool
-from manager.spec.reservations import reservations
+from manager.spec.reservations import reserved_resources
 from manager.spec.underlay import tunnel_address
 from manager.store.tables import slot_key
 
@@ -44,14 +44,14 @@ class NodeInfo(msgspec.Struct):
     replaced: Counter[str] = msgspec.field(default_factory=Counter)
     """By service: those of `service_tasks` that have a successor."""
 
-    def staying(self, service_id: str) -> int:
+    def count_staying_tasks(self, service_id: str) -> int:
         """The count by which a service is spread. If a task counted while it is being replaced, its successor would go
         to another replica's node, and a `start-first` update would end with one node empty."""
         return self.service_tasks.get(service_id, 0) - self.replaced[service_id]
 
     def add(self, task: Task) -> None:
         """Count a present or future task of this node."""
-        reserved = reservations(task)
+        reserved = reserved_resources(task)
         self.nano_cpus -= reserved.nano_cpus
         self.memory_bytes -= reserved.memory_bytes
         if task.generic_resources:
@@ -83,11 +83,11 @@ class Filter(msgspec.Struct, frozen=True):
     """The words for so many nodes with this reason."""
 
 
-def _nodes(count: int) -> str:
+def _format_node_count(count: int) -> str:
     return f"{count} node" if count == 1 else f"{count} nodes"
 
 
-def _ready(task: Task) -> Callable[[NodeInfo], bool]:
+def _ready_filter(task: Task) -> Callable[[NodeInfo], bool]:
     def check(info: NodeInfo) -> bool:
         node = info.node
         if task.networks and tunnel_address(node):
@@ -99,8 +99,8 @@ def _ready(task: Task) -> Callable[[NodeInfo], bool]:
     return check
 
 
-def _resources(task: Task) -> Callable[[NodeInfo], bool]:
-    wanted = reservations(task)
+def _resources_filter(task: Task) -> Callable[[NodeInfo], bool]:
+    wanted = reserved_resources(task)
 
     def check(info: NodeInfo) -> bool:
         has_capacity = wanted.nano_cpus <= max(info.nano_cpus, 0) and wanted.memory_bytes <= max(info.memory_bytes, 0)
@@ -109,7 +109,7 @@ def _resources(task: Task) -> Callable[[NodeInfo], bool]:
     return check
 
 
-def _disk(task: Task) -> Callable[[NodeInfo], bool]:
+def _disk_filter(task: Task) -> Callable[[NodeInfo], bool]:
     """A task that belongs to one node may still try there: it has no other place, and may be what frees the space."""
 
     def check(info: NodeInfo) -> bool:
@@ -119,18 +119,18 @@ def _disk(task: Task) -> Callable[[NodeInfo], bool]:
     return check
 
 
-def _constraints(task: Task) -> Callable[[NodeInfo], bool]:
+def _constraints_filter(task: Task) -> Callable[[NodeInfo], bool]:
     placement = task.spec.placement
     parsed = constraints.parse(placement.constraints if placement is not None else [])
-    return lambda info: constraints.satisfied(parsed, info.node)
+    return lambda info: constraints.are_satisfied(parsed, info.node)
 
 
 def _release(task: Task) -> Callable[[NodeInfo], bool]:
-    needed = max(need(task.spec).level, need(task.endpoint).level)
+    needed = max(level_needed_by(task.spec).level, level_needed_by(task.endpoint).level)
     return lambda info: info.node.has_level(needed)
 
 
-def _plugins(task: Task) -> Callable[[NodeInfo], bool]:
+def _plugins_filter(task: Task) -> Callable[[NodeInfo], bool]:
     wanted = task.spec.drivers
 
     def check(info: NodeInfo) -> bool:
@@ -143,32 +143,32 @@ def _plugins(task: Task) -> Callable[[NodeInfo], bool]:
     return check
 
 
-def _options(task: Task) -> Callable[[NodeInfo], bool]:
-    requested = bool(runoptions.wanted(task.labels))
+def _options_filter(task: Task) -> Callable[[NodeInfo], bool]:
+    requested = bool(runoptions.options_in(task.labels))
     return lambda info: not requested or (info.node.description is not None and info.node.description.service_options)
 
 
 def _listen_addresses(task: Task) -> Callable[[NodeInfo], bool]:
     """A port of mode host needs an address, so the node must have the label that names the address."""
-    addresses = publishing.wanted(task.labels) if task.host_ports else {}
+    addresses = publishing.values_by_port(task.labels) if task.host_ports else {}
     named = {
         name for port in task.host_ports for name in publishing.node_labels(addresses.get(port.published_port, ""))
     }
     return lambda info: not named or any(info.node.spec.labels.get(name) for name in named)
 
 
-def follows(task: Task) -> str:
+def awaited_slot_of(task: Task) -> str:
     """The slot of a task held back until its predecessor's stop: it may have the same ports."""
     held = task.desired_state is TaskState.READY and task.host_ports
     return slot_key(task.service_id, task.slot, task.node_id) if held else ""
 
 
-def _ports(task: Task) -> Callable[[NodeInfo], bool]:
-    wanted, before = host_ports(task), follows(task) or None
+def _ports_filter(task: Task) -> Callable[[NodeInfo], bool]:
+    wanted, before = host_ports(task), awaited_slot_of(task) or None
     return lambda info: all(info.ports.get(port, before) == before for port in wanted)
 
 
-def _platforms(task: Task) -> Callable[[NodeInfo], bool]:
+def _platforms_filter(task: Task) -> Callable[[NodeInfo], bool]:
     """Accepts the image's platforms, as found by the client in its registry."""
     platforms = task.spec.placement.platforms if task.spec.placement is not None else []
     wanted = [(each.os, architecture_of(each.architecture)) for each in platforms]
@@ -188,19 +188,27 @@ def _max_replicas(task: Task) -> Callable[[NodeInfo], bool]:
     return lambda info: not limit or info.service_tasks.get(task.service_id, 0) < limit
 
 
-DISK: Final = Filter(_disk, lambda count: f"{NO_SPACE} {_nodes(count)}")
+DISK: Final = Filter(_disk_filter, lambda count: f"{NO_SPACE} {_format_node_count(count)}")
 PIPELINE: Final = (
-    Filter(_ready, lambda count: f"{_nodes(count)} not available for new tasks"),
-    Filter(_resources, lambda count: f"{INSUFFICIENT_RESOURCES} on {_nodes(count)}"),
+    Filter(_ready_filter, lambda count: f"{_format_node_count(count)} not available for new tasks"),
+    Filter(_resources_filter, lambda count: f"{INSUFFICIENT_RESOURCES} on {_format_node_count(count)}"),
     Filter(
-        _release, lambda count: f"an older release, which does not know all of the service's fields, on {_nodes(count)}"
+        _release,
+        lambda count: (
+            f"an older release, which does not know all of the service's fields, on {_format_node_count(count)}"
+        ),
     ),
-    Filter(_options, lambda count: f"options of {runoptions.PREFIX}* are not allowed on {_nodes(count)}"),
-    Filter(_listen_addresses, lambda count: f"no label with an address for the published port on {_nodes(count)}"),
-    Filter(_plugins, lambda count: f"missing plugin on {_nodes(count)}"),
-    Filter(_constraints, lambda count: f"scheduling constraints not satisfied on {_nodes(count)}"),
-    Filter(_platforms, lambda count: f"unsupported platform on {_nodes(count)}"),
-    Filter(_ports, lambda count: f"host-mode port already in use on {_nodes(count)}"),
+    Filter(
+        _options_filter, lambda count: f"options of {runoptions.PREFIX}* are not allowed on {_format_node_count(count)}"
+    ),
+    Filter(
+        _listen_addresses,
+        lambda count: f"no label with an address for the published port on {_format_node_count(count)}",
+    ),
+    Filter(_plugins_filter, lambda count: f"missing plugin on {_format_node_count(count)}"),
+    Filter(_constraints_filter, lambda count: f"scheduling constraints not satisfied on {_format_node_count(count)}"),
+    Filter(_platforms_filter, lambda count: f"unsupported platform on {_format_node_count(count)}"),
+    Filter(_ports_filter, lambda count: f"host-mode port already in use on {_format_node_count(count)}"),
     Filter(_max_replicas, lambda _count: "max replicas per node limit exceed"),
     DISK,
 )

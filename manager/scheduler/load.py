@@ -8,7 +8,7 @@ import msgspec
 
 from api.types.objects import Task, TaskState
 from base.incremental import Seen
-from manager.spec.reservations import occupies, reservations
+from manager.spec.reservations import occupies_resources, reserved_resources
 
 FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
 
@@ -41,14 +41,14 @@ class Load:
             self.others.pop(task_id, None)
             if task is None:
                 continue
-            if occupies(task) and not task.generic_resources and not task.host_ports:
+            if occupies_resources(task) and not task.generic_resources and not task.host_ports:
                 self._counted[task_id] = task
                 self._count(task, 1)
             elif TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING or task.status.state in FAILED:
                 self.others[task_id] = task
 
     def _count(self, task: Task, sign: int) -> None:
-        totals, reserved = self.totals.setdefault(task.node_id, Totals()), reservations(task)
+        totals, reserved = self.totals.setdefault(task.node_id, Totals()), reserved_resources(task)
         totals.tasks += sign
         totals.nano_cpus += sign * reserved.nano_cpus
         totals.memory_bytes += sign * reserved.memory_bytes

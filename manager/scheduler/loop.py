@@ -15,11 +15,11 @@ from api.types.objects import Hold, Node, Service, Task, TaskState
 from base.taskhealth import isolated
 from manager import fencing
 from manager.data import locations, volumesets
-from manager.pendingtasks import following
+from manager.pendingtasks import sync_with_service
 from manager.scheduler import restoring
 from manager.scheduler.decide import Decision, decide
 from manager.scheduler.load import Load
-from manager.spec.reservations import occupies
+from manager.spec.reservations import occupies_resources
 from manager.startup import order
 from manager.startup.checks import choose_start_checks
 from manager.startup.serving import lacks_node
@@ -54,7 +54,7 @@ class Scheduler:
             await self.schedule()
             while True:
                 batch = await watch.next(POLL_S if self._polls else None)
-                if batch.rescan or self._held or any(_matters(change) for change in batch.changes):
+                if batch.rescan or self._held or any(_is_relevant_change(change) for change in batch.changes):
                     await self.schedule()
 
     async def schedule(self) -> None:
@@ -66,12 +66,12 @@ class Scheduler:
             with self._throttle.work():
                 view = self._store.view()
                 nodes = {node.id: node for node in view.all(Node)}
-                decisions = self._decisions(view, nodes)
+                decisions = self._make_decisions(view, nodes)
             left = deque(decisions)
             while left:
                 stale |= await self._store.update(Component.SCHEDULER, partial(_commit, left=left, nodes=nodes))
 
-    def _decisions(self, view: View, nodes: Mapping[str, Node]) -> list[Decision]:
+    def _make_decisions(self, view: View, nodes: Mapping[str, Node]) -> list[Decision]:
         pending = [task for task in view.tasks_in_state(TaskState.PENDING) if task.desired_state <= TaskState.RUNNING]
         if not pending:
             self._held = self._polls = False
@@ -84,7 +84,7 @@ class Scheduler:
         polls = False
         for stored in pending:
             with isolated(stored.service_id):
-                task = _current(view, stored)
+                task = _refresh_task(view, stored)
                 if (wait := _find_wait(view, task, nodes, now, self._is_confirmed)) is not None:
                     held.append(Decision(task, "", wait.reason, wait.hold))
                     polls |= wait.ends_unannounced
@@ -97,7 +97,9 @@ class Scheduler:
         self._held = bool(held)
         self._polls = polls or any(is_exclusive(decision.task.labels) for decision in held)
         self._load.update(view.by_id(Task))
-        return held + _decide(free, nodes, self._load, now, limits, _replaced(view, free), _successors(view, free))
+        return held + _decide(
+            free, nodes, self._load, now, limits, _find_replaced_tasks(view, free), _find_successor_ids(view, free)
+        )
 
 
 def _successors_first(view: View, pending: list[Task]) -> list[Task]:
@@ -114,31 +116,33 @@ def _find_wait(
     view: View, task: Task, nodes: Mapping[str, Node], now: int, is_confirmed: order.IsConfirmed
 ) -> order.Wait | None:
     """Returns why the task must not get any node now; None if it may."""
-    if reason := restoring.hindrance(view, task):
+    if reason := restoring.why_blocked(view, task):
         return order.Wait(reason, Hold.NONE)
     if (wait := order.find_wait(view, task, now, is_confirmed)) is not None:
         return wait
-    if reason := fencing.hindrance(view, task, nodes, now):
+    if reason := fencing.why_blocked(view, task, nodes, now):
         return order.Wait(reason, Hold.NONE)
     placement = volumesets.placement(view, task)
     return order.Wait(placement.reason, placement.hold) if placement.reason else None
 
 
-def _successors(view: View, pending: list[Task]) -> set[str]:
+def _find_successor_ids(view: View, pending: list[Task]) -> set[str]:
     """The IDs of those that replace an earlier task of their slot."""
     return {task.id for task in pending if task.slot and len(view.tasks_of_slot(task.service_id, task.slot)) > 1}
 
 
-def _replaced(view: View, pending: list[Task]) -> list[Task]:
+def _find_replaced_tasks(view: View, pending: list[Task]) -> list[Task]:
     """The tasks that run beside their successors, in the services of the pending tasks that are such successors. Most
     tasks follow one that has been told to stop, and then no service has to be read."""
-    successors = (task for task in pending if any(map(occupies, view.tasks_of_slot(task.service_id, task.slot))))
+    successors = (
+        task for task in pending if any(map(occupies_resources, view.tasks_of_slot(task.service_id, task.slot)))
+    )
     replaced: list[Task] = []
     for service_id in dict.fromkeys(task.service_id for task in successors if task.slot):
         wanted = [task for task in view.tasks_of_service(service_id) if task.wanted]
         wanted.sort(key=lambda task: task.meta.created_at)
         newest = {task.slot: task for task in wanted}
-        replaced += [task for task in wanted if task is not newest[task.slot] and occupies(task)]
+        replaced += [task for task in wanted if task is not newest[task.slot] and occupies_resources(task)]
     return replaced
 
 
@@ -165,9 +169,9 @@ def _decide(
     return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits, replaced, successors)
 
 
-def _current(view: View, task: Task) -> Task:
+def _refresh_task(view: View, task: Task) -> Task:
     service = view.get(Service, task.service_id)
-    return task if service is None else volumesets.placement(view, following(task, service)).task
+    return task if service is None else volumesets.placement(view, sync_with_service(task, service)).task
 
 
 def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
@@ -176,10 +180,10 @@ def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -
     stale = False
     while left and not batch.full:
         decision = left.popleft()
-        with batch.isolated(decision.task.service_id):
-            if not _stands(decision, batch.view, nodes):
+        with batch.isolate_errors(decision.task.service_id):
+            if not _is_still_valid(decision, batch.view, nodes):
                 stale = True
-            elif (decided := _decided(decision, nodes.get(decision.node_id), batch.now)) is not None:
+            elif (decided := _apply_decision(decision, nodes.get(decision.node_id), batch.now)) is not None:
                 if decision.node_id:
                     _put_assigned(batch, decided)
                 else:
@@ -197,21 +201,21 @@ def _put_assigned(batch: Batch, task: Task) -> None:
         batch.put_state(recorded)
 
 
-def _stands(decision: Decision, view: View, nodes: Mapping[str, Node]) -> bool:
+def _is_still_valid(decision: Decision, view: View, nodes: Mapping[str, Node]) -> bool:
     task = view.get(Task, decision.task.id)
     if task is None or task.meta.version != decision.task.meta.version:
         return False
-    if msgspec.structs.replace(decision.task, generic_resources=task.generic_resources) != _current(view, task):
+    if msgspec.structs.replace(decision.task, generic_resources=task.generic_resources) != _refresh_task(view, task):
         return False  # its service has changed
     if decision.node_id and volumesets.placement(view, decision.task).reason:
         return False  # its volumes have begun to move
     limit = locations.limit_of(view, decision.task) if decision.node_id else None
     if limit is not None and (decision.node_id in limit.excluded or limit.only not in ("", decision.node_id)):
         return False  # its data has another location
-    return not decision.node_id or _same(nodes[decision.node_id], view.get(Node, decision.node_id))
+    return not decision.node_id or _is_node_unchanged(nodes[decision.node_id], view.get(Node, decision.node_id))
 
 
-def _same(known: Node, now: Node | None) -> bool:
+def _is_node_unchanged(known: Node, now: Node | None) -> bool:
     """Whether the node is unchanged since the decision."""
     if now is known:
         return True
@@ -220,7 +224,7 @@ def _same(known: Node, now: Node | None) -> bool:
     )  # fmt: skip
 
 
-def _decided(decision: Decision, node: Node | None, now: int) -> Task | None:
+def _apply_decision(decision: Decision, node: Node | None, now: int) -> Task | None:
     """The task after the decision; None for a decision without news. `node`: the chosen node."""
     task, replace = decision.task, msgspec.structs.replace
     if not decision.node_id:
@@ -233,7 +237,7 @@ def _decided(decision: Decision, node: Node | None, now: int) -> Task | None:
     return replace(task, node_id=decision.node_id, status=status, labels=labels)
 
 
-def _matters(change: Change) -> bool:
+def _is_relevant_change(change: Change) -> bool:
     """Whether a change can make a pending task fit: anything but a task's own progress."""
     if change.table != "tasks" or change.new is None:
         return True

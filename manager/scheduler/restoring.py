@@ -9,17 +9,17 @@ from manager.cron.schedule import cronjob_service
 from manager.store.view import View
 
 
-def hindrance(view: View, task: Task) -> str:
+def why_blocked(view: View, task: Task) -> str:
     """Empty if the task may start. This covers services without any label, which would start on empty volumes."""
     restore = view.site_restore()
     if restore is None:
         return ""
     if task.service_id in restore.held:
         return "waiting for shoal site restore to bring back its data"
-    return suspension(ServiceSpec(task_template=task.spec)) if restore.rehearsal else ""
+    return why_suspended(ServiceSpec(task_template=task.spec)) if restore.rehearsal else ""
 
 
-def suspension(spec: ServiceSpec) -> str:
+def why_suspended(spec: ServiceSpec) -> str:
     """Why a rehearsal does not run a service; empty if it does."""
     if cronjob_service([Service(id="", spec=spec)]) is not None:
         return "a rehearsal runs no schedules"

@@ -44,7 +44,7 @@ def restored_services(view: View) -> list[Service]:
 def dependencies_of(view: View, service: Service) -> list[Service]:
     """Those that its label `shoal.after` names."""
     stack = service.spec.labels.get(STACK_LABEL, "")
-    names = [dependency.name for dependency in dependson.dependencies(service.spec.labels)]
+    names = [dependency.name for dependency in dependson.parse_dependencies(service.spec.labels)]
     found = [view.service_named(f"{stack}_{name}") or view.service_named(name) for name in names]
     return [dependency for dependency in found if dependency is not None]
 
@@ -127,7 +127,7 @@ def digest(view: View) -> str:
         [(service.id, service.registry_auth, _stable_spec(view, service)) for service in lasting_services(view)],
         [[(number, slot.home) for number, slot in kept_slots(service).items()] for service in _with_data(view)],
         [service.id for service in restored_services(view)],
-        [dependency.id for dependency in (*view.dependencies("secret"), *view.dependencies("config"))],
+        [dependency.id for dependency in (*view.list_dependencies("secret"), *view.list_dependencies("config"))],
         [network.id for network in view.all(SwarmNetwork)],
         [(node.id, node.spec.labels) for node in view.all(Node)],
         [(volume_set.id, volume_set.node_id, volume_set.volumes) for volume_set in view.all(VolumeSet)],

@@ -193,7 +193,7 @@ def _add_bind(use: Use) -> str:
 
 def _lacking(name: str, uses: list[Use], state: str, hint: str) -> Piece:
     """One service cannot give up data that another also uses."""
-    if all(disposable.covers(use.service.spec.labels, use.mount.target) for use in uses):
+    if all(disposable.covers_path(use.service.spec.labels, use.mount.target) for use in uses):
         return Piece(name, uses, DECLARED_DISPOSABLE)
     return Piece(name, uses, state, hint)
 
@@ -244,7 +244,7 @@ def _scaled_away(service: Service, mount: Mount) -> Iterator[Piece]:
 def _expanded(use: Use) -> str:
     """The name of the mount's place, as in `data.places`."""
     spec, mount = use.service.spec, use.mount
-    known = templates.names(service_name=spec.name, labels=spec.labels, slot=use.slot)
+    known = templates.make_context(service_name=spec.name, labels=spec.labels, slot=use.slot)
     try:
         return templates.expand(place_of(mount) if mount.type == "bind" else mount.source, known, "mount")
     except InvalidArgument:  # the node rejects such a task

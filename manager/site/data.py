@@ -49,7 +49,7 @@ def places(old: View) -> dict[NodePlace, list[Member]]:
         mounts = directories(service, template.container_spec.mounts)
         sources = [place_of(mount) for mount in mounts if mount.source.startswith("/")]
         for number, node_id in _nodes_of_slots(old, service, has_directories=bool(sources)):
-            known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=number)
+            known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=number)
             paths = [templates.expand(path, known, "bind mount") for path in sources]
             for name in dict.fromkeys([*volume_names(service, number, template), *paths]):
                 found.setdefault(NodePlace(node_id, name), []).append(Member(service=service.spec.name, slot=number))

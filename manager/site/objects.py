@@ -42,7 +42,7 @@ def check_empty(old: View, new: View) -> None:
         if not network.spec.ingress and new.network_named(network.spec.name) is not None:
             raise Conflict(f"this swarm already has a network {network.spec.name}. Remove it first")
     for kind in TYPES:
-        for dependency in old.dependencies(kind):
+        for dependency in old.list_dependencies(kind):
             if new.dependency_named(kind, dependency.spec.name) is not None:
                 raise Conflict(f"this swarm already has a {kind} {dependency.spec.name}. Remove it first")
 
@@ -50,7 +50,7 @@ def check_empty(old: View, new: View) -> None:
 def groups(old: View, new: View, successors: Successors, now: int) -> Iterator[list[StoreObject]]:
     """Each group is one transaction, and comes after the objects to which it refers."""
     for kind in TYPES:
-        for dependency in old.dependencies(kind):
+        for dependency in old.list_dependencies(kind):
             yield [dependency]
     for network in old.all(SwarmNetwork):
         if not network.spec.ingress:
@@ -88,10 +88,10 @@ def _service(old: View, new: View, service: Service, successors: Successors, now
         logins=service.logins,
         slots={number: _slot(slot) for number, slot in contents.kept_slots(service).items()},
         newest_build=service.newest_build,
-        served_digest=served.digest(successors.spec(spec)),
+        served_digest=served.compute_digest(successors.spec(spec)),
         data=service.data,
     )
-    created = revisions.created(new, created, now)
+    created = revisions.prepare_new_service(new, created, now)
     if created.schedule is None or service.schedule is None:
         return created
     # A new scheduled service runs at once. This one waits for its time.

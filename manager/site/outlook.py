@@ -9,7 +9,7 @@ from api.rules import constraints
 from api.types.labels import AFTER
 from api.types.objects import Service
 from manager.cron import schedule as cron
-from manager.scheduler.restoring import suspension
+from manager.scheduler.restoring import why_suspended
 from manager.site import contents
 from manager.site.objects import labelled_nodes
 from manager.site.successors import Successors
@@ -39,7 +39,7 @@ def of_services(old: View, new: View, successors: Successors, known: Mapping[str
             specs[service.id] = successors.spec(contents.proven_spec(old, service))
     for spec in specs.values():
         wanted = spec.task_template.placement.constraints if spec.task_template.placement is not None else []
-        if not any(constraints.satisfied(constraints.parse(wanted), node) for node in nodes):
+        if not any(constraints.are_satisfied(constraints.parse(wanted), node) for node in nodes):
             blocked.setdefault(spec.name, f"no node meets its constraints {', '.join(wanted)}")
     services = [service for service in old.all(Service) if service.id in specs]
     for service in services:
@@ -49,7 +49,7 @@ def of_services(old: View, new: View, successors: Successors, known: Mapping[str
             if contents.has_failed(old, job) and new.service_named(job.spec.name) is None:
                 blocked.setdefault(service.spec.name, f"it waits for {job.spec.name}, which had failed. Deploy again")
     blocked = _with_dependents(old, services, blocked)
-    suspended = {spec.name: suspension(spec) for spec in specs.values() if suspension(spec)}
+    suspended = {spec.name: why_suspended(spec) for spec in specs.values() if why_suspended(spec)}
     starting = []
     for service in services:
         spec = specs[service.id]

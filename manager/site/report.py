@@ -10,7 +10,7 @@ from api.types.labels import BACKUP
 from api.types.overview import Problem
 from api.types.site import CHECK_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from base.clock import rfc3339nano
-from manager.controlapi.pendingreasons import span
+from manager.controlapi.pendingreasons import format_duration
 from manager.labels.volumelabels import CHECK, inherits_repository
 from manager.site import contents, coverage
 from manager.site.schedule import OVERDUE_NS
@@ -70,7 +70,7 @@ def site_problems(view: View, now: int) -> Iterator[Problem]:
         return
     last = "it has no backup"
     if backup.taken_at:
-        last = f"the last backup is {span(max(now - backup.taken_at, 0))} old"
+        last = f"the last backup is {format_duration(max(now - backup.taken_at, 0))} old"
     retry = f"check the repository {without_logins(backup.settings.location)}; shoal site backup tries again now"
     if backup.error:
         yield swarm_problem("site-backup", "The backup of the site failed", f"{last}; {backup.error}", retry)

@@ -105,7 +105,7 @@ def _has_passed(since: int, period_ns: int, now: int) -> bool:
 def _is_deploying(view: View, now: int) -> bool:
     if any(lock.expires_at > now for lock in view.all(StackLock)):
         return True
-    return any(updatestatus.under_way(service) for service in view.all(Service))
+    return any(updatestatus.is_under_way(service) for service in view.all(Service))
 
 
 def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) -> SiteBackup:

@@ -112,7 +112,7 @@ DAMAGE: Final = (
 Entry = TypeVar("Entry", bound=ProblemEntry)
 
 
-def key(check: str, *parts: str) -> str:
+def problem_key(check: str, *parts: str) -> str:
     return "/".join(filter(None, (check, *parts)))
 
 
@@ -137,21 +137,21 @@ def as_down(problem: Problem) -> Problem:
 
 
 def swarm_problem(check: str, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:
-    return _problem(check, "", "", "", what, why, hint, part)
+    return _make_problem(check, "", "", "", what, why, hint, part)
 
 
 def node_problem(check: str, node: Node, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:
     """`part` tells several problems of one check and object apart. It must not change while the problem lasts."""
-    return _problem(check, "node", node.id, node.shown_name, what, why, hint, part)
+    return _make_problem(check, "node", node.id, node.shown_name, what, why, hint, part)
 
 
 def service_problem(
     check: str, service: Service, what: str, why: str = "", hint: str = "", *, part: str = ""
 ) -> Problem:
-    return _problem(check, "service", service.id, service.spec.name, what, why, hint, part)
+    return _make_problem(check, "service", service.id, service.spec.name, what, why, hint, part)
 
 
-def _problem(check: str, kind: str, id_: str, name: str, what: str, why: str, hint: str, part: str) -> Problem:
+def _make_problem(check: str, kind: str, id_: str, name: str, what: str, why: str, hint: str, part: str) -> Problem:
     about, severity, _, level = CHECKS[check]
     return Problem(
         about=about,
@@ -161,7 +161,7 @@ def _problem(check: str, kind: str, id_: str, name: str, what: str, why: str, hi
         what=what,
         why=why,
         hint=hint,
-        key=key(check, id_, part),
+        key=problem_key(check, id_, part),
         severity=severity,
         level=level,
     )

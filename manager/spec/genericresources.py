@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from api.types.genericresource import GenericResource, counted, named
+from api.types.genericresource import GenericResource, counted_resource, named_resource
 
 
 class GenericResourcePool:
@@ -23,12 +23,12 @@ class GenericResourcePool:
 
     def has(self, wanted: Iterable[GenericResource]) -> bool:
         wanted = list(wanted)
-        free = self._without(wanted)
+        free = self._names_left_after(wanted)
         return free is not None and all(
-            count <= max(self._counts[kind], len(free.get(kind, ()))) for kind, count in _numbers(wanted).items()
+            count <= max(self._counts[kind], len(free.get(kind, ()))) for kind, count in _count_by_kind(wanted).items()
         )
 
-    def _without(self, wanted: Iterable[GenericResource]) -> dict[str, list[str]] | None:
+    def _names_left_after(self, wanted: Iterable[GenericResource]) -> dict[str, list[str]] | None:
         """The names that are left beside those asked for; None if the node lacks one of these."""
         left = {kind: list(names) for kind, names in self._names.items()}
         for each in wanted:
@@ -42,12 +42,12 @@ class GenericResourcePool:
         """Resources for a task's reservations, which must be available; `take` still has to follow."""
         wanted = list(wanted)
         found = [each for each in wanted if each.named_resource_spec is not None]
-        free = self._without(wanted) or {}
-        for kind, count in _numbers(wanted).items():
+        free = self._names_left_after(wanted) or {}
+        for kind, count in _count_by_kind(wanted).items():
             if kind in free:
-                found += [named(kind, name) for name in free[kind][:count]]
+                found += [named_resource(kind, name) for name in free[kind][:count]]
             else:
-                found.append(counted(kind, count))
+                found.append(counted_resource(kind, count))
         return found
 
     def take(self, given: Iterable[GenericResource]) -> None:
@@ -61,7 +61,7 @@ class GenericResourcePool:
                 self._counts[each.discrete_resource_spec.kind] -= each.discrete_resource_spec.value
 
 
-def _numbers(wanted: Iterable[GenericResource]) -> Counter[str]:
+def _count_by_kind(wanted: Iterable[GenericResource]) -> Counter[str]:
     found: Counter[str] = Counter()
     for each in wanted:
         if each.discrete_resource_spec is not None:

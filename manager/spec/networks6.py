@@ -1,7 +1,7 @@
 """IPv6 on networks of the swarm: validation, a network's subnet, and the addresses. Pure.
 
-There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.rules.ipam.paired`), has
-the same holder, and is free again together with it.
+There is no second account of addresses: an IPv6 address follows from its IPv4 address
+(`api.rules.ipam.paired_ipv6_address`), has the same holder, and is free again together with it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv6Address, IPv6Network
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument, NotSupported
-from api.rules.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired
+from api.rules.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired_ipv6_address
 from api.types.network import OPTION_MTU
 from api.types.objects import SwarmNetwork
 from api.types.swarm import IPAMPool, NetworkSpec
@@ -23,19 +23,19 @@ MTU_MIN = 1280
 """Where less fits into a packet, the kernel has no IPv6."""
 
 
-def four(spec: NetworkSpec) -> list[IPAMPool]:
+def ipv4_pools_of(spec: NetworkSpec) -> list[IPAMPool]:
     """The requested IPv4 pools."""
     return [pool for pool in spec.ipam_options.configs if ":" not in pool.subnet]
 
 
-def six(spec: NetworkSpec) -> list[IPAMPool]:
+def ipv6_pools_of(spec: NetworkSpec) -> list[IPAMPool]:
     """The requested IPv6 pools."""
     return [pool for pool in spec.ipam_options.configs if ":" in pool.subnet]
 
 
 def check(spec: NetworkSpec) -> None:
     """Raises InvalidArgument, NotSupported for impossible requests."""
-    requests = six(spec)
+    requests = ipv6_pools_of(spec)
     if not spec.ipv6:
         if requests:
             raise InvalidArgument(f"IPAM.Config: the subnet {requests[0].subnet} needs EnableIPv6")
@@ -57,8 +57,8 @@ def check(spec: NetworkSpec) -> None:
 
 def check_free(spec: NetworkSpec, networks: Iterable[SwarmNetwork]) -> None:
     """Raises Forbidden for a subnet that overlaps with another network's."""
-    taken = _taken(networks)
-    if any(IPv6Network(pool.subnet).overlaps(other) for pool in six(spec) for other in taken):
+    taken = _used_subnets(networks)
+    if any(IPv6Network(pool.subnet).overlaps(other) for pool in ipv6_pools_of(spec) for other in taken):
         raise Forbidden("invalid pool request: Pool overlaps with other one on this address space")
 
 
@@ -67,22 +67,24 @@ def allocate(network: SwarmNetwork, others: Iterable[SwarmNetwork]) -> IPAMPool 
     Raises InvalidArgument, Unavailable."""
     if not network.spec.ipv6:
         return None
-    pool = next(iter(six(network.spec)), IPAMPool())
-    chosen = pool.subnet or str(choose_local(sha256(network.id.encode()).hexdigest(), _taken(others)))
+    pool = next(iter(ipv6_pools_of(network.spec)), IPAMPool())
+    chosen = pool.subnet or str(choose_local(sha256(network.id.encode()).hexdigest(), _used_subnets(others)))
     subnet = make_subnet6(chosen, pool.gateway, pool.range, pool.auxiliary)
     return msgspec.structs.replace(pool, subnet=str(subnet.network), gateway=str(subnet.gateway))
 
 
-def _taken(networks: Iterable[SwarmNetwork]) -> list[IPv6Network]:
+def _used_subnets(networks: Iterable[SwarmNetwork]) -> list[IPv6Network]:
     return [IPv6Network(network.pool6.subnet) for network in networks if network.pool6 is not None]
 
 
-def pair(network: SwarmNetwork, address: str) -> list[str]:
+def paired_ipv6_addresses(network: SwarmNetwork, address: str) -> list[str]:
     """The IPv6 address beside an IPv4 address, with its prefix length; none on a network without IPv6."""
     pool = network.pool6
     if pool is None:
         return []
-    return [f"{paired(address.partition('/')[0], pool.subnet, pool.range)}/{pool.subnet.partition('/')[2]}"]
+    return [
+        f"{paired_ipv6_address(address.partition('/')[0], pool.subnet, pool.range)}/{pool.subnet.partition('/')[2]}"
+    ]
 
 
 def reserved_addresses(network: SwarmNetwork) -> set[str]:
@@ -92,4 +94,4 @@ def reserved_addresses(network: SwarmNetwork) -> set[str]:
         return set()
     reserved = {str(IPv6Address(text)) for text in (pool.gateway, *pool.auxiliary.values())}
     pairs = {str(IPv4Address(IPv6Address(text).packed[-4:])) for text in reserved}
-    return {address for address in pairs if paired(address, pool.subnet, pool.range) in reserved}
+    return {address for address in pairs if paired_ipv6_address(address, pool.subnet, pool.range) in reserved}

@@ -22,41 +22,41 @@ def earlier_labels(service: Service, tasks: Iterable[Task]) -> list[dict[str, st
     """The last labels of each other template that still has tasks, or gets new ones while a canary waits."""
     found = []
     if service.canary is not None and service.canary.promoted_spec is not None:
-        found.append(_relevant(service.canary.promoted_spec.labels))
-    recorded = _recorded(service)
+        found.append(_protection_labels(service.canary.promoted_spec.labels))
+    recorded = _recorded_labels_by_task(service)
     for task in filter(_may_serve, tasks):
-        labels = recorded.get(task.id, _relevant(task.labels))
+        labels = recorded.get(task.id, _protection_labels(task.labels))
         if labels and labels not in found and not _is_current(task, service):
             found.append(labels)
     return found
 
 
-def recorded(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
+def record_relabelings(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
     """`after`, the result of a user's change of `before`, with the relabelings of its tasks."""
-    known = _recorded(before)
+    known = _recorded_labels_by_task(before)
     promoted = before.canary.promoted_spec if before.canary is not None else None
     groups: dict[tuple[tuple[str, str], ...], list[str]] = {}
     for task in filter(_may_serve, tasks):
         # The labels of a spec apply to the tasks of its template. Others keep the last labels of their own template.
         if specs_equal(task.spec, after.spec.task_template):
-            labels = _relevant(after.spec.labels)
+            labels = _protection_labels(after.spec.labels)
         elif _is_current(task, before):
-            labels = _relevant(before.spec.labels)
+            labels = _protection_labels(before.spec.labels)
         elif promoted is not None and specs_equal(task.spec, promoted.task_template):
-            labels = _relevant(promoted.labels)
+            labels = _protection_labels(promoted.labels)
         else:
-            labels = known.get(task.id, _relevant(task.labels))
+            labels = known.get(task.id, _protection_labels(task.labels))
         # Only what differs from the labels of the task needs to be stored.
-        if labels != _relevant(task.labels):
+        if labels != _protection_labels(task.labels):
             groups.setdefault(tuple(sorted(labels.items())), []).append(task.id)
     return replace(after, relabelings=[Relabeling(task_ids=ids, labels=dict(key)) for key, ids in groups.items()])
 
 
-def addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
-    """As `publishing.wanted`, with the addresses that earlier tasks still need."""
-    found = publishing.wanted(service.spec.labels)
+def published_addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
+    """As `publishing.values_by_port`, with the addresses that earlier tasks still need."""
+    found = publishing.values_by_port(service.spec.labels)
     for labels in earlier_labels(service, tasks):
-        for number, value in publishing.wanted(labels).items():
+        for number, value in publishing.values_by_port(labels).items():
             opened = number not in found or publishing.is_everywhere(found[number])
             # The more private address wins: any address over all interfaces, and loopback over any other.
             if opened or (publishing.is_loopback(value) and not publishing.is_loopback(found[number])):
@@ -73,9 +73,9 @@ def addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
 
 def _private_targets(service: Service, tasks: Iterable[Task]) -> dict[tuple[str, int], str]:
     """By protocol and port in the container, the addresses of ports that earlier tasks had only on such addresses."""
-    recorded, found = _recorded(service), {}
+    recorded, found = _recorded_labels_by_task(service), {}
     for task in filter(_may_serve, tasks):
-        private = publishing.wanted(recorded.get(task.id, task.labels))
+        private = publishing.values_by_port(recorded.get(task.id, task.labels))
         if not private or task.endpoint is None or _is_current(task, service):
             continue
         public = {
@@ -87,11 +87,11 @@ def _private_targets(service: Service, tasks: Iterable[Task]) -> dict[tuple[str,
     return found
 
 
-def _recorded(service: Service) -> dict[str, dict[str, str]]:
+def _recorded_labels_by_task(service: Service) -> dict[str, dict[str, str]]:
     return {task_id: entry.labels for entry in service.relabelings for task_id in entry.task_ids}
 
 
-def _relevant(labels: Mapping[str, str]) -> dict[str, str]:
+def _protection_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Those that describe a protection. Without access control, the labels of routes describe none."""
     is_protected = any(route.policy.controls_access for route in httplabels.routes(labels))
     prefixes = (publishing.PREFIX, httplabels.PREFIX) if is_protected else (publishing.PREFIX,)

@@ -13,12 +13,12 @@ from api.types.objects import Node, NodeState, Task, TaskState
 REMEDY: Final = f"install Shoal {OLDEST_RELEASE} there first"
 
 
-def blockers(nodes: Iterable[Node]) -> list[Node]:
+def find_blocking_nodes(nodes: Iterable[Node]) -> list[Node]:
     """The outdated nodes that keep the swarm from changing. One that is down does not: it may never return."""
     return [node for node in nodes if node.status.state is NodeState.READY and node.is_outdated]
 
 
-def refusal(nodes: Iterable[Node]) -> str:
+def describe_refusal(nodes: Iterable[Node]) -> str:
     names = ", ".join(sorted(node.shown_name for node in nodes))
     return f"the release on {names} is too old, because a swarm mixes only consecutive releases: {REMEDY}"
 
@@ -28,8 +28,8 @@ def check_arrival(node: Node, level: int) -> None:
 
     A node that is one already keeps its session. Without heartbeats its tasks would be replaced, or lose their lease.
     """
-    if level < OLDEST_LEVEL and not blockers([node]):
-        raise NotSupported(refusal([node]))
+    if level < OLDEST_LEVEL and not find_blocking_nodes([node]):
+        raise NotSupported(describe_refusal([node]))
 
 
 def may_renew_unasked(tasks: Iterable[Task]) -> bool:

@@ -6,7 +6,7 @@ from api.types.objects import Task, TaskState
 from api.types.swarm import Resources, TaskSpec
 
 
-def reservations(task: Task) -> Resources:
+def reserved_resources(task: Task) -> Resources:
     """The task's reserved resources."""
     return reservations_of(task.spec)
 
@@ -17,7 +17,7 @@ def reservations_of(template: TaskSpec) -> Resources:
     return (resources.reservations if resources is not None else None) or Resources()
 
 
-def occupies(task: Task) -> bool:
+def occupies_resources(task: Task) -> bool:
     """Whether the task holds its node's resources, now or later."""
     held = task.status.state >= TaskState.ASSIGNED and not task.status.state.terminal
     return held and task.desired_state <= TaskState.RUNNING

@@ -15,13 +15,13 @@ def why_no_node(nodes: Sequence[Node], spec: ServiceSpec) -> str:
     """Empty if there is such a node. One that is down or drained counts, because it may return."""
     texts = constraints_of(spec)
     wanted = constraints.parse(texts)
-    suitable = [node.description for node in nodes if constraints.satisfied(wanted, node)]
+    suitable = [node.description for node in nodes if constraints.are_satisfied(wanted, node)]
     if not suitable:
         return f"no node meets its constraints {', '.join(texts)}"
     described = [description for description in suitable if description is not None]
     if len(described) < len(suitable):  # a node that is still joining
         return ""
-    if options := runoptions.wanted(spec.labels):
+    if options := runoptions.options_in(spec.labels):
         described = [description for description in described if description.service_options]
         if not described:
             return f"no suitable node allows {', '.join(sorted(options))}. Start shoald with --allow-service-options"

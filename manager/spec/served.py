@@ -16,7 +16,7 @@ from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import has_turned_back
 
 
-def digest(spec: ServiceSpec) -> str:
+def compute_digest(spec: ServiceSpec) -> str:
     """Of the task template and the routes' ports; empty without a route."""
     ports = sorted({route.backend.port for route in httplabels.routes(spec.labels)})
     if not ports:
@@ -26,11 +26,11 @@ def digest(spec: ServiceSpec) -> str:
     ]
 
 
-def recorded(service: Service, tasks: Iterable[Task]) -> Service:
+def record_served_version(service: Service, tasks: Iterable[Task]) -> Service:
     """The fact outlasts the tasks, which scaling to 0 and a restore remove."""
     if httplabels.HOST not in service.spec.labels or not _has_run(service.spec, tasks):
         return service
-    present = digest(service.spec)
+    present = compute_digest(service.spec)
     return service if present == service.served_digest else replace(service, served_digest=present)
 
 
@@ -38,7 +38,7 @@ def is_unproven(service: Service, tasks: Iterable[Task]) -> bool:
     """For `Task.requires_ports`. `tasks`: those of the slot, which may keep an earlier version beside a canary."""
     if httplabels.HOST not in service.spec.labels or has_turned_back(service, 0):
         return False
-    return digest(service.spec) != service.served_digest and not _has_run(service.spec, tasks)
+    return compute_digest(service.spec) != service.served_digest and not _has_run(service.spec, tasks)
 
 
 def _has_run(spec: ServiceSpec, tasks: Iterable[Task]) -> bool:

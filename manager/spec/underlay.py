@@ -7,7 +7,7 @@ from api.types.wireguard import Phase
 from base.hostport import host_of
 
 
-def underlay(node: Node) -> str:
+def underlay_address_of(node: Node) -> str:
     """Where the other nodes send a node's overlay packets."""
     return tunnel_address(node) or outer_address(node)
 

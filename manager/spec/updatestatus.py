@@ -27,7 +27,7 @@ OVER: Final = frozenset({COMPLETED, ROLLED_BACK})
 _BACK: Final = frozenset({ROLLING_BACK, ROLLBACK_PAUSED, ROLLED_BACK})
 
 
-def under_way(service: Service) -> bool:
+def is_under_way(service: Service) -> bool:
     """Whether an update or a rollback is neither over nor paused."""
     return service.update_status is not None and service.update_status.state in UNDER_WAY
 
@@ -38,7 +38,7 @@ def has_turned_back(service: Service, since: int) -> bool:
     return status is not None and status.state in _BACK and status.started_at >= since
 
 
-def rules(service: Service) -> UpdateConfig:
+def active_update_config(service: Service) -> UpdateConfig:
     """The rules of the update, or of the rollback once there is one."""
     back = service.update_status is not None and service.update_status.state in _BACK
     config = service.spec.rollback_config if back else service.spec.update_config
@@ -48,13 +48,13 @@ def rules(service: Service) -> UpdateConfig:
 
 def starts_first(service: Service) -> bool:
     """Whether a new task runs before the stop of its predecessor."""
-    return rules(service).order == "start-first"
+    return active_update_config(service).order == "start-first"
 
 
 def proof_ns(service: Service) -> int:
     """With `start-first`, the time that a new task must have run before the old task stops: for as long as a failure
     counts against the update, but not for hours."""
-    return max(PROOF_MIN_NS, min(rules(service).monitor, PROOF_MAX_NS))
+    return max(PROOF_MIN_NS, min(active_update_config(service).monitor, PROOF_MAX_NS))
 
 
 def extra_watch_ns(service: Service, task: Task) -> int:

@@ -7,7 +7,7 @@ import re
 from typing import Any, Final
 
 from api.errors import InvalidArgument
-from api.rules.references import KEYED, fingerprint
+from api.rules.references import KEYED, compute_fingerprint
 from api.types.access import VersionKey
 from api.types.labels import STACK_LABEL
 from api.types.secret import TYPES
@@ -39,7 +39,7 @@ class StackApi:
     async def lock(self, stack: str, body: LockBody) -> None:
         if not body.token or not (body.holder or body.renew):
             raise InvalidArgument("a lock needs a Token and a Holder")
-        token, holder = _checked("Token", body.token), _checked("Holder", body.holder)
+        token, holder = _check_text("Token", body.token), _check_text("Holder", body.holder)
         await self._execute(stack, ops.LockStack(stack=stack, token=token, holder=holder, renew=body.renew))
 
     async def unlock(self, stack: str, token: str) -> None:
@@ -49,9 +49,9 @@ class StackApi:
         operation = ops.BeginRevision(
             stack=stack,
             token=body.token,
-            commit=_checked("Commit", body.commit),
+            commit=_check_text("Commit", body.commit),
             rollback_to=body.rollback_to,
-            services=history.with_services(history.new(stack, 0, 0, Result.RUNNING), body.services).services,
+            services=history.with_services(history.new_revision(stack, 0, 0, Result.RUNNING), body.services).services,
             removed=body.removed,
             data=body.data,
             allow_closed_ports=body.allow_closed_ports,
@@ -84,9 +84,9 @@ class StackApi:
             key = hmac.digest(key, f"stack {stack}".encode(), "sha512")
         names = {}
         for kind in TYPES:
-            for stored in sorted(self._store.view().dependencies(kind), key=lambda stored: stored.meta.created_at):
+            for stored in sorted(self._store.view().list_dependencies(kind), key=lambda stored: stored.meta.created_at):
                 if KEYED in stored.spec.labels and stored.spec.labels.get(STACK_LABEL) == stack:
-                    names[fingerprint(key, kind, stored.spec)] = stored.spec.name
+                    names[compute_fingerprint(key, kind, stored.spec)] = stored.spec.name
         return VersionKey(key=key, names=names)
 
     async def _swarm_key(self) -> bytes:
@@ -101,8 +101,8 @@ class StackApi:
         await self._leader.read_barrier()
         view, found = self._store.view(), StackHistory()
         if specs:
-            found.present, found.promoted = history.present(view, stack), history.promoted(view, stack)
-        if (lock := locks.live(view, stack, self._store.clock.now_ns())) is not None:
+            found.present, found.promoted = history.present_specs(view, stack), history.promoted_specs(view, stack)
+        if (lock := locks.find_live_lock(view, stack, self._store.clock.now_ns())) is not None:
             found.lock = LockView(
                 holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)
             )
@@ -120,7 +120,11 @@ class StackApi:
                     commit=revision.commit,
                     rollback_to=revision.rollback_to,
                     result=Result.INTERRUPTED if left else revision.result,
-                    changed=[name for name in history.changed(before, revision.services) if name not in not_deployed],
+                    changed=[
+                        name
+                        for name in history.changed_service_names(before, revision.services)
+                        if name not in not_deployed
+                    ],
                     unpromoted=unpromoted[revision.number],
                     services=revision.services if specs else [],
                     planned=revision.planned,
@@ -140,7 +144,7 @@ class StackApi:
         return found
 
 
-def _checked(field: str, text: str) -> str:
+def _check_text(field: str, text: str) -> str:
     if len(text) > TEXT_MAX or not text.isprintable():
         raise InvalidArgument(f"{field}: must be at most {TEXT_MAX} printable characters")
     return text

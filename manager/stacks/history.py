@@ -39,14 +39,14 @@ def services_of(view: View, stack: str) -> list[Service]:
     return [service for service in view.all(Service) if service.spec.labels.get(STACK_LABEL) == stack]
 
 
-def present(view: View, stack: str) -> list[ServiceSpec]:
+def present_specs(view: View, stack: str) -> list[ServiceSpec]:
     """The stack's services, as a revision stores them."""
     specs = (service.spec for service in services_of(view, stack))
     return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
 
 
-def promoted(view: View, stack: str) -> list[ServiceSpec]:
-    """As `present`, for the services whose canary waits: the specs that their other tasks have. Ports and most
+def promoted_specs(view: View, stack: str) -> list[ServiceSpec]:
+    """As `present_specs`, for the services whose canary waits: the specs that their other tasks have. Ports and most
     labels apply to a whole service at once, so these are the present ones."""
     waiting = [service for service in services_of(view, stack) if canary.promoted_spec(service) is not None]
     return [_with_network_names(view, canary.as_promoted(service).spec) for service in waiting]
@@ -102,7 +102,7 @@ def _is_promoted(view: View, recorded: ServiceSpec) -> bool:
 
 def _has_template_of(view: View, recorded: ServiceSpec, stored: ServiceSpec) -> bool:
     named = _with_network_names(view, stored)
-    return specs_equal(_unscaled(named).task_template, _unscaled(recorded).task_template)
+    return specs_equal(_without_scale(named).task_template, _without_scale(recorded).task_template)
 
 
 def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
@@ -117,7 +117,7 @@ def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, task_template=replace(spec.task_template, networks=attachments, container_spec=container))
 
 
-def new(stack: str, number: int, now: int, result: Result) -> StackRevision:
+def new_revision(stack: str, number: int, now: int, result: Result) -> StackRevision:
     return StackRevision(id=f"{stack}/{number}", stack=stack, number=number, time=now, result=result)
 
 
@@ -146,15 +146,17 @@ def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevi
 def is_same_release(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> bool:
     """Whether they differ at most by restarts, scheduled runs and the swarm's own scaling. A rollback undoes none of
     these, so a revision for them would make it do nothing."""
-    return not changed([_unscaled(spec) for spec in before], [_unscaled(spec) for spec in after])
+    return not changed_service_names(
+        [_without_scale(spec) for spec in before], [_without_scale(spec) for spec in after]
+    )
 
 
-def _unscaled(spec: ServiceSpec) -> ServiceSpec:
+def _without_scale(spec: ServiceSpec) -> ServiceSpec:
     mode = ServiceMode() if SCALE in spec.labels or SCHEDULE in spec.labels else spec.mode
     return replace(spec, mode=mode, task_template=replace(spec.task_template, force_update=0))
 
 
-def changed(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> list[str]:
+def changed_service_names(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> list[str]:
     old = {spec.name: spec for spec in before}
     now = {spec.name: spec for spec in after}
     return sorted(name for name in old.keys() | now.keys() if old.get(name) != now.get(name))
@@ -171,7 +173,7 @@ def kept_specs(view: View) -> Iterator[ServiceSpec]:
         yield from (spec for revision in revisions if revision.stack in stacks for spec in revision.services)
 
 
-def expired(revisions: Sequence[StackRevision], existing: set[str], now: int) -> list[StackRevision]:
+def find_expired(revisions: Sequence[StackRevision], existing: set[str], now: int) -> list[StackRevision]:
     """Those to remove. `existing`: the stacks that have services or a deployment."""
     stacks: dict[str, list[StackRevision]] = {}
     for revision in sorted(revisions, key=lambda revision: -revision.number):

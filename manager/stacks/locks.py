@@ -17,7 +17,7 @@ from manager.store.view import View
 ABANDONED_NS: Final = 3600 * NS
 
 
-def live(view: View, stack: str, now: int) -> StackLock | None:
+def find_live_lock(view: View, stack: str, now: int) -> StackLock | None:
     lock = view.get(StackLock, stack)
     if lock is not None and lock.is_live(now):
         return lock
@@ -25,21 +25,21 @@ def live(view: View, stack: str, now: int) -> StackLock | None:
 
 
 def refuse_if_locked(view: View, stack: str, now: int) -> None:
-    if (lock := live(view, stack, now)) is not None:
+    if (lock := find_live_lock(view, stack, now)) is not None:
         raise Conflict(f"{lock.holder} has been deploying {stack} since {rfc3339nano(lock.since)[:19]}Z")
 
 
-def acquired(view: View, stack: str, token: str, holder: str, now: int) -> StackLock:
+def acquire_lock(view: View, stack: str, token: str, holder: str, now: int) -> StackLock:
     """Raises Conflict while another deployment has the lock."""
     old = view.get(StackLock, stack)
     if old is not None and old.token == token:
-        return renewed(view, stack, token, now)
+        return renew_lock(view, stack, token, now)
     refuse_if_locked(view, stack, now)
     lock = StackLock(id=stack, token=token, holder=holder, since=now, expires_at=now + LOCK_S * NS)
     return lock if old is None else replace(lock, meta=old.meta)
 
 
-def renewed(view: View, stack: str, token: str, now: int) -> StackLock:
+def renew_lock(view: View, stack: str, token: str, now: int) -> StackLock:
     """Raises Conflict if the lock is no longer this token's."""
     lock = view.get(StackLock, stack)
     if lock is None or lock.token != token:
@@ -48,5 +48,5 @@ def renewed(view: View, stack: str, token: str, now: int) -> StackLock:
     return replace(lock, expires_at=now + LOCK_S * NS)
 
 
-def abandoned(view: View, now: int) -> list[StackLock]:
+def find_abandoned(view: View, now: int) -> list[StackLock]:
     return [lock for lock in view.all(StackLock) if lock.expires_at < now - ABANDONED_NS]

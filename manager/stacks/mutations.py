@@ -53,10 +53,10 @@ def _create_version_key(operation: ops.CreateVersionKey, batch: Batch) -> bytes:
 
 def _lock(operation: ops.LockStack, batch: Batch) -> None:
     if operation.renew:
-        batch.put(locks.renewed(batch.view, operation.stack, operation.token, batch.now))
+        batch.put(locks.renew_lock(batch.view, operation.stack, operation.token, batch.now))
         return
-    batch.put(locks.acquired(batch.view, operation.stack, operation.token, operation.holder, batch.now))
-    for lock in locks.abandoned(batch.view, batch.now)[:REMOVALS_MAX]:
+    batch.put(locks.acquire_lock(batch.view, operation.stack, operation.token, operation.holder, batch.now))
+    for lock in locks.find_abandoned(batch.view, batch.now)[:REMOVALS_MAX]:
         if lock.id != operation.stack:
             batch.delete(lock)
 
@@ -69,20 +69,20 @@ def _unlock(operation: ops.UnlockStack, batch: Batch) -> None:
 
 def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     stack, now = operation.stack, batch.now
-    lock = locks.renewed(batch.view, stack, operation.token, now)
+    lock = locks.renew_lock(batch.view, stack, operation.token, now)
     if lock.revision:
         return lock.revision  # a repeated request
     _validate(operation, batch)
-    revisions, present = history.of_stack(batch.view, stack), history.present(batch.view, stack)
+    revisions, present = history.of_stack(batch.view, stack), history.present_specs(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
     added = []
     if history.is_unrecorded(present, revisions):
-        found = history.with_services(history.new(stack, number, now, Result.FOUND), present)
+        found = history.with_services(history.new_revision(stack, number, now, Result.FOUND), present)
         added.append(replace(found, unpromoted=history.waiting_canaries(batch.view, stack)))
         number += 1
     planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
-    revision = history.with_services(history.new(stack, number, now, Result.RUNNING), list(planned.values()))
-    admission = _admission(operation, batch)
+    revision = history.with_services(history.new_revision(stack, number, now, Result.RUNNING), list(planned.values()))
+    admission = _admit_revision(operation, batch)
     revision = replace(revision, declared=admission.declared, replaces=admission.plan.replaces)
     touched = {*(spec.name for spec in operation.services), *operation.removed}
     revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
@@ -129,7 +129,7 @@ def _find_undone_failures(operation: ops.BeginRevision, batch: Batch) -> list[Se
     ]
 
 
-def _admission(operation: ops.BeginRevision, batch: Batch) -> admit.Admission:
+def _admit_revision(operation: ops.BeginRevision, batch: Batch) -> admit.Admission:
     """Raises Conflict as `admit.begin`."""
     request = operation.data or DataRequest(
         services=[DataService(spec=spec) for spec in operation.services],
@@ -163,7 +163,7 @@ def _without_failure(service: Service) -> Service:
 
 def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     """A good revision gets the specs as the swarm has stored them. A failed one keeps those that were planned."""
-    lock = locks.renewed(batch.view, operation.stack, operation.token, batch.now)
+    lock = locks.renew_lock(batch.view, operation.stack, operation.token, batch.now)
     if not lock.revision:
         raise Conflict(f"this deployment of {operation.stack} has begun no revision")
     revisions = history.of_stack(batch.view, operation.stack)
@@ -185,7 +185,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
         if any(updatestatus.has_turned_back(service, revision.time) for service in services):
             revision = replace(revision, result=Result.FAILED)
     if revision.result.is_good:
-        revision = history.with_services(revision, history.present(batch.view, operation.stack))
+        revision = history.with_services(revision, history.present_specs(batch.view, operation.stack))
         unpromoted = history.waiting_canaries(batch.view, operation.stack)
         revision = replace(revision, unpromoted=unpromoted, warnings=operation.warnings, variables=operation.variables)
         if earlier and earlier[-1].result.is_good and history.is_same_release(earlier[-1].services, revision.services):
@@ -215,8 +215,8 @@ def _store(batch: Batch, revisions: list[StackRevision]) -> None:
     # A certificate for previews can create any number of stacks, which must not displace the history of others.
     groups: dict[frozenset[str], list[StackRevision]] = {}
     for revision in after.values():
-        groups.setdefault(batch.view.confinement(revision.stack), []).append(revision)
-    expired = [revision for group in groups.values() for revision in history.expired(group, existing, batch.now)]
+        groups.setdefault(batch.view.confining_patterns(revision.stack), []).append(revision)
+    expired = [revision for group in groups.values() for revision in history.find_expired(group, existing, batch.now)]
     for revision in expired[:REMOVALS_MAX]:
         if revision.id not in written:
             batch.delete(revision)
@@ -236,6 +236,6 @@ def _clear(operation: ops.ClearHistory, batch: Batch) -> None:
             batch.delete(row)
     for service in history.services_of(batch.view, operation.stack):
         paused = service.update_status is not None and service.update_status.state in updatestatus.PAUSES
-        needed = paused or updatestatus.under_way(service) or canary.promoted_spec(service) is not None
+        needed = paused or updatestatus.is_under_way(service) or canary.promoted_spec(service) is not None
         if service.previous_spec is not None and not needed:
             batch.put(replace(service, previous_spec=None))

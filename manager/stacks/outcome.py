@@ -23,15 +23,15 @@ _VARIABLE_OVERHEAD_BYTES: Final = 24
 def limit_failure(failure: Failure) -> Failure:
     """The reason begins with what matters most, and a log ends with it."""
     return Failure(
-        reason=[_cut(line, LINE_BYTES_MAX) for line in failure.reason[:LINES_MAX]],
-        log=[_cut(line, LINE_BYTES_MAX) for line in failure.log[-LINES_MAX:]],
-        not_deployed=[_cut(name, NAME_BYTES_MAX) for name in failure.not_deployed[:NAMES_MAX]],
+        reason=[_truncate(line, LINE_BYTES_MAX) for line in failure.reason[:LINES_MAX]],
+        log=[_truncate(line, LINE_BYTES_MAX) for line in failure.log[-LINES_MAX:]],
+        not_deployed=[_truncate(name, NAME_BYTES_MAX) for name in failure.not_deployed[:NAMES_MAX]],
     )
 
 
 def limit_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
     entries = islice(addresses.items(), ADDRESSES_MAX)
-    return {_cut(address, NAME_BYTES_MAX): _cut(state, NAME_BYTES_MAX) for address, state in entries}
+    return {_truncate(address, NAME_BYTES_MAX): _truncate(state, NAME_BYTES_MAX) for address, state in entries}
 
 
 def limit_variables(variables: Sequence[SetVariable]) -> list[SetVariable]:
@@ -45,5 +45,5 @@ def limit_variables(variables: Sequence[SetVariable]) -> list[SetVariable]:
     return kept
 
 
-def _cut(text: str, size: int) -> str:
+def _truncate(text: str, size: int) -> str:
     return text[:size].encode()[:size].decode(errors="ignore")

@@ -23,7 +23,7 @@ from base.clock import NS
 from manager import canary
 from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.labels.dependson import Dependency, dependencies, is_from_depends_on
+from manager.labels.dependson import Dependency, is_from_depends_on, parse_dependencies
 from manager.spec import updatestatus
 from manager.startup.serving import find_awaited_nodes, find_outage_start, is_serving
 from manager.startup.versions import digest_of, has_runs, has_version_served, is_from_compose
@@ -46,7 +46,7 @@ class Wait(NamedTuple):
 
 def find_wait(view: View, task: Task, now: int, is_confirmed: IsConfirmed = lambda node_id: True) -> Wait | None:
     """Returns None if the task may start."""
-    for dependency in dependencies(task.labels):
+    for dependency in parse_dependencies(task.labels):
         service = _find(view, task.labels, dependency.name)
         if dependency.completed or (service is not None and service.spec.mode.is_job):
             wait = _wait_for_job(view, task, dependency, service)
@@ -82,7 +82,7 @@ def find_awaited_service(view: View, task: Task) -> Service | None:
     own = view.get(Service, task.service_id)
     if own is None or not task.wanted or task.status.hold is not Hold.SERVICE:
         return None
-    for dependency in dependencies(own.spec.labels):
+    for dependency in parse_dependencies(own.spec.labels):
         service = _find(view, own.spec.labels, dependency.name)
         if service is not None and task.status.err == f"{WAITING_FOR_SERVICE}{service.spec.name}":
             return None if _waits_for(view, service, own.id) else service
@@ -180,7 +180,7 @@ def _has_started_before(view: View, task: Task, dependency: Service | None) -> b
     # Jobs that run together keep their order each time. Only a schedule goes on regardless of a migration.
     is_independent = service.schedule is not None and (dependency is None or dependency.schedule is None)
     if has_runs(service) and not is_independent:
-        started = [other for other in started if runs.belongs(other, service)]
+        started = [other for other in started if runs.belongs_to_current_run(other, service)]
     templates = {other.spec_version: other.spec for other in started}
     return digest in map(digest_of, templates.values())
 
@@ -200,7 +200,7 @@ def _waits_for(view: View, service: Service, service_id: str) -> bool:
     seen, todo = {service.id}, [service]
     while todo:
         labels = todo.pop().spec.labels
-        for dependency in dependencies(labels):
+        for dependency in parse_dependencies(labels):
             if (other := _find(view, labels, dependency.name)) is not None and other.id not in seen:
                 seen.add(other.id)
                 todo.append(other)
@@ -219,14 +219,14 @@ def _has_completed(service: Service, tasks: Sequence[Task]) -> bool:
     """Whether each slot has a task that has completed and is not started again. Also true without any slot."""
     mode = service.spec.mode
     if has_runs(service):
-        tasks = [task for task in tasks if runs.belongs(task, service)]
+        tasks = [task for task in tasks if runs.belongs_to_current_run(task, service)]
     slots: dict[int | str, list[Task]] = {}
     for task in sorted(tasks, key=lambda task: task.meta.created_at):
         if task.desired_state < TaskState.REMOVE:
             slots.setdefault(task.slot or task.node_id, []).append(task)
     ready = {key for key, slot in slots.items() if _is_done(slot[-1], service)}
     if mode.on_each_node:  # a node that is down or drained does not count, but a task that was given up does
-        needed = {key for key, slot in slots.items() if slot[-1].wanted or _failed(slot[-1], service)}
+        needed = {key for key, slot in slots.items() if slot[-1].wanted or _is_failed_job_task(slot[-1], service)}
         return bool(ready) and needed <= ready
     if mode.replicated_job is not None:
         return len(ready) >= (mode.replicated_job.total_completions or 0)
@@ -246,5 +246,5 @@ def _is_done(task: Task, service: Service) -> bool:
     return current and cron.runs_end(service.spec)
 
 
-def _failed(task: Task, service: Service) -> bool:
+def _is_failed_job_task(task: Task, service: Service) -> bool:
     return service.spec.mode.is_job and task.status.state in (TaskState.FAILED, TaskState.REJECTED)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from api.rules.constraints import meets
+from api.rules.constraints import meets_placement
 from api.rules.taskerrors import NO_SUITABLE_NODE
 from api.types.objects import Node, NodeState, Task, TaskState
 from manager.spec.runtime import has_worked
@@ -46,7 +46,7 @@ def find_awaited_node(task: Task, slot: Sequence[Task], nodes: Mapping[str, Node
     placed = [other for other in slot if other.node_id]
     last = max(placed, key=lambda other: other.meta.created_at, default=None)
     node = nodes.get(task.home or (last.node_id if last is not None else ""))
-    if node is None or not meets(node, task.spec):
+    if node is None or not meets_placement(node, task.spec):
         return None
     return node if node.status.state is NodeState.DOWN or node.spec.availability == "drain" else None
 

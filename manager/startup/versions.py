@@ -53,18 +53,18 @@ def find_last_served(service: Service, tasks: Sequence[Task], now: int) -> Serve
     """Returns the newest version that has served, by the service's record and its tasks."""
     stored = service.served
     served = [task for task in tasks if has_task_served(service, task, now)]
-    newest = max(served, key=lambda task: (task.spec_version, _certainty(task.status.listens)), default=None)
+    newest = max(served, key=lambda task: (task.spec_version, _rank_certainty(task.status.listens)), default=None)
     if newest is None:
         return stored
     if stored is not None and stored.spec_version > newest.spec_version:
         return stored
     if stored is not None and stored.spec_version == newest.spec_version:
-        is_better_known = _certainty(newest.status.listens) > _certainty(stored.listens)
+        is_better_known = _rank_certainty(newest.status.listens) > _rank_certainty(stored.listens)
         return replace(stored, listens=newest.status.listens) if is_better_known else stored
     return ServedVersion(digest=digest_of(newest.spec), spec_version=newest.spec_version, listens=newest.status.listens)
 
 
-def _certainty(listens: bool | None) -> int:
+def _rank_certainty(listens: bool | None) -> int:
     """One task that has listened shows that the version does, whatever an earlier look has found."""
     return (None, False, True).index(listens)
 

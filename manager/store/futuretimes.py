@@ -47,11 +47,11 @@ PAST_TIMES: Final[Mapping[type, tuple[str, ...]]] = {
 not the scheduled times of a job: `manager.cron.runs` decides which of them may come again."""
 
 
-def corrected(objects: Sequence[Any], now: int) -> tuple[list[Any], int]:
+def clamp_future_times(objects: Sequence[Any], now: int) -> tuple[list[Any], int]:
     """The objects without times after `now`, and the latest time in them, which is a few nanoseconds later."""
     future = sorted({time for time in _past_times(objects) if time > now})
     present = {time: now + rank for rank, time in enumerate(future, start=1)}
-    return _moved(objects, lambda time: present.get(time, time)), now + len(future)
+    return _shift_times(objects, lambda time: present.get(time, time)), now + len(future)
 
 
 def _past_times(value: Any) -> Iterator[int]:
@@ -63,14 +63,14 @@ def _past_times(value: Any) -> Iterator[int]:
             yield from _past_times(item)
 
 
-def _moved(value: Any, move: Callable[[int], int]) -> Any:
+def _shift_times(value: Any, move: Callable[[int], int]) -> Any:
     if isinstance(value, list):
-        return [_moved(item, move) for item in value]
+        return [_shift_times(item, move) for item in value]
     if isinstance(value, dict):
-        return {key: _moved(item, move) for key, item in value.items()}
+        return {key: _shift_times(item, move) for key, item in value.items()}
     if not isinstance(value, msgspec.Struct):
         return value
-    fields = {name: _moved(item, move) for name, item in msgspec.structs.asdict(value).items()}
+    fields = {name: _shift_times(item, move) for name, item in msgspec.structs.asdict(value).items()}
     fields |= {name: move(fields[name]) for name in PAST_TIMES.get(type(value), ())}
     # A deadline keeps its distance from the time at which it was set.
     if isinstance(value, Eviction) and value.deadline:

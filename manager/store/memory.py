@@ -16,7 +16,7 @@ from api.types.objects import Meta, Service, Task
 from manager.store import futuretimes
 from manager.store.addresses import AddressHistory, AddressUse
 from manager.store.tables import DECODERS, TABLES, StoreObject, Table, encode
-from manager.store.transitions import Component, violation
+from manager.store.transitions import Component, why_forbidden
 
 
 class Action(Record, frozen=True, kw_only=True):
@@ -75,9 +75,9 @@ class Rows:
 
     def all(self) -> list[Any]:
         """In the order of creation."""
-        return list(self.merged().values())
+        return list(self.all_by_id().values())
 
-    def merged(self) -> Mapping[str, Any]:
+    def all_by_id(self) -> Mapping[str, Any]:
         """The same by id. Valid until the next change."""
         return self.by_id
 
@@ -100,9 +100,9 @@ class Rows:
         return rows
 
     def find(self, index: str, key: str) -> Iterator[Any]:
-        return iter(list(self.found(index, key).values()))
+        return iter(list(self.find_by_id(index, key).values()))
 
-    def found(self, index: str, key: str) -> Mapping[str, Any]:
+    def find_by_id(self, index: str, key: str) -> Mapping[str, Any]:
         """The same by id. Valid until the next change."""
         return self._indexes[index].get(key, {})
 
@@ -134,7 +134,7 @@ class Decided(NamedTuple):
     actions: Decoded
 
 
-def decided(data: bytes) -> Decided:
+def decode_transaction(data: bytes) -> Decided:
     """A transaction from its bytes, for all other managers."""
     transaction = _transaction.decode(data)
     objects = (
@@ -165,7 +165,7 @@ class Tables:
             old = rows.get(action.id)
             if action.base != (old.meta.version if old is not None else 0):
                 return Rejection("sequence", "update out of sequence")
-            if isinstance(new, Task) and (why := violation(component, old, new)):
+            if isinstance(new, Task) and (why := why_forbidden(component, old, new)):
                 return Rejection("transition", why)
             if new is not None and rows.table.unique is not None:
                 name = rows.table.unique(new)
@@ -187,7 +187,7 @@ class Tables:
         """Returns `changes` together with the corrections, with one change for each object."""
         by_object = {(change.table, change.id): change for change in changes}
         stored = [(table, item) for table in futuretimes.TABLES for item in self.rows[table].all()]
-        corrected, self.time = futuretimes.corrected([item for _, item in stored], now)
+        corrected, self.time = futuretimes.clamp_future_times([item for _, item in stored], now)
         for (table, old), new in zip(stored, corrected, strict=True):
             if new is not old:
                 self.rows[table].put(new)
@@ -203,7 +203,7 @@ class Tables:
             return Change(self.index, action.table, action.id, old, None)
         created = old.meta.created_at if old is not None else self.time
         new = msgspec.structs.replace(new, meta=Meta(version=self.index, created_at=created, updated_at=self.time))
-        if isinstance(new, Service) and template_changed(old, new):
+        if isinstance(new, Service) and has_template_changed(old, new):
             new = msgspec.structs.replace(new, spec_version=self.index)
         rows.put(new)
         return Change(self.index, action.table, action.id, old, new)
@@ -254,6 +254,6 @@ class Memory(Tables):
         self.addresses = AddressHistory(snapshot.addresses, snapshot.highest_vni)
 
 
-def template_changed(old: Service | None, new: Service) -> bool:
+def has_template_changed(old: Service | None, new: Service) -> bool:
     """Whether tasks made from `old` are out of date: the task template has changed."""
     return old is None or old.spec.task_template != new.spec.task_template or old.spec.networks != new.spec.networks

@@ -25,7 +25,7 @@ class PendingRows(Rows):
     def get(self, item_id: str) -> Any:
         return self.by_id.get(item_id) if item_id in self._changed else self._applied.get(item_id)
 
-    def merged(self) -> Mapping[str, Any]:
+    def all_by_id(self) -> Mapping[str, Any]:
         if not self._changed:
             return self._applied.by_id
         items = self._applied.by_id | self.by_id
@@ -33,14 +33,14 @@ class PendingRows(Rows):
             items.pop(item_id, None)
         return items
 
-    def found(self, index: str, key: str) -> Mapping[str, Any]:
-        applied = self._applied.found(index, key)
+    def find_by_id(self, index: str, key: str) -> Mapping[str, Any]:
+        applied = self._applied.find_by_id(index, key)
         if not self._changed:
             return applied
         items = dict(applied)
         for item_id in items.keys() & self._changed:
             del items[item_id]
-        items.update(super().found(index, key))
+        items.update(super().find_by_id(index, key))
         return items
 
     def put(self, item: Any) -> None:
@@ -92,7 +92,7 @@ class PendingView(Tables):
         self._proposed.clear()
         return View(self)
 
-    def applied(self, index: int) -> None:
+    def mark_applied(self, index: int) -> None:
         """The entry at `index` was applied: its changed objects are looked up there, unless a later entry changes them
         again."""
         self.index = max(self.index, index)

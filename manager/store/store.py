@@ -20,7 +20,7 @@ from api import errors
 from api.types.objects import Service
 from base.clock import Clock
 from base.taskhealth import Outcome, isolated, progress
-from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decided
+from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decode_transaction
 from manager.store.pending import PendingView
 from manager.store.proposer import Applied, MemoryProposer, Proposer
 from manager.store.tables import TABLE_OF, StoreObject, encode
@@ -71,7 +71,7 @@ class Batch:
         self._add(Action(table=TABLE_OF[type(item)].name, id=item.id, base=item.meta.version), None)
 
     @contextmanager
-    def isolated(self, object_id: str) -> Iterator[Outcome]:
+    def isolate_errors(self, object_id: str) -> Iterator[Outcome]:
         """As `base.taskhealth.isolated`. After an exception, nothing that the block has put is committed."""
         count, size = len(self.actions), self._bytes
         with isolated(object_id) as outcome:
@@ -90,7 +90,7 @@ _check: ContextVar[Callable[[Batch], None]] = ContextVar("check", default=lambda
 
 
 @contextmanager
-def checking(check: Callable[[Batch], None]) -> Iterator[None]:
+def check_transactions(check: Callable[[Batch], None]) -> Iterator[None]:
     """`check` sees each transaction of this block before it is proposed, and raises to refuse it."""
     token = _check.set(check)
     try:
@@ -134,9 +134,9 @@ class Store:
         """Apply a committed entry. Deterministic; the proposer gets the return value."""
         own, transaction = self._own.pop(index, (b"", None))
         if transaction is None or own != data:
-            transaction = decided(data)
+            transaction = decode_transaction(data)
         outcome = self._memory.apply(index, transaction)
-        self._pending_view.applied(index)
+        self._pending_view.mark_applied(index)
         if isinstance(outcome, list):
             self._hub.publish(outcome)
         return outcome
@@ -184,12 +184,12 @@ class Store:
         try:
             value = change(batch)
             _check.get()(batch)
-            data = encoded(component, batch)
+            data = encode_batch(component, batch)
         except Exception:
-            await self._arrived()
+            await self._wait_for_proposals()
             raise
         if not batch.actions:
-            await self._arrived()
+            await self._wait_for_proposals()
             return value
         if self._proposer is None:
             raise errors.Unavailable("the store has no log yet")
@@ -202,13 +202,13 @@ class Store:
         _raise_rejection(applied.result)
         return value
 
-    async def _arrived(self) -> None:
+    async def _wait_for_proposals(self) -> None:
         """Wait for the application of all proposals on their way. Raises Unavailable after their loss."""
         if self._last is not None:
             await asyncio.shield(self._last)
 
 
-def encoded(component: Component, batch: Batch) -> bytes:
+def encode_batch(component: Component, batch: Batch) -> bytes:
     data = encode(Transaction(component=component.value, time=batch.now, actions=batch.actions))
     if len(data) > TRANSACTION_BYTES_MAX:
         raise errors.InvalidArgument(f"the change is too large ({len(data)} bytes, at most {TRANSACTION_BYTES_MAX})")

@@ -48,7 +48,7 @@ TRANSITIONS: Final[dict[Component, set[tuple[TaskState, TaskState]]]] = {
 """(from, to) of `task.status.state`. Creation is always in NEW, by the orchestrator."""
 
 
-def violation(component: Component, old: Task | None, new: Task) -> str:
+def why_forbidden(component: Component, old: Task | None, new: Task) -> str:
     """The reason why the component may not make this change of a task; empty for an allowed change."""
     if old is None:
         if component is Component.ORCHESTRATOR and new.status.state is TaskState.NEW:

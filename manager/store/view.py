@@ -76,10 +76,10 @@ class View:
 
     def by_id(self, kind: type[T]) -> Mapping[str, T]:
         """As `all`, without a copy: valid until the next change."""
-        return self._tables.rows[TABLE_OF[kind].name].merged()
+        return self._tables.rows[TABLE_OF[kind].name].all_by_id()
 
-    def empty(self, table: Table) -> bool:
-        return not self._tables.rows[table.name].merged()
+    def is_empty(self, table: Table) -> bool:
+        return not self._tables.rows[table.name].all_by_id()
 
     def cluster(self) -> Cluster | None:
         """The cluster object; None before the first manager has written it."""
@@ -124,7 +124,7 @@ class View:
         scopes = (Scope(client.id, client.stack, tuple(client.grants)) for client in self.all(ApiClient))
         return [scope for scope in scopes if scope.covers(stack)]
 
-    def confinement(self, stack: str) -> frozenset[str]:
+    def confining_patterns(self, stack: str) -> frozenset[str]:
         """Those of `Cluster.confined_stacks` that cover the stack."""
         cluster = self.cluster()
         patterns = cluster.confined_stacks if cluster is not None else []
@@ -136,11 +136,11 @@ class View:
     def network_named(self, name: str) -> SwarmNetwork | None:
         return next(self._tables.rows["networks"].find("name", name), None)
 
-    def dependency(self, kind: Kind, item_id: str) -> Secret | Config | None:
+    def get_dependency(self, kind: Kind, item_id: str) -> Secret | Config | None:
         item: Secret | Config | None = self._tables.rows[f"{kind}s"].get(item_id)
         return item
 
-    def dependencies(self, kind: Kind) -> list[Secret | Config]:
+    def list_dependencies(self, kind: Kind) -> list[Secret | Config]:
         return self._tables.rows[f"{kind}s"].all()
 
     def dependency_named(self, kind: Kind, name: str) -> Secret | Config | None:
@@ -154,13 +154,13 @@ class View:
 
     def tasks_on_node_by_id(self, node_id: str) -> Mapping[str, Task]:
         """Without a copy: valid until the next change."""
-        return self._tables.rows["tasks"].found("node", node_id)
+        return self._tables.rows["tasks"].find_by_id("node", node_id)
 
     def routed_services(self) -> list[Service]:
         """The services with a host name for the HTTP proxy."""
         rows = self._tables.rows["services"]
-        routed = rows.found("label", HOST)
-        return [routed[each] for each in filter(routed.__contains__, rows.merged())] if routed else []
+        routed = rows.find_by_id("label", HOST)
+        return [routed[each] for each in filter(routed.__contains__, rows.all_by_id())] if routed else []
 
     def attachments_on_node(self, node_id: str) -> list[Attachment]:
         return list(self._tables.rows["guests"].find("node", node_id))

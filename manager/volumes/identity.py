@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.rules.volumenames import old_copy_name
 from api.types.objects import Node
-from api.types.volumeidentity import Claim, Inventory, Member, mismatch
+from api.types.volumeidentity import Claim, Inventory, Member, describe_mismatch
 from api.types.volumeorders import ClaimOrder
 from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
 from base.clock import NS
@@ -74,7 +74,7 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     for name in volume_set.volumes:
         found, expected = inventory.volumes.get(name), volume_set.identities.get(name)
         identity = found.identity if found is not None else None
-        wrong = mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
+        wrong = describe_mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
         # Services with `prefer` run without their data rather than wait, so they get a notice only.
         if wrong and falls_back and identity is not None:
             notice = f"volume {name} {wrong} on node {view.node_name(volume_set.node_id)}, and the task uses it anyway"

@@ -40,7 +40,7 @@ def following(view: View, source: str, volume_set: VolumeSet, now: int) -> Itera
     for service in constrained_with(view, volume_set, source):
         spec = _constrained_to(service.spec, source, volume_set.node_id)
         previous = service.previous_spec and _constrained_to(service.previous_spec, source, volume_set.node_id)
-        yield replace(revisions.updated(view, service, spec, now), previous_spec=previous)
+        yield replace(revisions.apply_update(view, service, spec, now), previous_spec=previous)
 
 
 def constrained_with(view: View, volume_set: VolumeSet, source: str) -> Iterator[Service]:
@@ -106,7 +106,7 @@ def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> d
         slots = [member.slot for member in volume_set.members if member.service == service.spec.name]
         for mount in _data_directories(service.spec, is_located=location is not None):
             for slot in slots or [1]:
-                known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+                known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
                 found[templates.expand(place_of(mount), known, "volume")] = (service.spec.name, origin)
     return found
 

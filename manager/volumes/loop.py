@@ -130,7 +130,7 @@ class VolumeController:
     def _compare_left_volumes(self, batch: Batch) -> None:
         written = {action.id for action in batch.actions}
         for service in self._watcher.due(batch.view):
-            with batch.isolated(service.id):
+            with batch.isolate_errors(service.id):
                 after = leftbehind.recorded(batch.view, service, self._inventories)
                 if after is service:
                     self._watcher.settled(service.id)
@@ -248,7 +248,7 @@ def plan(
     sets = membership.reconciled(view, services, now, new_id)
     wakes: list[int | None] = [now + int(SLEEP_MAX_S * NS)] if sets else []
     for each in copies.recovered() or sets:
-        with batch.isolated(each.id) as outcome:
+        with batch.isolate_errors(each.id) as outcome:
             checked = copies.with_others(identity.checked(view, each, inventories, now))
             if checked != view.get(VolumeSet, each.id) and not batch.full:
                 batch.put(checked)
@@ -266,7 +266,7 @@ def plan(
             batch.delete(stored)
             return now
     for stored in sets:
-        with batch.isolated(stored.id) as outcome:
+        with batch.isolate_errors(stored.id) as outcome:
             confirmed = identity.current(stored, inventories) is not None
             wakes.append(_plan_set(batch, stored, copies, new_id, confirmed=confirmed))
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
@@ -276,7 +276,7 @@ def plan(
     for stored_service in services:
         if stored_service.id in written:
             continue  # the view lacks that change, so the service waits for the next round
-        with batch.isolated(stored_service.id) as outcome:
+        with batch.isolate_errors(stored_service.id) as outcome:
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
             service, wake_at = backups.planned(view, service, now, new_id)
             wakes.append(wake_at)

@@ -14,13 +14,13 @@ from api.types.objects import Node, Service
 from api.types.overview import Problem
 from api.types.volumesets import OldCopyKind, Standby, VolumeSet
 from base.clock import NS
-from manager.controlapi.pendingreasons import span
+from manager.controlapi.pendingreasons import format_duration
 from manager.data import origins
 from manager.data.membership import services_of, tasks_on_source
 from manager.data.volumesets import arguments_for, loss, ways_back
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
-from manager.spec.checks import key, service_problem
+from manager.spec.checks import problem_key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby, transfers
 from manager.volumes.locations import needed_directory
@@ -57,7 +57,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
                 *_other_copies(view, each, service),
                 *_warnings(each, service, now),
             ]
-            found += [(check, key(each.id, part), what, why, hint) for check, part, what, why, hint in of_set]
+            found += [(check, problem_key(each.id, part), what, why, hint) for check, part, what, why, hint in of_set]
     for check, part, what, why, hint in {each[2:]: each for each in found}.values():
         yield service_problem(check, service, what, why, hint, part=part)
 
@@ -77,7 +77,9 @@ def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
         if status is None or slot.removed_at:
             continue
         last = (
-            f"the last backup is {span(max(now - status.taken_at, 0))} old" if status.taken_at else "it has no backup"
+            f"the last backup is {format_duration(max(now - status.taken_at, 0))} old"
+            if status.taken_at
+            else "it has no backup"
         )
         if status.check_error:
             what = f"The check of the backups of {name}.{number} failed"
@@ -129,7 +131,7 @@ def _lost(view: View, volume_set: VolumeSet, service: str) -> Iterator[Finding]:
 
 def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Finding]:
     name = service.spec.name
-    if omitted := labels.uncovered(service.spec.labels, volume_set.other_mounts):
+    if omitted := labels.describe_uncovered_mounts(service.spec.labels, volume_set.other_mounts):
         yield (
             "volume-notice",
             "uncovered",
@@ -203,7 +205,11 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
     if state is None or volume_set.transfer is not None or volume_set.missing:
         return
-    age = f"the standby copy is {span(max(now - state.taken_at, 0))} old" if state.taken_at else "there is no copy yet"
+    age = (
+        f"the standby copy is {format_duration(max(now - state.taken_at, 0))} old"
+        if state.taken_at
+        else "there is no copy yet"
+    )
     allowed_ns = 2 * standby.interval_ns(view, volume_set) + STANDBY_SLACK_NS
     late = now > max(state.taken_at, state.since) + allowed_ns
     if not is_ready(view.get(Node, volume_set.node_id)):
@@ -278,7 +284,7 @@ def failovers(view: View, node_id: str) -> list[str]:
 
 def _failover(view: View, volume_set: VolumeSet) -> str:
     """The command, for a member that has the label which it needs."""
-    movers = [service for service, _ in services_of(view, volume_set) if labels.moves(service.spec.labels)]
+    movers = [service for service, _ in services_of(view, volume_set) if labels.has_move_policy(service.spec.labels)]
     return f"shoal volume failover {arguments_for(volume_set, movers[0]) if movers else 'SERVICE'}"
 
 

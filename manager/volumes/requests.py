@@ -17,7 +17,7 @@ from manager.data import origins
 from manager.data.membership import may_run
 from manager.data.volumesets import ways_back
 from manager.labels.definitions import MOVE, is_replicated, volume_policy
-from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
 
@@ -76,7 +76,7 @@ def _require_label(service: Service) -> None:
             f"the members of {service.spec.name} copy their data themselves. To move one, remove its node: it then "
             "starts empty on another one"
         )
-    if not moves(service.spec.labels):
+    if not has_move_policy(service.spec.labels):
         raise Conflict(
             f"service {service.spec.name} does not have the label {VOLUMES}={MOVE}. Add it: "
             f"docker service update -d --label-add {VOLUMES}={MOVE} {service.spec.name}"
@@ -90,7 +90,7 @@ def _require_standby_label(view: View, service: Service) -> None:
         raise Conflict(f"the members of {name} fail over by themselves. If a member's node is lost for good, remove it")
     for volume_set in view.all(VolumeSet):
         is_member = any(member.service == name for member in volume_set.members)
-        if is_member and not moves(service.spec.labels) and not targets.is_intact(view, volume_set):
+        if is_member and not has_move_policy(service.spec.labels) and not targets.is_intact(view, volume_set):
             raise Conflict(f"service {name} has no standby copy (label {STANDBY}). {ways_back(view, volume_set, name)}")
 
 

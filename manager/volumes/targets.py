@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from api.rules.constraints import meets, parse, satisfied
+from api.rules.constraints import are_satisfied, meets_placement, parse
 from api.types.labels import VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
@@ -20,7 +20,7 @@ from manager.data.places import shown
 from manager.data.volumesets import loss
 from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import MOVE, volume_policy
-from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.scheduler.decide import rank_nodes
 from manager.store.view import View
 from manager.volumes import locations
@@ -46,7 +46,7 @@ def must_move(view: View, volume_set: VolumeSet) -> bool:
 
 
 def meets_constraints(view: View, volume_set: VolumeSet, node: Node, *, recovery: bool = False) -> bool:
-    return all(meets(node, task.spec) for task in _next_tasks(view, volume_set, recovery=recovery))
+    return all(meets_placement(node, task.spec) for task in _next_tasks(view, volume_set, recovery=recovery))
 
 
 def _next_tasks(view: View, volume_set: VolumeSet, *, recovery: bool) -> list[Task]:
@@ -79,7 +79,7 @@ def refusal(view: View, volume_set: VolumeSet) -> str:
         return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
     if reason := loss(view, volume_set, volume_set.volumes):
         return reason
-    moving = {service.spec.name for service, _ in services_of(view, volume_set) if moves(service.spec.labels)}
+    moving = {service.spec.name for service, _ in services_of(view, volume_set) if has_move_policy(service.spec.labels)}
     for service, volume in other_users(view, volume_set, moving):
         return (
             f"service {service} also uses volume {volume} on node {name}. Give it the label {VOLUMES}={MOVE}, so "
@@ -167,15 +167,15 @@ def cannot_serve(view: View, volume_set: VolumeSet, node_id: str) -> str:
     ranked, refused = serving_nodes(view, volume_set)
     # Volumes that move go on from a drained or unsuitable node by themselves.
     tasks = _next_tasks(view, volume_set, recovery=True)
-    misplaced = [task for task in tasks if not meets(node, task.spec)]
+    misplaced = [task for task in tasks if not meets_placement(node, task.spec)]
     must_leave = node.spec.availability == "drain" or (bool(misplaced) and node.spec.availability != "pause")
-    if ranked and must_leave and all(moves(task.labels) for task in tasks):
+    if ranked and must_leave and all(has_move_policy(task.labels) for task in tasks):
         return ""
     for task in misplaced:
         service = view.get(Service, task.service_id)
         assert service is not None
         assert task.spec.placement is not None
-        unmet = [text for text in task.spec.placement.constraints if not satisfied(parse([text]), node)]
+        unmet = [text for text in task.spec.placement.constraints if not are_satisfied(parse([text]), node)]
         return (
             f"it does not meet the constraints of service {service.spec.name}. Choose another node, or run docker "
             f"service update -d --constraint-rm {shlex.quote(unmet[0])} {service.spec.name}"

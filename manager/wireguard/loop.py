@@ -45,7 +45,7 @@ class WireGuardLoop:
             # Just after turning off, nodes still have their addresses, which a new setting must not take over.
             if plans.config_of(batch.view) is None and advance(batch):
                 return False
-            config = changed(batch.view, operation.change)
+            config = apply_change(batch.view, operation.change)
             if config is not None and config != plans.config_of(batch.view):
                 batch.put(config)
             return True
@@ -77,7 +77,7 @@ def advance(batch: Batch) -> bool:
     return True
 
 
-def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
+def apply_change(view: View, change: WireGuardChange) -> WireGuardConfig | None:
     """Raises InvalidArgument, Conflict or NotSupported."""
     if (present := plans.config_of(view)) is not None:
         if change.subnet not in ("", present.subnet) or change.port not in (0, present.port):

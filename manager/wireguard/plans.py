@@ -76,10 +76,10 @@ def as_seen(node: Node | None) -> object:
     report, behind_nat = report_of(node), _is_behind_nat(node)
     silent = report.silent if behind_nat else None
     for_relay = bool(report.error), silent
-    return node.wireguard, report.public_key, behind_nat, outer_address(node), _roles(node), for_relay
+    return node.wireguard, report.public_key, behind_nat, outer_address(node), _readiness_of(node), for_relay
 
 
-def _roles(node: Node) -> tuple[bool, int | None]:
+def _readiness_of(node: Node) -> tuple[bool, int | None]:
     away_until = node.away_until if node.manager_status is not None else None
     return _is_ready(node), away_until
 
@@ -106,7 +106,7 @@ def check_promotion(node: Node) -> None:
         )
 
 
-def _members(view: View) -> list[Node]:
+def _list_members(view: View) -> list[Node]:
     return [other for other in view.all(Node) if other.wireguard is not None and report_of(other).public_key]
 
 
@@ -117,7 +117,7 @@ def _relay(members: Sequence[Node]) -> Node | None:
     behind_nat = [member for member in members if _is_behind_nat(member) and _is_ready(member)]
 
     def rank(manager: Node) -> tuple[bool, bool, int, int, str]:
-        cut_off = sum(_address(manager) in report_of(node).silent for node in behind_nat)
+        cut_off = sum(_tunnel_address(manager) in report_of(node).silent for node in behind_nat)
         return not _is_ready(manager), bool(report_of(manager).error), cut_off, manager.away_until, manager.id
 
     return min(managers, key=rank, default=None)
@@ -125,7 +125,7 @@ def _relay(members: Sequence[Node]) -> Node | None:
 
 def is_relay(view: View, node_id: str) -> bool:
     """False while no node is behind NAT."""
-    members = _members(view)
+    members = _list_members(view)
     if not any(map(_is_behind_nat, members)):
         return False
     relay = _relay(members)
@@ -151,15 +151,15 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
     config, cluster = config_of(view), view.cluster()
     if config is None or node.wireguard is None:
         return WireGuardPlan()
-    members = _members(view)
+    members = _list_members(view)
     others = [member for member in members if member.id != node.id]
     relay = _relay(members)
-    relayed = [_address(other) for other in others if _needs_relay(node, other)]
+    relayed = [_tunnel_address(other) for other in others if _needs_relay(node, other)]
     peers: dict[str, WireGuardPeer] = {}
     for other in reversed(others):  # a node that claims another's key does not displace it
-        if _address(other) in relayed:
+        if _tunnel_address(other) in relayed:
             continue
-        addresses = [_address(other)]
+        addresses = [_tunnel_address(other)]
         if other is relay:
             addresses += relayed
         public_key = report_of(other).public_key
@@ -168,7 +168,7 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
     check: dict[str, str] = {}
     detail = ""
     if config.enabled and config.phase is Phase.PREPARED:
-        check = {_address(other): other.shown_name for other in others if _is_ready(other)}
+        check = {_tunnel_address(other): other.shown_name for other in others if _is_ready(other)}
         # The node confirms that every other node responds, so other peers need a new confirmation.
         detail = hashlib.sha256(repr((peers, check)).encode()).hexdigest()[:12]
     return WireGuardPlan(
@@ -184,12 +184,12 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
     )
 
 
-def _address(node: Node) -> str:
+def _tunnel_address(node: Node) -> str:
     assert node.wireguard is not None
     return node.wireguard.address
 
 
-def _state(view: View, config: WireGuardConfig, node: Node) -> str:
+def _describe_node_state(view: View, config: WireGuardConfig, node: Node) -> str:
     report = report_of(node)
     if not _is_ready(node):
         return "down"
@@ -210,7 +210,7 @@ def next_phase(view: View, config: WireGuardConfig) -> Phase:
     if config.enabled and config.phase is Phase.ENFORCED:
         return config.phase
     done = ("ready", "down") if config.enabled else ("ready", "down", "failed")
-    states = [_state(view, config, node) for node in view.all(Node)]
+    states = [_describe_node_state(view, config, node) for node in view.all(Node)]
     if all(state in done for state in states) and set(states) != {"down"}:
         return Phase(config.phase + (1 if config.enabled else -1))
     return config.phase
@@ -221,20 +221,22 @@ def _silent_peers(view: View, node: Node) -> list[str]:
     silent = report_of(node).silent
     if not silent:
         return []
-    return sorted(other.shown_name for other in _members(view) if _is_ready(other) and _address(other) in silent)
+    return sorted(
+        other.shown_name for other in _list_members(view) if _is_ready(other) and _tunnel_address(other) in silent
+    )
 
 
 def _is_unreached(view: View, node: Node) -> bool:
     """Whether it responds to none of the nodes that are up. Its own checks pass if its firewall accepts only responses.
     A node whose own link has failed makes no checks."""
-    others = [other for other in _members(view) if other.id != node.id and _is_ready(other)]
+    others = [other for other in _list_members(view) if other.id != node.id and _is_ready(other)]
     reports = [report for report in map(report_of, others) if not report.error]
-    return bool(reports) and all(_address(node) in report.silent for report in reports)
+    return bool(reports) and all(_tunnel_address(node) in report.silent for report in reports)
 
 
 def _node_status(view: View, config: WireGuardConfig, node: Node) -> WireGuardNode:
     """A node is shown as ready only once its tunnels have carried traffic."""
-    state = _state(view, config, node)
+    state = _describe_node_state(view, config, node)
     error = report_of(node).error if node.wireguard is not None else ""
     if state == "ready" and (silent := _silent_peers(view, node)):
         state, error = "failed", f"no response from {', '.join(silent[:NAMED_MAX])}: {firewall_hint(config.port)}"
@@ -257,8 +259,10 @@ def status_of(view: View) -> WireGuardStatus:
     if (config := config_of(view)) is None:
         return WireGuardStatus()
     nodes = [_node_status(view, config, node) for node in sorted(view.all(Node), key=lambda node: node.shown_name)]
-    is_on = config.phase is Phase.ENFORCED and all(_state(view, config, node) != "pending" for node in view.all(Node))
-    relay = _relay(_members(view)) if any(node.behind_nat for node in nodes) else None
+    is_on = config.phase is Phase.ENFORCED and all(
+        _describe_node_state(view, config, node) != "pending" for node in view.all(Node)
+    )
+    relay = _relay(_list_members(view)) if any(node.behind_nat for node in nodes) else None
     if not config.enabled:
         state = "turning off"
     elif is_on:

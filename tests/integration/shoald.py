@@ -25,7 +25,7 @@ from worker.engine.files.tree import remove_tree
 
 APART = ("unshare", "--net", "--mount", "--propagation", "slave", "--pid", "--fork", "--kill-child", "--mount-proc")
 BOOT = 'ip link set lo up; exec "$0" -m daemon.main "$@"'
-NEWEST = versions.text(versions.NEWEST)
+NEWEST = versions.format_version(versions.NEWEST)
 """The version on which clients settle."""
 START_S = 600.0
 """Also in an emulated machine that has other work (`script/vm`)."""

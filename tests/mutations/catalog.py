@@ -28,8 +28,8 @@ MUTATIONS = (
     Mutation(
         name="one-service-declares-shared-data-disposable",
         file="manager/site/coverage.py",
-        old="if all(disposable.covers(",
-        new="if any(disposable.covers(",
+        old="if all(disposable.covers_path(",
+        new="if any(disposable.covers_path(",
         loses="a volume without a backup, of which nothing warns because one of its services can do without it",
         test="tests/unit/manager/test_site.py::test_data_is_disposable_only_if_all_its_services_say_so",
         fails_with="['disposable'] == ['no backup']",

@@ -55,7 +55,7 @@ def commit_day(root: Path = ROOT) -> int:
 
     With the exact time, any further commit would escape a share or a seed that has just failed.
     """
-    if (root / ".git").exists() and (head := version.git(root, "rev-list", "--timestamp", "--max-count=1", "HEAD")):
+    if (root / ".git").exists() and (head := version.run_git(root, "rev-list", "--timestamp", "--max-count=1", "HEAD")):
         return int(head.split()[0]) // DAY_S
     stamp = version.read_stamp(root)
     return (stamp.time_s if stamp else int(time.time())) // DAY_S

@@ -12,7 +12,7 @@ from api.types.swarm import (
     SwarmSpec,
     TaskSpec,
 )
-from manager.controlapi.defaults import filled
+from manager.controlapi.defaults import with_defaults
 from manager.controlapi.mutations import Mutations
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -24,7 +24,7 @@ class FakeMembers:
         self.safe = True
         self.removed: list[int] = []
 
-    def safe_to_remove(self, raft_id: int) -> bool:
+    def is_safe_to_remove(self, raft_id: int) -> bool:
         return self.safe
 
     async def remove(self, raft_id: int) -> None:
@@ -49,7 +49,7 @@ async def api(*nodes: Node) -> tuple[Store, Mutations, FakeMembers]:
         batch.put(
             Cluster(
                 id="swarm",
-                spec=filled(SwarmSpec()),
+                spec=with_defaults(SwarmSpec()),
                 root_ca=RootCA(certificate_pem=b"root"),
                 join_tokens=JoinTokens(worker="w0", manager="m0"),
             )

@@ -79,4 +79,4 @@ async def make_network_state(
 
 
 def desired_networks(truth: NetworkState, store: Store, node_id: str) -> NodeNetworks:
-    return truth.wanted(store.view(), truth.needs(store.view(), node_id))
+    return truth.build_node_networks(store.view(), truth.needs(store.view(), node_id))

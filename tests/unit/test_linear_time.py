@@ -187,7 +187,7 @@ def choose_mounts(host: HostConfig) -> None:
 
 
 def log_difference(value: str) -> None:
-    list(specdiff.differences(service(), service(dir=value)))
+    list(specdiff.describe_differences(service(), service(dir=value)))
 
 
 CASES = {
@@ -217,7 +217,7 @@ CASES = {
     "dns: records": Case(responses.read, lambda count: dns_query(0, count), 30),
     "probe packet": Case(packets.reply, bytes),
     "stream frames": Case(
-        lambda data: list(stdcopy.Deframer().receive_data(data)), lambda count: stdcopy.frame(1, b"a") * count
+        lambda data: list(stdcopy.Deframer().receive_data(data)), lambda count: stdcopy.encode_frame(1, b"a") * count
     ),
     "mounts: binds": Case(choose_mounts, lambda count: HostConfig(binds=[f"/a:/{n}" for n in range(count)]), 30),
     "mounts: typed": Case(
@@ -284,7 +284,7 @@ CASES = {
     **texts("registry challenge", parse_challenge, "Bearer «a»", 'Bearer «a="b",»', 'Bearer a="«b»'),
     **texts("Git address", git.parse, "https://«a.git»", "https://a/b.git#«a/»", "https://a/b.git?«&»"),
     **texts("logins in a text", logins.without_logins, "«a://»", "«s3:a:»", "«password»", '«exec: "»', "a://«a:»"),
-    **texts("error description", descriptions.description, "«: »", "«a; »", "«starting container failed: »"),
+    **texts("error description", descriptions.hide_quotation, "«: »", "«a; »", "«starting container failed: »"),
     **texts("audited change", log_difference, "«sftp:a:»", "«a://»", size=500),
 }
 

@@ -267,7 +267,9 @@ class EngineAdapter:
         """Make sure of the image and the volumes, create the container under the task's name."""
         await self.dependencies.ready(task)
         task = filled(task)
-        interfaces = await self._networks.interfaces() if task.host_ports and publishing.wanted(task.labels) else {}
+        interfaces = (
+            await self._networks.interfaces() if task.host_ports and publishing.values_by_port(task.labels) else {}
+        )
         body = create_body(
             task,
             len(cpus.for_containers()),

@@ -22,7 +22,7 @@ from api.types.container import (
     Ulimit,
 )
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
-from api.types.genericresource import environment
+from api.types.genericresource import to_environment
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
@@ -56,7 +56,7 @@ def create_body(
         raise InvalidArgument("ContainerSpec: image reference must be provided")
     host = _host(task, cpus, of_interface)
     host.oom_score_adj = oom_score_of(task.spec, memory_bytes, has_route=httplabels.HOST in task.labels)
-    if runoptions.wanted(task.labels):
+    if runoptions.options_in(task.labels):
         if not options:
             raise Forbidden(f"this node allows no labels {runoptions.PREFIX}*: --allow-service-options")
         runoptions.apply(task.labels, host)
@@ -64,7 +64,7 @@ def create_body(
         image=spec.image,
         hostname=spec.hostname or ("" if host.network_mode == HOST_NETWORK else task.hostname),
         user=spec.user,
-        env=[*spec.env, *environment(task.generic_resources)] or None,
+        env=[*spec.env, *to_environment(task.generic_resources)] or None,
         entrypoint=list(spec.command) or None,
         cmd=list(spec.args) or None,
         working_dir=spec.dir,
@@ -171,13 +171,15 @@ def _host(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -
 def _bindings(task: Task, of_interface: Callable[[str], Sequence[str]]) -> dict[str, list[PortBinding] | None]:
     """Ports of mode host; the engine chooses unnamed host ports. All other ports are the mesh's."""
     found: dict[str, list[PortBinding] | None] = {}
-    addresses = publishing.wanted(task.labels)
+    addresses = publishing.values_by_port(task.labels)
     for port in task.host_ports:
         key = f"{port.target_port}/{port.protocol}"
         at: Sequence[str] = ("",)
         if (attachment := addresses.get(port.published_port)) is not None:
             # An interface stands for its IPv4 addresses: a node without userland-proxy has no ports at others.
-            at = publishing.addresses(attachment, lambda name: [each for each in of_interface(name) if ":" not in each])
+            at = publishing.resolve_addresses(
+                attachment, lambda name: [each for each in of_interface(name) if ":" not in each]
+            )
             if not at:
                 raise InvalidArgument(
                     f"label {publishing.PREFIX}{port.published_port}: no address here for {attachment!r}"

@@ -119,7 +119,7 @@ def names_of(task: Task) -> Record:
 
 def filled(task: Task) -> Task:
     """The task with its placeholders filled in. Raises InvalidArgument."""
-    container = templates.container(task.spec.container_spec, names_of(task))
+    container = templates.expand_container(task.spec.container_spec, names_of(task))
     return replace(task, spec=replace(task.spec, container_spec=container))
 
 

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from api.types.mountsharing import TIME_ZONE_FILES, overlap, place_of, shared_mount, written_data
+from api.types.mountsharing import TIME_ZONE_FILES, place_of, places_overlap, shared_mount, written_data
 from api.types.objects import Task
 from api.types.swarm import Mount
 
@@ -136,7 +136,7 @@ def _uses(service_id: str, mounts: list[Mount], others: list[Mount]) -> set[Use]
         # A volume is the same by its name, whatever options each spec gives it.
         if mount.type == "volume" and mount.source == other.source:
             uses.add(Use(service_id, mount.source, writes=not mount.read_only))
-        if overlap(place_of(mount), place_of(other)):
+        if places_overlap(place_of(mount), place_of(other)):
             inner = max(place_of(mount), place_of(other), key=len)
             uses.add(Use(service_id, inner, writes=not mount.read_only))
     return uses

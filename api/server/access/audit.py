@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.errors import Forbidden
 from api.rules.specdiff import Spec, logged_differences
 from api.server.access import summary
-from api.server.access.identity import Identity, acting_for
+from api.server.access.identity import Identity, with_ui_user
 from api.server.access.notes import NOTES, Notes
 from api.server.access.routes import AUDITED, AUDITED_FOR_ADMINS
 from api.server.errormap import status_of
@@ -59,24 +59,24 @@ class Recording:
         self._notes = request[NOTES] = Notes(on_hijack=lambda: self.write(101))
         self._written = False
         self._target = Target("")
-        with _harmless():  # now, because the request may remove the object
-            self._target = _target(backend, request, action)
+        with _log_audit_errors():  # now, because the request may remove the object
+            self._target = _find_target(backend, request, action)
 
     def write(self, status: int, response: web.StreamResponse | None = None) -> None:
         """Only the first call counts. `status`: 0 if the client has left, and that has ended the work."""
         if not self._written:
             self._written = True
-            with _harmless():
+            with _log_audit_errors():
                 self._write(status, response)
 
     def _write(self, status: int, response: web.StreamResponse | None) -> None:
         request, notes, target = self._request, self._notes, self._target
-        body = summary.document(request.get(BODY))
+        body = summary.parse_json_object(request.get(BODY))
         if self._action == "stack.lock" and body.get("Renew") and status == 204:
             return  # a deployment renews its lock for as long as it runs
         if self._action == "stack.unlock" and not request.query.get("token"):
             return  # it releases nothing: `shoal deploy` asks in this way whether all managers are upgraded
-        created = _created(response)
+        created = _created_id_of(response)
         if not target.name:
             if created:
                 target = self._backend.find(self._action.partition(".")[0], created)
@@ -84,7 +84,7 @@ class Recording:
         lines: Iterable[str] = summary.of_request(request.query, body, target.name)
         if notes.specs is not None:
             found = logged_differences(*map(self._with_network_names, notes.specs))
-            changes = sorted(found, key=summary.importance)
+            changes = sorted(found, key=summary.rank_line)
             lines = [*summary.of_request(request.query, {}, target.name), *changes]
         elif self._action == "service.update":  # a refused rollback, which ignores the body
             lines = summary.of_request(request.query, {}, target.name)
@@ -98,7 +98,7 @@ class Recording:
             result = "failed"
         else:
             result = "ok"
-        entry = _entry(request, self._action, target, lines, result, status)
+        entry = _build_entry(request, self._action, target, lines, result, status)
         self._backend.record(entry, notes.node_id or target.node_id)
 
     def _with_network_names(self, spec: Spec) -> Spec:
@@ -113,7 +113,7 @@ class Recording:
         return replace(spec, task_template=replace(task, networks=named))
 
 
-def recorded(backend: AuditBackend, route: Route) -> Route:
+def with_audit_entry(backend: AuditBackend, route: Route) -> Route:
     """The route, which writes its entry when its handler ends, even if the client has left by then."""
     if read_action := AUDITED_FOR_ADMINS.get(f"{route.method} {route.path}"):
         return _recorded_read(backend, route, read_action)
@@ -163,52 +163,52 @@ def action_of(route: Route) -> str:
 def record_denial(backend: AuditBackend, request: web.Request, route: Route | None, error: Exception) -> None:
     """By a role, an authorization plugin or the check of origins."""
     if request.get(HANDLER_ERROR) is not error:
-        with _harmless():
+        with _log_audit_errors():
             action, target = "client.request", Target("")
             if route is not None:
                 action = action_of(route) or action
-                target = _target(backend, request, action)
-            backend.record(_entry(request, action, target, [f"{request.method} {request.path}"], "denied", 403))
+                target = _find_target(backend, request, action)
+            backend.record(_build_entry(request, action, target, [f"{request.method} {request.path}"], "denied", 403))
 
 
-def _target(backend: AuditBackend, request: web.Request, action: str) -> Target:
+def _find_target(backend: AuditBackend, request: web.Request, action: str) -> Target:
     ref = request.match_info.get("name") or request.match_info.get("id")
     if action == "container.commit":
         ref = request.query.get("container")
     return backend.find(action.partition(".")[0], ref) if ref else Target("")
 
 
-def _created(response: Any) -> str:
+def _created_id_of(response: Any) -> str:
     if not isinstance(response, web.Response) or response.status != 201 or not isinstance(response.body, bytes):
         return ""
-    body = summary.document(response.body)
+    body = summary.parse_json_object(response.body)
     return str(body.get("ID") or body.get("Id") or "")
 
 
-def _entry(
+def _build_entry(
     request: web.Request, action: str, target: Target, lines: Iterable[str], result: str, status: int
 ) -> AuditEntry:
-    who = acting_for(request[IDENTITY], request.headers.get(UI_USER_HEADER))
+    who = with_ui_user(request[IDENTITY], request.headers.get(UI_USER_HEADER))
     return AuditEntry(
         id="",
         time="",
         node="",
-        user=summary.shortened(who.user),
+        user=summary.shorten(who.user),
         via=who.via,
         address=who.address,
         role=who.role.value,
         action=action,
-        object=summary.shortened(target.name),
-        object_id=summary.shortened(target.id),
-        stack=summary.shortened(target.stack),
-        summary=summary.bounded(lines),
+        object=summary.shorten(target.name),
+        object_id=summary.shorten(target.id),
+        stack=summary.shorten(target.stack),
+        summary=summary.limit_lines(lines),
         result=result,
         status=status,
     )
 
 
 @contextmanager
-def _harmless() -> Iterator[None]:
+def _log_audit_errors() -> Iterator[None]:
     try:
         yield
     except Exception:

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from api.errors import Unavailable
 from api.server.access import audit, readers
-from api.server.access.identity import Identity, Role, identify, lowered
+from api.server.access.identity import Identity, Role, identify, lower_role
 from api.server.access.limits import REQUEST_S, ReaderLimits
 from api.server.access.routes import READERS, Unfiltered
 from api.server.http import Route
@@ -44,10 +44,10 @@ class AccessControl:
         self.warnings: list[str] = []
         """About the certificates of administrators that have connected."""
 
-    def audited(self, route: Route) -> Route:
-        return route if self._audit_log is None else audit.recorded(self._audit_log, route)
+    def with_audit(self, route: Route) -> Route:
+        return route if self._audit_log is None else audit.with_audit_entry(self._audit_log, route)
 
-    def denied(self, request: web.Request, route: Route | None, error: Exception) -> None:
+    def record_denial(self, request: web.Request, route: Route | None, error: Exception) -> None:
         """`route`: None if the request was refused before it had one."""
         if self._audit_log is not None:
             audit.record_denial(self._audit_log, request, route, error)
@@ -70,11 +70,11 @@ class AccessControl:
 
     async def admit(self, request: web.Request) -> None:
         """For each request, also one without a route."""
-        who = request[IDENTITY] = lowered(request[IDENTITY], request.headers.get(ROLE_HEADER))
+        who = request[IDENTITY] = lower_role(request[IDENTITY], request.headers.get(ROLE_HEADER))
         if who.over_limit:
             raise Unavailable("too many connections of readers")
         if who.role is not Role.ADMIN:
-            account = self._limits.account(who)
+            account = self._limits.account_of(who)
             await account.wait()
             account.charge(REQUEST_S)
 
@@ -84,9 +84,9 @@ class AccessControl:
             return await work()
         if who.role is Role.STACK and self._gate is not None:
             is_search = READERS.get(f"{route.method} {route.path}") == Unfiltered(searches=True)
-            async with self._limits.account(who).search() if is_search else nullcontext():
+            async with self._limits.account_of(who).search() if is_search else nullcontext():
                 return await self._gate().serve(request, route, who.user, work)
-        return await readers.serve(request, route, who, self._limits.account(who), work)
+        return await readers.serve(request, route, who, self._limits.account_of(who), work)
 
 
 class ForwardedAccess(AccessControl):

@@ -6,23 +6,23 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from api.server.access.masks import (
-    action,
-    arguments,
-    attributes,
-    command,
-    error,
-    hidden,
-    labels,
-    no_entries,
-    options,
-    origin,
+    hide_all,
+    hide_entries,
+    mask_action,
+    mask_arguments,
+    mask_attributes,
+    mask_command,
+    mask_error,
+    mask_labels,
+    mask_options,
+    mask_origin,
+    mask_proxy,
+    mask_text,
+    mask_variables,
     own_text,
     problem_reason,
-    proxy,
-    public,
-    text,
+    show_all,
     timeline_reason,
-    variables,
     whole_seconds,
 )
 from api.types.container import ContainerConfig
@@ -54,36 +54,36 @@ FIELDS: Final[dict[str, Fields]] = {
     "container.ContainerConfig": Fields(
         "Hostname Domainname User AttachStdin AttachStdout AttachStderr ExposedPorts Tty OpenStdin StdinOnce "
         "Healthcheck Image Volumes WorkingDir NetworkDisabled MacAddress StopSignal StopTimeout Shell",
-        Env=variables,
-        Cmd=arguments,
-        Entrypoint=command,
-        OnBuild=hidden,
-        ArgsEscaped=public,
-        PublishService=public,
-        Labels=labels,
+        Env=mask_variables,
+        Cmd=mask_arguments,
+        Entrypoint=mask_command,
+        OnBuild=hide_all,
+        ArgsEscaped=show_all,
+        PublishService=show_all,
+        Labels=mask_labels,
     ),
     "container.ContainerInspect": Fields(
         "Id Created State Image ResolvConfPath HostnamePath HostsPath LogPath Name RestartCount Driver Platform "
         "MountLabel ProcessLabel AppArmorProfile ExecIDs HostConfig GraphDriver Storage SizeRw SizeRootFs Mounts "
         "Config NetworkSettings DefaultRuntime",
-        Path=command,
-        Args=arguments,
+        Path=mask_command,
+        Args=mask_arguments,
     ),
     "container.ContainerState": Fields(
-        "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt Health", Error=error
+        "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt Health", Error=mask_error
     ),
     "container.ContainerSummary": Fields(
         "Id Names Image ImageID Created Ports SizeRw SizeRootFs State Status HostConfig NetworkSettings Mounts Health",
-        Command=command,
-        Labels=labels,
+        Command=mask_command,
+        Labels=mask_labels,
     ),
     "container.DeviceMapping": Fields("PathOnHost PathInContainer CgroupPermissions"),
     "container.DeviceRequest": Fields("Driver Count DeviceIDs Capabilities Options"),
     "container.Empty": Fields(""),
     "container.GraphDriver": Fields("Name Data"),
     "container.Health": Fields("Status FailingStreak Log"),
-    "container.HealthConfig": Fields("Interval Timeout Retries StartPeriod StartInterval", Test=command),
-    "container.HealthResult": Fields("Start End ExitCode", Output=text),
+    "container.HealthConfig": Fields("Interval Timeout Retries StartPeriod StartInterval", Test=mask_command),
+    "container.HealthResult": Fields("Start End ExitCode", Output=mask_text),
     "container.HealthSummary": Fields("Status FailingStreak"),
     "container.HostConfig": Fields(
         "CpuShares Memory CgroupParent BlkioWeight BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps "
@@ -96,13 +96,13 @@ FIELDS: Final[dict[str, Fields]] = {
         "Runtime Isolation ConsoleSize Init Mounts DeviceCgroupRules MaskedPaths ReadonlyPaths CgroupnsMode "
         "Annotations"
     ),
-    "container.LogConfig": Fields("Type", Config=options),
+    "container.LogConfig": Fields("Type", Config=mask_options),
     "container.MountPoint": Fields("Name Source Destination Driver Mode RW Propagation Type"),
     "container.NetworkSettings": Fields(
         "Bridge SandboxID HairpinMode LinkLocalIPv6Address LinkLocalIPv6PrefixLen Ports SandboxKey EndpointID Gateway "
         "GlobalIPv6Address GlobalIPv6PrefixLen IPAddress IPPrefixLen IPv6Gateway MacAddress Networks",
-        SecondaryIPAddresses=public,
-        SecondaryIPv6Addresses=public,
+        SecondaryIPAddresses=show_all,
+        SecondaryIPv6Addresses=show_all,
     ),
     "container.Port": Fields("IP PrivatePort PublicPort Type"),
     "container.RestartPolicy": Fields("Name MaximumRetryCount"),
@@ -120,12 +120,12 @@ FIELDS: Final[dict[str, Fields]] = {
         "GlobalIPv6PrefixLen MacAddress DriverOpts GwPriority DNSNames WishedAliases"
     ),
     "endpoint.PortBinding": Fields("HostIp HostPort"),
-    "event.EventActor": Fields("ID", Attributes=attributes),
-    "event.EventMessage": Fields("id from Type Actor scope time timeNano", status=action, Action=action),
+    "event.EventActor": Fields("ID", Attributes=mask_attributes),
+    "event.EventMessage": Fields("id from Type Actor scope time timeNano", status=mask_action, Action=mask_action),
     "genericresource.DiscreteResource": Fields("Kind Value"),
     "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),
     "genericresource.NamedResource": Fields("Kind Value"),
-    "peers.MissingNode": Fields("Node", Reason=error),
+    "peers.MissingNode": Fields("Node", Reason=mask_error),
     "history.Rates": Fields("Start StepSeconds CPUs MemoryBytes RequestsPerSecond ErrorsPerSecond Missing"),
     "history.ServiceHistory": Fields("ID Name Removed LastEntry Failures Exits FirstFailure LastFailure"),
     "history.Timeline": Fields("Entries More Services Missing"),
@@ -134,16 +134,16 @@ FIELDS: Final[dict[str, Fields]] = {
         Text=own_text,
         Reason=OfObject(timeline_reason),
     ),
-    "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=error),
+    "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=mask_error),
     "wireguard.WireGuardStatus": Fields("State Phase Subnet Port ChecksRoutes Relay Nodes"),
-    "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State", Error=error),
+    "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State", Error=mask_error),
     "httpproxy.HttpReport": Fields(
         "HttpPort HttpsPort Constraints TrustedProxies AcmeTermsAccepted AcmeEmail Routes Proxies AccessLog "
         "ProxyProtocol",
         AcmeDirectory=own_text,
     ),
     "httpproxy.NamedRouteReport": Fields("Name Urls Port Options"),
-    "httpproxy.ProxyReport": Fields("Node State", Error=error),
+    "httpproxy.ProxyReport": Fields("Node State", Error=mask_error),
     "httpproxy.RouteReport": Fields(
         "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes Refuses"
     ),
@@ -153,14 +153,14 @@ FIELDS: Final[dict[str, Fields]] = {
         "VirtualSize GraphDriver RootFS Metadata",
         Config=ContainerConfig,
         ContainerConfig=ContainerConfig,
-        Manifests=public,
-        Identity=public,
+        Manifests=show_all,
+        Identity=show_all,
         Comment=own_text,
         Created=whole_seconds,
     ),
     "image.ImageMetadata": Fields("LastTagTime"),
     "image.ImageSummary": Fields(
-        "Id ParentId RepoTags RepoDigests Created Size VirtualSize Labels SharedSize Containers", Manifests=public
+        "Id ParentId RepoTags RepoDigests Created Size VirtualSize Labels SharedSize Containers", Manifests=show_all
     ),
     "image.RootFS": Fields("Type Layers"),
     "mount.ImageOptions": Fields("Subpath"),
@@ -189,7 +189,7 @@ FIELDS: Final[dict[str, Fields]] = {
         "Scheduled RunState RunCompleted",
         UpdateMessage=own_text,
     ),
-    "overview.TaskSummary": Fields("id service_id node_id slot state desired since", reason=error),
+    "overview.TaskSummary": Fields("id service_id node_id slot state desired since", reason=mask_error),
     "overview.UsageSummary": Fields("node_id cpu memory_bytes disk_bytes disk_size"),
     "overview.Problem": Fields(
         "About Kind ID Name Key Severity Since Level Revision Consequences Cause",
@@ -203,20 +203,20 @@ FIELDS: Final[dict[str, Fields]] = {
         Why=OfObject(problem_reason),
         Cure=own_text,
     ),
-    "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
+    "secret.DependencySpec": Fields("Name Labels Templating", Data=hide_all),
     "site.MissingData": Fields("Name Services Paths State Hint"),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
         "Unchecked MissingData",
-        Waiting=error,
-        Repository=text,
-        Error=error,
-        CheckError=error,
+        Waiting=mask_error,
+        Repository=mask_text,
+        Error=mask_error,
+        CheckError=mask_error,
     ),
     "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
     "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),
     "servicestatus.RolloutReport": Fields(
-        "State StartedAt UpdatedTasks ExtraWatchS", Message=own_text, LastFailure=error
+        "State StartedAt UpdatedTasks ExtraWatchS", Message=own_text, LastFailure=mask_error
     ),
     "servicestatus.RunReport": Fields("ScheduledAt StartedAt FinishedAt CompletedTasks FailedTasks"),
     "servicestatus.ScalingReport": Fields("Min Max Targets Paused LastChange LastReason"),
@@ -226,44 +226,46 @@ FIELDS: Final[dict[str, Fields]] = {
         "CompletedTasks Problems Http HasServed AwaitedNodes Listens"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes MinServing ServingNodes"),
-    "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
+    "servicestatus.WaitReport": Fields(
+        "TaskID Slot Node Since Deadline", Reason=mask_error, Hint=own_text, Cause=mask_error
+    ),
     # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
-    "stacks.Failure": Fields("NotDeployed", Reason=error, Log=own_text),
+    "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure",
-        Addresses=options,
-        Worked=options,
+        Addresses=mask_options,
+        Worked=mask_options,
     ),
-    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=no_entries, Variables=hidden),
+    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=hide_entries, Variables=hide_all),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(
         "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"
     ),
     "swarm.CAConfig": Fields(
-        "NodeCertExpiry ExternalCAs SigningCACert ForceRotate", SigningCAKey=text, ExternalCA=hidden
+        "NodeCertExpiry ExternalCAs SigningCACert ForceRotate", SigningCAKey=mask_text, ExternalCA=hide_all
     ),
     "swarm.ConfigReference": Fields("File Runtime ConfigID ConfigName"),
     "swarm.ContainerSpec": Fields(
         "Image Hostname Dir User Groups TTY OpenStdin ReadOnly Mounts StopSignal StopGracePeriod Healthcheck Hosts "
         "DNSConfig Privileges Init Sysctls CapabilityAdd CapabilityDrop Ulimits OomScoreAdj Secrets Configs "
         "WaitForAttach SecretEnv",
-        Command=command,
-        Args=arguments,
-        Env=variables,
-        Isolation=public,
-        Labels=labels,
+        Command=mask_command,
+        Args=mask_arguments,
+        Env=mask_variables,
+        Isolation=show_all,
+        Labels=mask_labels,
     ),
     "swarm.DNSConfig": Fields("Nameservers Search Options"),
     "swarm.DispatcherConfig": Fields("HeartbeatPeriod"),
-    "swarm.Driver": Fields("Name", Options=options),
+    "swarm.Driver": Fields("Name", Options=mask_options),
     "swarm.EncryptionConfig": Fields("AutoLockManagers"),
     "swarm.EndpointSpec": Fields("Mode Ports"),
-    "swarm.ExternalCA": Fields("Protocol CACert", Options=options, URL=origin),
+    "swarm.ExternalCA": Fields("Protocol CACert", Options=mask_options, URL=mask_origin),
     "swarm.FileTarget": Fields("Name UID GID Mode"),
     "swarm.GlobalJob": Fields(""),
     "swarm.GlobalService": Fields(""),
-    "swarm.HealthCheck": Fields("Interval Timeout Retries StartPeriod StartInterval", Test=command),
+    "swarm.HealthCheck": Fields("Interval Timeout Retries StartPeriod StartInterval", Test=mask_command),
     "swarm.Mount": Fields("Type Source Target ReadOnly Consistency BindOptions VolumeOptions TmpfsOptions"),
     "swarm.NetworkAttachmentConfig": Fields("Target Aliases DriverOpts"),
     "swarm.NodeSpec": Fields("Name Labels Role Availability"),
@@ -273,7 +275,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm.PlacementPreference": Fields("Spread"),
     "swarm.Platform": Fields("Architecture OS"),
     "swarm.PortConfig": Fields("Name Protocol TargetPort PublishedPort PublishMode"),
-    "swarm.Privileges": Fields("Seccomp AppArmor NoNewPrivileges", CredentialSpec=hidden, SELinuxContext=hidden),
+    "swarm.Privileges": Fields("Seccomp AppArmor NoNewPrivileges", CredentialSpec=hide_all, SELinuxContext=hide_all),
     "swarm.RaftConfig": Fields(
         "SnapshotInterval KeepOldSnapshots LogEntriesForSlowFollowers HeartbeatTick ElectionTick"
     ),
@@ -286,18 +288,18 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm.SecretReference": Fields("File SecretID SecretName"),
     "swarm.ServiceMode": Fields("Replicated Global ReplicatedJob GlobalJob"),
     "swarm.ServiceSpec": Fields(
-        "Name TaskTemplate Mode UpdateConfig RollbackConfig Networks EndpointSpec", Labels=labels
+        "Name TaskTemplate Mode UpdateConfig RollbackConfig Networks EndpointSpec", Labels=mask_labels
     ),
     "swarm.SpreadOver": Fields("SpreadDescriptor"),
     "swarm.SwarmSpec": Fields("Name Labels Orchestration Raft Dispatcher CAConfig TaskDefaults EncryptionConfig"),
     "swarm.TaskDefaults": Fields("LogDriver"),
     "swarm.TaskSpec": Fields(
-        "ContainerSpec Resources RestartPolicy Placement Networks LogDriver ForceUpdate PinnedImage", Runtime=public
+        "ContainerSpec Resources RestartPolicy Placement Networks LogDriver ForceUpdate PinnedImage", Runtime=show_all
     ),
     "swarm.TmpfsOptions": Fields("SizeBytes Mode Options"),
     "swarm.Ulimit": Fields("Name Soft Hard"),
     "swarm.UpdateConfig": Fields("Parallelism Delay FailureAction Monitor MaxFailureRatio Order"),
-    "swarm.VolumeOptions": Fields("NoCopy DriverConfig Subpath", Labels=labels),
+    "swarm.VolumeOptions": Fields("NoCopy DriverConfig Subpath", Labels=mask_labels),
     "swarm_views.AttachmentView": Fields("Network Addresses"),
     "swarm_views.ClusterView": Fields(
         "ID Version CreatedAt UpdatedAt TLSInfo RootRotationInProgress DefaultAddrPool SubnetSize DataPathPort",
@@ -309,10 +311,10 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm_views.EngineView": Fields("EngineVersion Labels Plugins"),
     "swarm_views.Iteration": Fields("Index"),
     "swarm_views.JobStatusView": Fields("JobIteration LastExecution"),
-    "swarm_views.JoinTokensView": Fields("", Worker=text, Manager=text),
+    "swarm_views.JoinTokensView": Fields("", Worker=mask_text, Manager=mask_text),
     "swarm_views.ManagerStatusView": Fields("Leader Reachability Addr"),
     "swarm_views.NetworkView": Fields(
-        "ID Version CreatedAt UpdatedAt", Spec=public, DriverState=public, IPAMOptions=public
+        "ID Version CreatedAt UpdatedAt", Spec=show_all, DriverState=show_all, IPAMOptions=show_all
     ),
     "swarm_views.NodeStatusView": Fields("State Addr", Message=own_text),
     "swarm_views.NodeView": Fields("ID Version CreatedAt UpdatedAt Description Status ManagerStatus", Spec=NodeSpec),
@@ -337,19 +339,19 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "swarm_views.TLSInfoView": Fields("TrustRoot CertIssuerSubject CertIssuerPublicKey"),
     "swarm_views.TaskStatusView": Fields(
-        "Timestamp State ContainerStatus PortStatus PortCheck Listens", Message=error, Err=error
+        "Timestamp State ContainerStatus PortStatus PortCheck Listens", Message=mask_error, Err=mask_error
     ),
     "swarm_views.TaskView": Fields(
         "ID Version CreatedAt UpdatedAt Name ServiceID Slot NodeID Status DesiredState NetworksAttachments "
         "JobIteration GenericResources Volumes",
         Spec=TaskSpec,
-        Labels=labels,
+        Labels=mask_labels,
         Cure=own_text,
     ),
     "swarm_views.UpdateStatusView": Fields("State StartedAt CompletedAt", Message=own_text),
     "swarm_views.Version": Fields("Index"),
     "swarm_views.VirtualIPView": Fields("NetworkID Addr"),
-    "swarm_views.WaitingView": Fields("TaskID Slot NodeID State Since", Reason=error, Cure=own_text),
+    "swarm_views.WaitingView": Fields("TaskID Slot NodeID State Since", Reason=mask_error, Cure=own_text),
     "system.AddressPool": Fields("Base Size"),
     "system.Commit": Fields("ID Expected"),
     "system.Component": Fields("Name Version Details"),
@@ -365,8 +367,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "system.RemoteManager": Fields("NodeID Addr"),
     "system.SwarmInfo": Fields(
         "NodeID NodeAddr LocalNodeState ControlAvailable RemoteManagers Nodes Managers Cluster",
-        Error=error,
-        Warnings=error,
+        Error=mask_error,
+        Warnings=mask_error,
     ),
     "system.SystemInfo": Fields(
         "ID Containers ContainersRunning ContainersPaused ContainersStopped Images Driver DriverStatus DockerRootDir "
@@ -377,36 +379,36 @@ FIELDS: Final[dict[str, Fields]] = {
         "MemTotal NoProxy Name Labels ExperimentalBuild ServerVersion ShoalVersion ClusterStore ClusterAdvertise "
         "SecurityOptions Runtimes DefaultRuntime Swarm LiveRestoreEnabled Isolation InitBinary ContainerdCommit "
         "RuncCommit InitCommit ProductLicense DefaultAddressPools FirewallBackend CDISpecDirs GenericResources",
-        HttpProxy=proxy,
-        HttpsProxy=proxy,
-        Warnings=error,
+        HttpProxy=mask_proxy,
+        HttpsProxy=mask_proxy,
+        Warnings=mask_error,
     ),
     "system.VersionInfo": Fields(
         "Version ApiVersion GitCommit GoVersion Os Arch KernelVersion BuildTime Experimental Platform Components "
         "MinAPIVersion"
     ),
     "volume.Volume": Fields(
-        "Name Driver Mountpoint Scope CreatedAt UsageData", Labels=labels, Options=options, Status=hidden
+        "Name Driver Mountpoint Scope CreatedAt UsageData", Labels=mask_labels, Options=mask_options, Status=hide_all
     ),
-    "volume.VolumeList": Fields("Volumes", Warnings=error),
+    "volume.VolumeList": Fields("Volumes", Warnings=mask_error),
     "volume.VolumeUsage": Fields("RefCount Size"),
     "volumeviews.BackupView": Fields(
         "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked Started",
-        Error=error,
-        Warning=error,
-        CheckError=error,
+        Error=mask_error,
+        Warning=mask_error,
+        CheckError=mask_error,
     ),
     "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
-    "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=error),
+    "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=mask_error),
     "volumeviews.SwarmVolume": Fields(
         "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Owners Path"
         " NamedBy Stack Project Standby Transfer",
-        Status=error,
+        Status=mask_error,
     ),
-    "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=error),
+    "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=mask_error),
     "volumeviews.TransferView": Fields(
         "ID Kind State Target Volumes Progress Source SourceHasLeft LostSince OldCopies Slots",
-        Message=error,
-        Warning=error,
+        Message=mask_error,
+        Warning=mask_error,
     ),
 }

@@ -63,14 +63,14 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
     certificate = transport.get_extra_info("peercert")
     if not certificate:
         return Identity("", "tcp", role, address)
-    units = {unit.strip().lower() for unit in _subject(certificate, "organizationalUnitName")}
+    units = {unit.strip().lower() for unit in _subject_values(certificate, "organizationalUnitName")}
     roles = {unit.removeprefix(ROLE_PREFIX) for unit in units if unit.startswith(ROLE_PREFIX)}
     # Only the swarm's own certificates have a record with a scope.
     if roles == {Role.STACK} and transport.get_extra_info(HAS_SCOPES):
         role = Role.STACK
     elif roles:
         role = Role.READER if roles == {Role.READER} else Role.NONE
-    names = _subject(certificate, "commonName") or [f"serial {certificate.get('serialNumber', '')}"]
+    names = _subject_values(certificate, "commonName") or [f"serial {certificate.get('serialNumber', '')}"]
     if refusal := transport.get_extra_info(REFUSAL, str)():
         return Identity(names[0], "tls", Role.NONE, address, refusal=refusal)
     doubtful = _nearly_reader(certificate) if role is Role.ADMIN else ""
@@ -83,12 +83,12 @@ def _nearly_reader(certificate: dict[str, Any]) -> str:
     return subject if _READER_WORD.search(subject) else ""
 
 
-def acting_for(who: Identity, ui_user: str | None) -> Identity:
+def with_ui_user(who: Identity, ui_user: str | None) -> Identity:
     """`ui_user`: the header with which the web UI names its user."""
     return who._replace(user=unquote(ui_user), via="ui") if ui_user is not None and who.names_users else who
 
 
-def lowered(who: Identity, role: str | None) -> Identity:
+def lower_role(who: Identity, role: str | None) -> Identity:
     """`role`: the header with which a manager or the web UI names the role of its own client."""
     # A reader gets the logs of all stacks, so that role is not below a stack's.
     if role is None or role == Role.ADMIN or who.role in (Role.NONE, Role.STACK):
@@ -99,7 +99,7 @@ def lowered(who: Identity, role: str | None) -> Identity:
 def _local_user(pid: int, uid: int) -> tuple[str, str]:
     """The name and the `via`. A container's UIDs are not the host's users. What a process has in common with the daemon
     says nothing: the daemon may run in a container, or have been started with sudo."""
-    container, login = _origin(str(pid))
+    container, login = _find_process_origin(str(pid))
     own_container, own_login = _own_origin()
     if container not in ("", own_container):
         return container[:12], "container"
@@ -108,20 +108,20 @@ def _local_user(pid: int, uid: int) -> tuple[str, str]:
     return _user_name(uid), "unix"
 
 
-def _origin(pid: str) -> tuple[str, int]:
+def _find_process_origin(pid: str) -> tuple[str, int]:
     """The ID of a process's container, and the user who has logged in."""
-    containers = _CONTAINER_ID.findall(_proc(pid, "cgroup"))
+    containers = _CONTAINER_ID.findall(_read_proc_file(pid, "cgroup"))
     container = containers[-1].decode() if containers else ""
-    login = int(_proc(pid, "loginuid") or _NO_LOGIN)
+    login = int(_read_proc_file(pid, "loginuid") or _NO_LOGIN)
     return container, login
 
 
 @cache
 def _own_origin() -> tuple[str, int]:
-    return _origin("self")
+    return _find_process_origin("self")
 
 
-def _proc(pid: str, name: str) -> bytes:
+def _read_proc_file(pid: str, name: str) -> bytes:
     try:
         with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
             return file.read(8192)
@@ -129,7 +129,7 @@ def _proc(pid: str, name: str) -> bytes:
         return b""
 
 
-def _subject(certificate: dict[str, Any], attribute: str) -> list[str]:
+def _subject_values(certificate: dict[str, Any], attribute: str) -> list[str]:
     return [value for entry in certificate.get("subject", ()) for name, value in entry if name == attribute]
 
 

@@ -61,7 +61,7 @@ class Account:
                 await asyncio.sleep(excess)
 
     @types.coroutine
-    def metered(self, work: Coroutine[Any, Any, T], may_pause: Callable[[], bool]) -> Generator[Any, None, T]:
+    def run_metered(self, work: Coroutine[Any, Any, T], may_pause: Callable[[], bool]) -> Generator[Any, None, T]:
         """Run `work`, and charge the time of each of its steps. Between steps it waits if it `may_pause`.
 
         That is elapsed time, not CPU time: on a busy host the daemon gets only a part of a core, and readers must not
@@ -93,7 +93,7 @@ class ReaderLimits:
         self._searches = asyncio.Semaphore(SEARCHES_MAX)
         self._next_warning_s = 0.0
 
-    def account(self, who: Identity) -> Account:
+    def account_of(self, who: Identity) -> Account:
         # Most containers run as root, and one must not use up the connections of the others.
         key = (who.via, who.user) if who.uid is None or who.via == "container" else ("uid", str(who.uid))
         if key not in self._accounts:
@@ -107,7 +107,7 @@ class ReaderLimits:
             known.transports = {other for other in known.transports if not other.is_closing()}
             if not known.transports and known.ready_s < now - BURST_S:
                 del self._accounts[key]
-        account = self.account(who)
+        account = self.account_of(who)
         total = sum(len(known.transports) for known in self._accounts.values())
         if len(account.transports) >= CONNECTIONS_EACH or total >= CONNECTIONS_MAX:
             if now >= self._next_warning_s:

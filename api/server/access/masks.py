@@ -14,70 +14,70 @@ HIDDEN: Final = logins.HIDDEN
 _PROGRAM: Final = re.compile(r"(?!-)[\w./+\[-]+")
 
 
-def public(value: Any) -> Any:
+def show_all(value: Any) -> Any:
     """For a field without a type, all of whose content readers may see."""
     return value
 
 
-def hidden(_value: Any) -> None:
+def hide_all(_value: Any) -> None:
     """Readers get null."""
 
 
-def no_entries(_value: list[Any]) -> list[Any]:
+def hide_entries(_value: list[Any]) -> list[Any]:
     """For a list that clients cannot decode from null."""
     return []
 
 
-def text(value: Any) -> Any:
+def mask_text(value: Any) -> Any:
     """Shows only whether there is a value."""
     return HIDDEN if value else value
 
 
-def variables(value: list[str]) -> list[str]:
+def mask_variables(value: list[str]) -> list[str]:
     """`NAME=VALUE`: the names."""
-    return [_variable(entry) for entry in value]
+    return [_mask_variable(entry) for entry in value]
 
 
-def _variable(entry: str) -> str:
+def _mask_variable(entry: str) -> str:
     name = logins.variable_name(entry)
     return f"{name}={HIDDEN}" if name != HIDDEN and "=" in entry else name
 
 
-def options(value: dict[str, Any]) -> dict[str, str]:
+def mask_options(value: dict[str, Any]) -> dict[str, str]:
     """The keys. Options of volume and log drivers hold passwords and tokens."""
     return dict.fromkeys(value, HIDDEN)
 
 
-def arguments(value: list[str] | str) -> list[str]:
+def mask_arguments(value: list[str] | str) -> list[str]:
     """Compose files put the values of variables into command lines."""
     return [HIDDEN] if value else []
 
 
-def command(value: list[str] | str) -> list[str] | str:
+def mask_command(value: list[str] | str) -> list[str] | str:
     """The program without its arguments."""
     words = (value if isinstance(value, str) else " ".join(value)).split(None, 1)
-    shown = [*map(_program, words[:1]), *arguments(words[1:])]
+    shown = [*map(_mask_program, words[:1]), *mask_arguments(words[1:])]
     return " ".join(shown) if isinstance(value, str) else shown
 
 
-def _program(word: str) -> str:
+def _mask_program(word: str) -> str:
     """A flag or URL comes first if the image has an entrypoint, or the user thinks so."""
     if "=" in word and not word.startswith("-"):
-        return _variable(word)
+        return _mask_variable(word)
     return word if _PROGRAM.fullmatch(word) else HIDDEN
 
 
-def action(value: str) -> str:
+def mask_action(value: str) -> str:
     """An event's action, without the command of an exec."""
     name, _, rest = value.partition(": ")
-    return f"{name}: {command(rest)}" if name.startswith("exec_") and rest else value
+    return f"{name}: {mask_command(rest)}" if name.startswith("exec_") and rest else value
 
 
-def error(value: Any) -> Any:
+def mask_error(value: Any) -> Any:
     """For any text that may quote a program, the kernel or a spec: only Shoal's own description."""
     if isinstance(value, list):
-        return [error(element) for element in value]
-    return descriptions.description(value)
+        return [mask_error(element) for element in value]
+    return descriptions.hide_quotation(value)
 
 
 def own_text(value: Any) -> Any:
@@ -93,9 +93,9 @@ def whole_seconds(value: str) -> str:
     return re.sub(r"\.\d+", "", value)
 
 
-def origin(value: str) -> str:
+def mask_origin(value: str) -> str:
     """For a URL whose path or query can hold a token."""
-    return logins.origin(value)
+    return logins.origin_of(value)
 
 
 def problem_reason(problem: dict[str, Any]) -> str:
@@ -106,44 +106,46 @@ def timeline_reason(entry: dict[str, Any]) -> Any:
     if entry.get("Kind") == PROBLEM:
         return descriptions.problem_reason(entry.get("Action", ""), entry["Reason"])
     is_change = entry.get("Kind") == EVENT and not entry.get("TaskID")
-    return own_text(entry["Reason"]) if is_change else error(entry["Reason"])
+    return own_text(entry["Reason"]) if is_change else mask_error(entry["Reason"])
 
 
-def proxy(value: str) -> str:
+def mask_proxy(value: str) -> str:
     """A proxy's URL, which needs no scheme."""
     return re.sub(r"^(\w+://)?.*@", rf"\1{HIDDEN}@", value)
 
 
-def _repository(value: str) -> str:
+def _mask_repository(value: str) -> str:
     """Release 0.2.0 accepted a password in an S3 location."""
     return logins.without_logins(value) if value.startswith("s3:") else value
 
 
 _SECRET_LABELS: Final[dict[str, Callable[[str], object]]] = {
-    BACKUP_COMMAND: command,
-    BACKUP_REPOSITORY: _repository,
+    BACKUP_COMMAND: mask_command,
+    BACKUP_REPOSITORY: _mask_repository,
     # A hash over a container's variables and command, which would test guesses of them.
-    "com.docker.compose.config-hash": text,
+    "com.docker.compose.config-hash": mask_text,
 }
 
 
-def labels(value: dict[str, str]) -> dict[str, str]:
+def mask_labels(value: dict[str, str]) -> dict[str, str]:
     """Tools such as Traefik need labels unchanged. Only a few are known to reveal a password."""
     return value | {name: str(mask(value[name])) for name, mask in _SECRET_LABELS.items() if name in value}
 
 
-def attributes(value: dict[str, str]) -> dict[str, str]:
+def mask_attributes(value: dict[str, str]) -> dict[str, str]:
     """Of an event: labels, and after a reload the URLs of mirrors."""
-    return {name: own_text(label) if name == "registry-mirrors" else label for name, label in labels(value).items()}
+    return {
+        name: own_text(label) if name == "registry-mirrors" else label for name, label in mask_labels(value).items()
+    }
 
 
-def filters(wanted: dict[str, list[str]]) -> dict[str, list[str]]:
+def mask_filters(wanted: dict[str, list[str]]) -> dict[str, list[str]]:
     """A reader's filters are masked like the values that they test, so a right guess matches no more than a wrong
     one."""
-    masks = {"label": _label_filter, "event": action}
+    masks = {"label": _label_filter, "event": mask_action}
     return {name: [masks.get(name, str)(value) for value in values] for name, values in wanted.items()}
 
 
 def _label_filter(wanted: str) -> str:
     name, has_value, value = wanted.partition("=")
-    return f"{name}={attributes({name: value})[name]}" if has_value else wanted
+    return f"{name}={mask_attributes({name: value})[name]}" if has_value else wanted

@@ -16,9 +16,9 @@ from api.errors import Forbidden, Internal, InvalidArgument, NotFound, Unavailab
 from api.server.access import masks, summary
 from api.server.access.identity import Identity, Role
 from api.server.access.limits import Account
-from api.server.access.redact import redacted
+from api.server.access.redact import redact_json
 from api.server.access.routes import READERS, Json, JsonLines, Unfiltered
-from api.server.http import Route, flag
+from api.server.http import Route, query_flag
 from api.server.requestkeys import HEADERS, HIJACKED, REDACT, STREAMING, WHOLE
 from api.types.access import NO_LEADER, READER_UNIT
 
@@ -46,34 +46,34 @@ async def serve(request: web.Request, route: Route, who: Identity, account: Acco
         raise InvalidArgument("this request takes no body")
     if not isinstance(rule, Json):
         if isinstance(rule, JsonLines):
-            redact: Callable[[bytes], bytes] = partial(redacted, rule.kind)
+            redact: Callable[[bytes], bytes] = partial(redact_json, rule.kind)
             request[REDACT] = redact
         is_search = isinstance(rule, Unfiltered) and rule.searches
         turn = account.search() if is_search else nullcontext()
         async with turn:
-            return await account.metered(work(), lambda: STREAMING in request or HIJACKED in request)
+            return await account.run_metered(work(), lambda: STREAMING in request or HIJACKED in request)
     request[WHOLE] = True
     async with account.responses:
         await account.wait()
         began = time.monotonic()
         try:
-            response = await account.metered(_document(rule, work), lambda: False)
+            response = await account.run_metered(_serve_redacted_document(rule, work), lambda: False)
         finally:
-            if flag(request, "size"):  # threads walk the file systems
+            if query_flag(request, "size"):  # threads walk the file systems
                 account.charge(time.monotonic() - began)
         await _send(request, response)
     return response
 
 
-async def _document(rule: Json, work: Callable[[], Awaitable[web.StreamResponse]]) -> web.Response:
+async def _serve_redacted_document(rule: Json, work: Callable[[], Awaitable[web.StreamResponse]]) -> web.Response:
     response = await work()
     if not isinstance(response, web.Response) or not isinstance(response.body, bytes | None):
         raise Internal("the response cannot be filtered for a reader")
     if response.body and response.status < 300:
-        response.body = redacted(rule.kind, response.body) + b"\n"
+        response.body = redact_json(rule.kind, response.body) + b"\n"
     elif response.body and response.status == 500:  # of another node, which may be too old to know the role
-        message = str(summary.document(response.body).get("message", ""))
-        response.body = msgspec.json.encode({"message": masks.error(message)}) + b"\n"
+        message = str(summary.parse_json_object(response.body).get("message", ""))
+        response.body = msgspec.json.encode({"message": masks.mask_error(message)}) + b"\n"
     return response
 
 

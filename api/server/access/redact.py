@@ -22,7 +22,7 @@ _UNTYPED = (inspect.AnyType, inspect.RawType, inspect.CustomType)
 _SEQUENCES = (inspect.ListType, inspect.VarTupleType, inspect.SetType, inspect.FrozenSetType)
 
 
-def redacted(kind: Hashable, body: bytes) -> bytes:
+def redact_json(kind: Hashable, body: bytes) -> bytes:
     """`body`: JSON of the type `kind`."""
     return msgspec.json.encode(_mask_of(kind)(msgspec.json.decode(body)))
 
@@ -34,20 +34,20 @@ def name_of(struct: type) -> str:
 
 @cache
 def _mask_of(kind: Hashable) -> Mask:
-    return _mask(inspect.type_info(kind))
+    return _build_mask(inspect.type_info(kind))
 
 
-def _mask(kind: inspect.Type) -> Mask:
+def _build_mask(kind: inspect.Type) -> Mask:
     if isinstance(kind, inspect.StructType):
         return _struct_mask(kind)
     if isinstance(kind, _UNTYPED):
-        return masks.hidden
-    part_masks = [_mask(part) for part in _parts(kind)]
-    inner = [mask for mask in part_masks if mask is not masks.public]
+        return masks.hide_all
+    part_masks = [_build_mask(part) for part in _child_types(kind)]
+    inner = [mask for mask in part_masks if mask is not masks.show_all]
     if not inner:
-        return masks.public
+        return masks.show_all
     if len(inner) > 1:
-        return masks.hidden  # the JSON does not say which of the types it has
+        return masks.hide_all  # the JSON does not say which of the types it has
     (mask,) = inner
     if isinstance(kind, _SEQUENCES):
         return lambda value: [mask(element) for element in value] if isinstance(value, list) else None
@@ -58,7 +58,7 @@ def _mask(kind: inspect.Type) -> Mask:
 
 def _struct_mask(kind: inspect.StructType) -> Mask:
     fields = FIELDS.get(name_of(kind.cls), Fields(""))
-    known = {field.encode_name: _mask(field.type) for field in kind.fields if field.encode_name in fields.shown}
+    known = {field.encode_name: _build_mask(field.type) for field in kind.fields if field.encode_name in fields.shown}
     of_object = {}
     for name, rule in fields.special.items():
         if isinstance(rule, OfObject):
@@ -87,7 +87,7 @@ def _struct_mask(kind: inspect.StructType) -> Mask:
     return array_mask if kind.array_like else mask
 
 
-def _parts(kind: inspect.Type) -> tuple[inspect.Type, ...]:
+def _child_types(kind: inspect.Type) -> tuple[inspect.Type, ...]:
     match kind:
         case inspect.Metadata():
             return (kind.type,)
@@ -100,12 +100,12 @@ def _parts(kind: inspect.Type) -> tuple[inspect.Type, ...]:
     return (kind.item_type,) if isinstance(kind, _SEQUENCES) else ()
 
 
-def unclassified(kind: Hashable) -> Iterator[str]:
+def find_unclassified(kind: Hashable) -> Iterator[str]:
     """The fields below `kind` that readers lose because the table does not decide on them, as `module.Struct.Key`."""
-    return _unclassified(inspect.type_info(kind), "")
+    return _find_unclassified(inspect.type_info(kind), "")
 
 
-def _unclassified(kind: inspect.Type, where: str) -> Iterator[str]:
+def _find_unclassified(kind: inspect.Type, where: str) -> Iterator[str]:
     if isinstance(kind, _UNTYPED):
         yield f"{where} (it has no type)"
     elif isinstance(kind, inspect.StructType):
@@ -113,11 +113,11 @@ def _unclassified(kind: inspect.Type, where: str) -> Iterator[str]:
         fields = FIELDS.get(name, Fields(""))
         for field in kind.fields:
             if field.encode_name in fields.shown:
-                yield from _unclassified(field.type, f"{name}.{field.encode_name}")
+                yield from _find_unclassified(field.type, f"{name}.{field.encode_name}")
             elif field.encode_name not in fields.special:
                 yield f"{name}.{field.encode_name}"
         for rule in fields.special.values():
             if not isfunction(rule) and not isinstance(rule, OfObject):
-                yield from unclassified(rule)
-    for part in _parts(kind):
-        yield from _unclassified(part, where)
+                yield from find_unclassified(rule)
+    for part in _child_types(kind):
+        yield from _find_unclassified(part, where)

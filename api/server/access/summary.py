@@ -34,7 +34,7 @@ _NESTED: Final = frozenset({"hostconfig", "tasktemplate", "containerspec", "mode
 _NAMING: Final = ("fromImage", "container", "name", "names", "remote", "repo", "t")
 
 
-def document(body: bytes | None) -> dict[str, Any]:
+def parse_json_object(body: bytes | None) -> dict[str, Any]:
     """A JSON object; empty for anything else."""
     try:
         found = msgspec.json.decode(body or b"{}")
@@ -67,13 +67,13 @@ def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
         if value is None:
             continue
         if lower in _HIDDEN_SETTINGS:
-            yield f"{key}={masks.text(value)}"
+            yield f"{key}={masks.mask_text(value)}"
         elif not value and lower not in _SETTINGS:
             continue
         elif lower == "mounts" and isinstance(value, list):
-            yield from (f"Mount={_values(mount, 'type', 'source', 'target')}" for mount in value)
+            yield from (f"Mount={_join_values(mount, 'type', 'source', 'target')}" for mount in value)
         elif lower == "restartpolicy":
-            if (policy := _values(value, "name")) not in ("", "no"):
+            if (policy := _join_values(value, "name")) not in ("", "no"):
                 yield f"{key}={policy}"
         elif isinstance(value, dict):
             if lower in _NESTED and depth:
@@ -81,29 +81,29 @@ def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
         elif lower in _COMMANDS or lower in _KEYS or lower in _SETTINGS:
             words = [str(element) for element in value] if isinstance(value, list) else [str(value)]
             if lower in _COMMANDS:
-                yield f"{key}={masks.command(' '.join(words))}"
+                yield f"{key}={masks.mask_command(' '.join(words))}"
             else:
                 yield f"{key}={','.join(words)}"
 
 
-def _values(part: Any, *keys: str) -> str:
+def _join_values(part: Any, *keys: str) -> str:
     by_key = {key.lower(): value for key, value in part.items()} if isinstance(part, dict) else {}
     return ":".join(str(by_key[key]) for key in keys if by_key.get(key))
 
 
-def importance(line: str) -> int:
+def rank_line(line: str) -> int:
     """Of a line about a spec, the lowest first: a long summary loses its last lines."""
     return next((rank for rank, start in enumerate(_FIRST) if line.startswith(start)), len(_FIRST))
 
 
-def bounded(lines: Iterable[str]) -> list[str]:
+def limit_lines(lines: Iterable[str]) -> list[str]:
     found = list(lines)
-    shown = [shortened(masks.own_text(line)) for line in found[:LINES_MAX]]
+    shown = [shorten(masks.own_text(line)) for line in found[:LINES_MAX]]
     if len(found) > LINES_MAX:
         shown.append(f"and {len(found) - LINES_MAX} more")
     return shown
 
 
-def shortened(text: str) -> str:
+def shorten(text: str) -> str:
     """Also valid UTF-8, which a client's path need not be."""
     return text[:LINE_MAX].encode(errors="replace").decode()

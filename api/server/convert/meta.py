@@ -11,7 +11,7 @@ from api.types.swarm_views import SpecBody, Version
 from base.clock import rfc3339nano
 
 
-def head(item_id: str, meta: Meta) -> dict[str, Any]:
+def common_fields(item_id: str, meta: Meta) -> dict[str, Any]:
     """The first fields of each object."""
     return {
         "id": item_id,
@@ -21,7 +21,7 @@ def head(item_id: str, meta: Meta) -> dict[str, Any]:
     }
 
 
-def plain(spec: msgspec.Struct) -> SpecBody:
+def to_stored_form(spec: msgspec.Struct) -> SpecBody:
     """A spec in its stored form."""
     body: SpecBody = msgspec.to_builtins(spec)
     return body

@@ -9,14 +9,14 @@ from api.types.objects import Node, Service, Task, TaskState
 from base.ids import short_id
 
 
-def _address(text: str) -> str:
+def _strip_prefix_length(text: str) -> str:
     return text.partition("/")[0]
 
 
-def members(network_id: str, tasks: Iterable[Task]) -> list[tuple[Task, str]]:
+def list_members(network_id: str, tasks: Iterable[Task]) -> list[tuple[Task, str]]:
     """The running tasks on the network, each with its address there."""
     return [
-        (task, _address(attachment.addresses[0]))
+        (task, _strip_prefix_length(attachment.addresses[0]))
         for task in tasks
         if task.status.state is TaskState.RUNNING
         for attachment in task.networks
@@ -24,7 +24,7 @@ def members(network_id: str, tasks: Iterable[Task]) -> list[tuple[Task, str]]:
     ]
 
 
-def peers(
+def list_peers(
     network_id: str, on: Iterable[tuple[Task, str]], nodes: Iterable[Node], others: Collection[str] = ()
 ) -> list[NetworkPeer]:
     """The nodes with such tasks, the `others`, and nodes with an endpoint of their own (the mesh)."""
@@ -38,7 +38,7 @@ def peers(
     return sorted(found, key=lambda peer: peer.name)
 
 
-def services(
+def list_services(
     network: Network, on: Sequence[tuple[Task, str]], known: Iterable[Service], nodes: Iterable[Node]
 ) -> dict[str, NetworkService]:
     """The services on the network by name, with the tasks of the whole swarm. Only the routing mesh's own network shows
@@ -48,7 +48,7 @@ def services(
     for service in sorted(known, key=lambda one: one.spec.name):
         tasks = [(task, address) for task, address in on if task.service_id == service.id]
         virtual = service.endpoint.virtual_ips if service.endpoint is not None else []
-        address = next((_address(vip.addr) for vip in virtual if vip.network_id == network.id), "")
+        address = next((_strip_prefix_length(vip.addr) for vip in virtual if vip.network_id == network.id), "")
         if not tasks and not address:
             continue
         ports = service.endpoint.ports if service.endpoint is not None and network.ingress else []

@@ -55,10 +55,10 @@ _KNOWN_SINCE: Final[Mapping[type, Mapping[str, Version]]] = {
 
 def with_unknown_fields(given: TaskSpec, stored: TaskSpec, version: Version) -> TaskSpec:
     """`given`, from a CLI of this API version, with the newer fields of `stored`."""
-    return _restored(given, stored, version)
+    return _restore_newer_fields(given, stored, version)
 
 
-def _restored(given: Part, stored: Part, version: Version) -> Part:
+def _restore_newer_fields(given: Part, stored: Part, version: Version) -> Part:
     """A part that the client has removed, such as the health check, stays removed."""
     changes: dict[str, Any] = {}
     for name in given.__struct_fields__:
@@ -66,7 +66,7 @@ def _restored(given: Part, stored: Part, version: Version) -> Part:
         if version < _KNOWN_SINCE.get(type(given), {}).get(name, version):
             changes[name] = sent or stored_value
         elif isinstance(sent, msgspec.Struct) and isinstance(stored_value, msgspec.Struct):
-            changes[name] = _restored(sent, stored_value, version)
+            changes[name] = _restore_newer_fields(sent, stored_value, version)
         elif name == "mounts":
             changes[name] = [_restored_mount(mount, stored_value, version) for mount in sent]
     return replace(given, **changes)
@@ -75,5 +75,5 @@ def _restored(given: Part, stored: Part, version: Version) -> Part:
 def _restored_mount(given: Mount, stored: list[Mount], version: Version) -> Mount:
     for mount in stored:
         if (mount.type, mount.source, mount.target) == (given.type, given.source, given.target):
-            return _restored(given, mount, version)
+            return _restore_newer_fields(given, mount, version)
     return given

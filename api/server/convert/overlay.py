@@ -5,7 +5,7 @@ from __future__ import annotations
 from api.errors import NotSupported
 from api.rules import nodenetworks
 from api.rules.networkcheck import NEED_IPV4
-from api.server.convert.meta import head, plain
+from api.server.convert.meta import common_fields, to_stored_form
 from api.types.network import IPAM, OPTION_VXLAN_IDS, ConfigReference, Network, NetworkCreate
 from api.types.objects import NetworkAttachment, SwarmNetwork
 from api.types.swarm import INTERNAL, Driver, IPAMOptions, IPAMPool, NetworkSpec
@@ -69,7 +69,9 @@ def overlay_view(network: SwarmNetwork) -> Network:
         ipam=IPAM(
             driver=spec.ipam_options.driver.name or "default",
             options=spec.ipam_options.driver.options or None,
-            config=[nodenetworks.shown(pool) for pool in _pools(network) or spec.ipam_options.configs],
+            config=[
+                nodenetworks.to_ipam_config(pool) for pool in _allocated_pools(network) or spec.ipam_options.configs
+            ],
         ),
         internal=spec.internal,
         attachable=spec.attachable,
@@ -98,7 +100,7 @@ def node_network_view(name: str) -> Network:
     )
 
 
-def _pools(network: SwarmNetwork) -> list[IPAMPool]:
+def _allocated_pools(network: SwarmNetwork) -> list[IPAMPool]:
     """As allocated, of both kinds."""
     return [*network.pools, *([network.pool6] if network.pool6 is not None else [])]
 
@@ -113,21 +115,24 @@ def _driver_options(network: SwarmNetwork) -> dict[str, str]:
 def attachment_view(attachment: NetworkAttachment, network: SwarmNetwork, *, first: bool = False) -> AttachmentView:
     """A task's attachment on a network (section 3.10)."""
     spec = network.spec
-    body: SpecBody = {"Name": spec.name, "DriverConfiguration": plain(spec.driver_configuration)}
+    body: SpecBody = {"Name": spec.name, "DriverConfiguration": to_stored_form(spec.driver_configuration)}
     if spec.labels:
         body["Labels"] = spec.labels
     flags = ((spec.ipv6, "IPv6Enabled"), (spec.internal, "Internal"), (spec.attachable, "Attachable"))
     for flag, name in (*flags, (spec.ingress, "Ingress")):
         if flag:
             body[name] = True
-    body["IPAMOptions"] = {"Driver": {}, "Configs": [_pool(pool) for pool in spec.ipam_options.configs]}
+    body["IPAMOptions"] = {"Driver": {}, "Configs": [_pool_body(pool) for pool in spec.ipam_options.configs]}
     if not first:
         body |= _network_of_today(network)
     view = NetworkView(
-        **head(network.id, network.meta),
+        **common_fields(network.id, network.meta),
         spec=body,
         driver_state={"Name": spec.driver_configuration.name, "Options": _driver_options(network)},
-        ipam_options={"Driver": {"Name": "default"}, "Configs": [_pool(pool) for pool in _pools(network)]},
+        ipam_options={
+            "Driver": {"Name": "default"},
+            "Configs": [_pool_body(pool) for pool in _allocated_pools(network)],
+        },
     )
     return AttachmentView(network=view, addresses=attachment.addresses)
 
@@ -140,11 +145,11 @@ def _network_of_today(network: SwarmNetwork) -> SpecBody:
         return {"Scope": "swarm", "Labels": {}, "DriverConfiguration": {}, "IPAMOptions": {"Driver": {}}}
     options: SpecBody = {"Driver": {"Name": spec.ipam_options.driver.name or "default"}}
     if spec.ipam_options.configs:
-        options["Configs"] = [_pool(pool) for pool in _pools(network)]
+        options["Configs"] = [_pool_body(pool) for pool in _allocated_pools(network)]
     return {"Scope": "swarm", "Labels": spec.labels, "IPAMOptions": options}
 
 
-def _pool(pool: IPAMPool) -> SpecBody:
+def _pool_body(pool: IPAMPool) -> SpecBody:
     return {
         key: value
         for key, value in (("Subnet", pool.subnet), ("Range", pool.range), ("Gateway", pool.gateway))

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from api.server.convert.meta import plain
+from api.server.convert.meta import to_stored_form
 from api.types.base import fields_of
 from api.types.swarm import (
     MONITOR_NS,
@@ -30,7 +30,7 @@ _PRIVILEGES = {"CredentialSpec": None, "SELinuxContext": None, "NoNewPrivileges"
 
 def service_spec(spec: ServiceSpec, *, defaults: bool = False) -> SpecBody:
     """`defaults`: also the defaults in force for fields left out."""
-    body = plain(spec)
+    body = to_stored_form(spec)
     body.setdefault("Labels", {})
     body["TaskTemplate"] = task_spec(spec.task_template) | {"Runtime": "container"}
     if spec.endpoint_spec is not None:
@@ -55,14 +55,16 @@ def _with_defaults(body: SpecBody) -> SpecBody:
 
 
 def task_spec(spec: TaskSpec) -> SpecBody:
-    body = plain(spec)
+    body = to_stored_form(spec)
     body.pop("PinnedImage", None)
     container = body.setdefault("ContainerSpec", {})
     container["Isolation"] = "default"
     if spec.container_spec.privileges is not None:
         container["Privileges"] = _PRIVILEGES | container["Privileges"]
     if spec.container_spec.ulimits:
-        container["Ulimits"] = [_written(each, ("name", "hard", "soft")) for each in spec.container_spec.ulimits]
+        container["Ulimits"] = [
+            _explicit_fields(each, ("name", "hard", "soft")) for each in spec.container_spec.ulimits
+        ]
     if spec.container_spec.mounts:
         container["Mounts"] = [_mount(mount) for mount in spec.container_spec.mounts]
     if spec.restart_policy is not None:
@@ -72,7 +74,7 @@ def task_spec(spec: TaskSpec) -> SpecBody:
 
 
 def _mount(mount: Mount) -> SpecBody:
-    body: SpecBody = {"Type": mount.type, **plain(mount)}
+    body: SpecBody = {"Type": mount.type, **to_stored_form(mount)}
     body.pop("Consistency", None)
     if mount.bind_options is not None:
         body["BindOptions"] = {"Propagation": "rprivate"} | body["BindOptions"]
@@ -81,7 +83,7 @@ def _mount(mount: Mount) -> SpecBody:
 
 def _update_config(config: UpdateConfig) -> SpecBody:
     words = ("parallelism", "failure_action", "max_failure_ratio", "order")
-    body = plain(config) | _written(config, words)
+    body = to_stored_form(config) | _explicit_fields(config, words)
     if config.max_failure_ratio % 1 == 0:  # 0, not 0.0: text is compared, too
         body["MaxFailureRatio"] = int(config.max_failure_ratio)
     return body
@@ -95,10 +97,10 @@ def endpoint_spec(spec: EndpointSpec) -> SpecBody:
 
 
 def port_config(port: PortConfig) -> SpecBody:
-    return plain(port) | _written(port, ("protocol", "publish_mode"))
+    return to_stored_form(port) | _explicit_fields(port, ("protocol", "publish_mode"))
 
 
-def _written(spec: msgspec.Struct, names: Iterable[str]) -> SpecBody:
+def _explicit_fields(spec: msgspec.Struct, names: Iterable[str]) -> SpecBody:
     """These fields, also with their defaults."""
     keys = {field.name: field.encode_name for field in fields_of(type(spec))}
     return {keys[name]: getattr(spec, name) for name in names}

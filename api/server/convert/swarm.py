@@ -12,10 +12,10 @@ from typing import Any
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from api.rules.hints import hint
+from api.rules.hints import hint_for_task
 from api.rules.pools import PORT, address_pools
 from api.server.convert import specs
-from api.server.convert.meta import head, plain
+from api.server.convert.meta import common_fields, to_stored_form
 from api.server.convert.overlay import attachment_view
 from api.types.ca import Signer
 from api.types.labelstate import ScalingStep
@@ -81,18 +81,18 @@ Signers = Mapping[str, Signer]
 
 def swarm_view(cluster: Cluster, signers: Signers) -> SwarmView:
     tokens = JoinTokensView(worker=cluster.join_tokens.worker, manager=cluster.join_tokens.manager)
-    return SwarmView(**_cluster(cluster, signers), join_tokens=tokens)
+    return SwarmView(**_cluster_fields(cluster, signers), join_tokens=tokens)
 
 
 def cluster_info(cluster: Cluster, signers: Signers) -> ClusterView:
     """The cluster in `GET /info`, for everybody: without the join tokens."""
-    return ClusterView(**_cluster(cluster, signers))
+    return ClusterView(**_cluster_fields(cluster, signers))
 
 
-def _cluster(cluster: Cluster, signers: Signers) -> dict[str, Any]:
+def _cluster_fields(cluster: Cluster, signers: Signers) -> dict[str, Any]:
     pools = address_pools(cluster.wire)
     return {
-        **head(cluster.id, cluster.meta),
+        **common_fields(cluster.id, cluster.meta),
         "spec": swarm_spec_body(cluster.spec),
         "tls_info": tls_info(signers, ""),
         "root_rotation_in_progress": cluster.root_rotation is not None,
@@ -115,7 +115,7 @@ def tls_info(signers: Signers, digest: str) -> TLSInfoView | UnsetType:
 
 
 def swarm_spec_body(spec: SwarmSpec) -> SpecBody:
-    body = plain(spec)
+    body = to_stored_form(spec)
     for part in ("Orchestration", "Raft", "Dispatcher", "CAConfig", "TaskDefaults"):
         body.setdefault(part, {})
     body.setdefault("Labels", {})
@@ -126,9 +126,9 @@ def swarm_spec_body(spec: SwarmSpec) -> SpecBody:
 def node_view(node: Node, signers: Signers) -> NodeView:
     manager = node.manager_status
     return NodeView(
-        **head(node.id, node.meta),
+        **common_fields(node.id, node.meta),
         spec=node_spec_body(node.spec),
-        description=_description(node, signers),
+        description=_description_view(node, signers),
         status=NodeStatusView(
             state=node.status.state.value, message=node.status.message or UNSET, addr=node.status.addr or UNSET
         ),
@@ -139,12 +139,12 @@ def node_view(node: Node, signers: Signers) -> NodeView:
 
 
 def node_spec_body(spec: NodeSpec) -> SpecBody:
-    body = plain(spec)
+    body = to_stored_form(spec)
     body.setdefault("Labels", {})
     return body
 
 
-def _description(node: Node, signers: Signers) -> DescriptionView:
+def _description_view(node: Node, signers: Signers) -> DescriptionView:
     known = node.description
     if known is None:
         return DescriptionView()
@@ -176,32 +176,32 @@ def service_view(
 ) -> ServiceView:
     """`defaults`: the spec shows the defaults in force for fields left out. `first`: in the shape of API 1.24."""
 
-    def shown(spec: ServiceSpec, *, defaults: bool = False) -> SpecBody:
+    def to_body(spec: ServiceSpec, *, defaults: bool = False) -> SpecBody:
         if not first:
             return specs.service_spec(spec, defaults=defaults)
         return _with_defaults(service_spec_body(spec)) if defaults else service_spec_body(spec)
 
     pin = service.spec.task_template.pinned_image
     return ServiceView(
-        **head(service.id, service.meta),
-        spec=shown(service.spec, defaults=defaults),
-        previous_spec=UNSET if service.previous_spec is None else shown(service.previous_spec),
-        endpoint=_endpoint(service.endpoint, service.spec.endpoint_spec, first=first),
+        **common_fields(service.id, service.meta),
+        spec=to_body(service.spec, defaults=defaults),
+        previous_spec=UNSET if service.previous_spec is None else to_body(service.previous_spec),
+        endpoint=_endpoint_view(service.endpoint, service.spec.endpoint_spec, first=first),
         update_status=UNSET if service.update_status is None else _update_status(service.update_status),
         service_status=UNSET if counts is None else ServiceStatusView(**counts._asdict()),
         job_status=UNSET if service.job is None else _job_status(service.job),
-        waiting=[_waiting(each) for each in waiting] or UNSET,
+        waiting=[_waiting_view(each) for each in waiting] or UNSET,
         next_run=UNSET if next_run is None else rfc3339nano(next_run),
-        last_scaling=UNSET if service.last_scaling is None else _scaling(service.last_scaling),
+        last_scaling=UNSET if service.last_scaling is None else _scaling_view(service.last_scaling),
         pinned_image=UNSET if pin is None else PinnedImageView(id=pin.id, node_id=pin.node_id),
     )
 
 
-def _scaling(step: ScalingStep) -> ScalingView:
+def _scaling_view(step: ScalingStep) -> ScalingView:
     return ScalingView(at=rfc3339nano(step.at), before=step.before, after=step.after, reason=step.reason)
 
 
-def _waiting(each: Waiting) -> WaitingView:
+def _waiting_view(each: Waiting) -> WaitingView:
     return WaitingView(
         task_id=each.task_id,
         slot=each.slot or UNSET,
@@ -218,7 +218,7 @@ def _job_status(job: JobStatus) -> JobStatusView:
 
 
 def service_spec_body(spec: ServiceSpec) -> SpecBody:
-    body = plain(spec)
+    body = to_stored_form(spec)
     body.setdefault("Labels", {})
     body["TaskTemplate"] = task_spec_body(spec.task_template)
     body["EndpointSpec"] = specs.endpoint_spec(spec.endpoint_spec or EndpointSpec())
@@ -242,7 +242,7 @@ def _with_defaults(body: SpecBody) -> SpecBody:
 
 
 def task_spec_body(spec: TaskSpec) -> SpecBody:
-    body = plain(spec)
+    body = to_stored_form(spec)
     body.pop("PinnedImage", None)
     container = body.setdefault("ContainerSpec", {})
     for shown, mount in zip(container.get("Mounts", []), spec.container_spec.mounts, strict=True):
@@ -257,7 +257,7 @@ def task_spec_body(spec: TaskSpec) -> SpecBody:
     return body
 
 
-def _endpoint(endpoint: Endpoint | None, spec: EndpointSpec | None, *, first: bool) -> EndpointView:
+def _endpoint_view(endpoint: Endpoint | None, spec: EndpointSpec | None, *, first: bool) -> EndpointView:
     if endpoint is None or not (first or endpoint.ports or endpoint.virtual_ips):
         return EndpointView(spec={})
     return EndpointView(
@@ -279,14 +279,14 @@ def _update_status(status: UpdateStatus) -> UpdateStatusView:
 def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *, first: bool = False) -> TaskView:
     """`networks`: the swarm's, by id; an attachment to a removed network is left out. `first`: in the shape of API
     1.24."""
-    status = _shown(task.status)
+    status = _to_docker_status(task.status)
     made = [NetworkAttachment(network_id=each.id) for each in task.node_networks]
     pairs = [(attachment, (networks or {}).get(attachment.network_id)) for attachment in (*task.networks, *made)]
     attachments = [
         attachment_view(attachment, network, first=first) for attachment, network in pairs if network is not None
     ]
     return TaskView(
-        **head(task.id, task.meta),
+        **common_fields(task.id, task.meta),
         name=task.name,
         labels=task.labels,
         spec=task_spec_body(task.spec) if first else specs.task_spec(task.spec),
@@ -307,11 +307,11 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
         networks_attachments=attachments or UNSET,
         job_iteration=UNSET if task.job_iteration is None else Iteration(index=task.job_iteration),
         generic_resources=task.generic_resources or UNSET,
-        hint=hint(task) or UNSET,
+        hint=hint_for_task(task) or UNSET,
     )
 
 
-def _shown(status: TaskStatus) -> TaskStatus:
+def _to_docker_status(status: TaskStatus) -> TaskStatus:
     """dockerd calls a task rejected whose node no longer meets the constraints. In the store such a task is shut down,
     because a rejection would count as a failure of the service."""
     if status.state is TaskState.SHUTDOWN and status.err == MISPLACED:

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from api.server.http import Route, empty, read_json, reply
+from api.server.http import Route, empty_response, read_json, reply
 from api.types.access import ClientBody, ClientView, GrantsBody, IssuedCertificate, StackNeeds
 
 
@@ -42,16 +42,16 @@ def routes(
     async def revoke(request: web.Request) -> web.StreamResponse:
         await backend().revoke(request.match_info["name"])
         await apply()
-        return empty()
+        return empty_response()
 
     async def resume(request: web.Request) -> web.StreamResponse:
         await backend().resume(request.match_info["name"])
         await apply()
-        return empty()
+        return empty_response()
 
     async def change_grants(request: web.Request) -> web.StreamResponse:
         await backend().change_grants(request.match_info["name"], await read_json(request, GrantsBody))
-        return empty()
+        return empty_response()
 
     async def needed_grants(request: web.Request) -> web.StreamResponse:
         return reply(request, await needs(request.match_info["name"]))

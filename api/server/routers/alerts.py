@@ -7,7 +7,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from api.server.http import Route, empty, read_json, reply, text
+from api.server.http import Route, empty_response, query_text, read_json, reply
 from api.types.alerts import AlertsReport, DeliveryResult, ReceiverBody, SettingsBody, SilenceBody
 
 
@@ -35,26 +35,26 @@ def routes(backend: Callable[[], AlertsBackend]) -> list[Route]:
 
     async def add(request: web.Request) -> web.StreamResponse:
         await backend().add(request.match_info["name"], await read_json(request, ReceiverBody))
-        return empty()
+        return empty_response()
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await backend().remove(request.match_info["name"])
-        return empty()
+        return empty_response()
 
     async def update(request: web.Request) -> web.StreamResponse:
         await backend().update(await read_json(request, SettingsBody))
-        return empty()
+        return empty_response()
 
     async def silence(request: web.Request) -> web.StreamResponse:
         await backend().silence(await read_json(request, SilenceBody))
-        return empty()
+        return empty_response()
 
     async def unsilence(request: web.Request) -> web.StreamResponse:
-        await backend().unsilence(text(request, "target"))
-        return empty()
+        await backend().unsilence(query_text(request, "target"))
+        return empty_response()
 
     async def test(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend().test(text(request, "receiver")))
+        return reply(request, await backend().test(query_text(request, "receiver")))
 
     return [
         Route("GET", "/swarm/alerts", report),

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.server.http import Route, integer, reply, text
-from api.server.queries import moment
+from api.server.http import Route, query_integer, query_text, reply
+from api.server.queries import parse_timestamp
 from api.types.audit import RESULTS, TAIL_MAX, AuditQuery, AuditReport
 from base.clock import timestamp
 
@@ -17,17 +17,17 @@ def routes(read: Callable[[AuditQuery], Awaitable[AuditReport]]) -> list[Route]:
     """The routes of this area."""
 
     async def audit(request: web.Request) -> web.StreamResponse:
-        tail, result = integer(request, "tail", AuditQuery().tail), text(request, "result")
+        tail, result = query_integer(request, "tail", AuditQuery().tail), query_text(request, "result")
         if tail is None or not 1 <= tail <= TAIL_MAX:
             raise InvalidArgument(f"invalid value for tail: expected a number from 1 to {TAIL_MAX}")
         if result not in ("", *RESULTS):
             raise InvalidArgument(f"invalid value for result: expected one of {', '.join(RESULTS)}")
         query = AuditQuery(
-            since=_time(request, "since"),
-            until=_time(request, "until"),
-            user=text(request, "user"),
-            action=text(request, "action"),
-            object=text(request, "object"),
+            since=_query_time(request, "since"),
+            until=_query_time(request, "until"),
+            user=query_text(request, "user"),
+            action=query_text(request, "action"),
+            object=query_text(request, "object"),
             result=result,
             tail=tail,
         )
@@ -36,6 +36,6 @@ def routes(read: Callable[[AuditQuery], Awaitable[AuditReport]]) -> list[Route]:
     return [Route("GET", "/audit", audit)]
 
 
-def _time(request: web.Request, name: str) -> str:
-    found = moment(request, name)
+def _query_time(request: web.Request, name: str) -> str:
+    found = parse_timestamp(request, name)
     return timestamp(min(max(found, 0), 2**63 - 1)) if found else ""

@@ -13,8 +13,18 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotSupported
-from api.server.http import Route, empty, filters, flag, integer, read_json, reply, text, version_of
-from api.server.streams import Drives, Report, streamed
+from api.server.http import (
+    Route,
+    empty_response,
+    query_filters,
+    query_flag,
+    query_integer,
+    query_text,
+    read_json,
+    reply,
+    version_of,
+)
+from api.server.streams import Drives, Report, stream_progress
 from api.types import lenient
 from api.types.auth import AuthConfig
 from api.types.build import (
@@ -61,49 +71,54 @@ def routes(backend: Builder, sessions: SessionBackend, drives: Drives) -> list[R
     async def build(request: web.Request) -> web.StreamResponse:
         parsed = build_request(request)
         if _with_session(request):
-            session, outputs = text(request, "session"), _json(request, "outputs", "outputs", list[BuildOutput]) or []
-            return await streamed(request, drives, lambda report: sessions.build(parsed, session, outputs, report))
+            session, outputs = (
+                query_text(request, "session"),
+                _parse_json(request, "outputs", "outputs", list[BuildOutput]) or [],
+            )
+            return await stream_progress(
+                request, drives, lambda report: sessions.build(parsed, session, outputs, report)
+            )
         body = request.content.iter_chunked(_CHUNK)
-        return await streamed(request, drives, lambda report: backend.build(parsed, body, report))
+        return await stream_progress(request, drives, lambda report: backend.build(parsed, body, report))
 
     async def key(request: web.Request) -> web.StreamResponse:
-        return reply(request, BuildKey(key=await backend.key_of_image(text(request, "image"))))
+        return reply(request, BuildKey(key=await backend.key_of_image(query_text(request, "image"))))
 
     async def prune(request: web.Request) -> web.StreamResponse:
         # Before 1.39 there was nothing to choose: the cache was emptied.
-        every = version_of(request) < (1, 39) or flag(request, "all")
-        limits = CacheLimits(reserved=_number(request, "keep-storage"))
+        every = version_of(request) < (1, 39) or query_flag(request, "all")
+        limits = CacheLimits(reserved=_parse_number(request, "keep-storage"))
         if version_of(request) >= (1, 48):
             limits = CacheLimits(
-                reserved=_number(request, "reserved-space") or limits.reserved,
-                most=_number(request, "max-used-space"),
-                free=_number(request, "min-free-space"),
+                reserved=_parse_number(request, "reserved-space") or limits.reserved,
+                most=_parse_number(request, "max-used-space"),
+                free=_parse_number(request, "min-free-space"),
             )
         try:
-            wanted = filters(request, PRUNE_FILTERS)
+            wanted = query_filters(request, PRUNE_FILTERS)
         except InvalidArgument as error:
             raise InvalidArgument(f"failed to prune build cache: {error.message}") from None
         return reply(request, await backend.prune(wanted, every=every, limits=limits))
 
     async def cancel(request: web.Request) -> web.StreamResponse:
-        build_id = text(request, "id")
+        build_id = query_text(request, "id")
         if not build_id:
             raise InvalidArgument("build ID not provided")
         backend.cancel(build_id)
         sessions.cancel(build_id)
-        return empty(200)
+        return empty_response(200)
 
     async def commit(request: web.Request) -> web.StreamResponse:
         present = request.can_read_body
         config = await read_json(request, ContainerConfig, optional=True) if present else ContainerConfig()
         options = CommitOptions(
-            container=text(request, "container"),
-            repository=text(request, "repo"),
-            tag=text(request, "tag"),
-            comment=text(request, "comment"),
-            author=text(request, "author"),
-            pause=flag(request, "pause", default=True),
-            changes=_changes(request),
+            container=query_text(request, "container"),
+            repository=query_text(request, "repo"),
+            tag=query_text(request, "tag"),
+            comment=query_text(request, "comment"),
+            author=query_text(request, "author"),
+            pause=query_flag(request, "pause", default=True),
+            changes=_parse_changes(request),
             config=None if config == ContainerConfig() else config,
         )
         return reply(request, CommitResponse(id=await backend.commit(options)), 201)
@@ -117,7 +132,7 @@ def routes(backend: Builder, sessions: SessionBackend, drives: Drives) -> list[R
     ]
 
 
-def _changes(request: web.Request) -> list[str]:
+def _parse_changes(request: web.Request) -> list[str]:
     """Every `changes` may hold several lines."""
     return [line for change in request.query.getall("changes", []) for line in change.split("\n") if line.strip()]
 
@@ -126,45 +141,45 @@ def build_request(request: web.Request) -> BuildRequest:
     """The query and headers of a build. Raises InvalidArgument naming the parameter."""
     _refuse(request)
     version = version_of(request)
-    forced, remote = flag(request, "forcerm"), text(request, "remote")
+    forced, remote = query_flag(request, "forcerm"), query_text(request, "remote")
     parsed = BuildRequest(
         tags=request.query.getall("t", []),
-        dockerfile=text(request, "dockerfile"),
+        dockerfile=query_text(request, "dockerfile"),
         locations={CONTEXT: remote} if remote else {},
-        target=text(request, "target"),
-        quiet=flag(request, "q"),
-        no_cache=flag(request, "nocache"),
-        cache_from=_json(request, "cachefrom", "cache sources", list[str]) or [],
-        pull=flag(request, "pull"),
-        remove=forced or text(request, "rm") == "" or flag(request, "rm"),
+        target=query_text(request, "target"),
+        quiet=query_flag(request, "q"),
+        no_cache=query_flag(request, "nocache"),
+        cache_from=_parse_json(request, "cachefrom", "cache sources", list[str]) or [],
+        pull=query_flag(request, "pull"),
+        remove=forced or query_text(request, "rm") == "" or query_flag(request, "rm"),
         force_remove=forced,
-        build_args=_json(request, "buildargs", "build args", dict[str, str | None]) or {},
-        labels=_json(request, "labels", "labels", dict[str, str]) or {},
+        build_args=_parse_json(request, "buildargs", "build args", dict[str, str | None]) or {},
+        labels=_parse_json(request, "labels", "labels", dict[str, str]) or {},
         limits=BuildLimits(
-            memory=_number(request, "memory"),
-            memory_swap=_number(request, "memswap", -1),
-            cpu_shares=_number(request, "cpushares"),
-            cpu_period=_number(request, "cpuperiod"),
-            cpu_quota=_number(request, "cpuquota", -1),
-            cpuset_cpus=text(request, "cpusetcpus"),
-            cpuset_mems=text(request, "cpusetmems"),
+            memory=_parse_number(request, "memory"),
+            memory_swap=_parse_number(request, "memswap", -1),
+            cpu_shares=_parse_number(request, "cpushares"),
+            cpu_period=_parse_number(request, "cpuperiod"),
+            cpu_quota=_parse_number(request, "cpuquota", -1),
+            cpuset_cpus=query_text(request, "cpusetcpus"),
+            cpuset_mems=query_text(request, "cpusetmems"),
         ),
-        cgroup_parent=text(request, "cgroupparent"),
+        cgroup_parent=query_text(request, "cgroupparent"),
         shm_size=_shm_size(request),
-        platform=text(request, "platform") if version >= (1, 32) else "",
-        network_mode=text(request, "networkmode"),
+        platform=query_text(request, "platform") if version >= (1, 32) else "",
+        network_mode=query_text(request, "networkmode"),
         host_network=True,
         extra_hosts=[host for text_ in request.query.getall("extrahosts", []) for host in text_.split(",") if host],
-        ulimits=_json(request, "ulimits", "ulimits", list[Ulimit]) or [],
-        auths=_auths(request),
-        build_id=text(request, "buildid") if version >= (1, 38) else "",
-        buildkit=version >= (1, 38) and text(request, "version") == "2",
+        ulimits=_parse_json(request, "ulimits", "ulimits", list[Ulimit]) or [],
+        auths=_parse_auths(request),
+        build_id=query_text(request, "buildid") if version >= (1, 38) else "",
+        buildkit=version >= (1, 38) and query_text(request, "version") == "2",
         aux=version >= (1, 30),
     )
-    return by_session(parsed) if _with_session(request) else parsed
+    return parse_buildkit_request(parsed) if _with_session(request) else parsed
 
 
-def by_session(request: BuildRequest) -> BuildRequest:
+def parse_buildkit_request(request: BuildRequest) -> BuildRequest:
     """The same query as BuildKit reads it, with `version=2`: all files are the client's to send, and containers of RUN
     are always removed and never limited."""
     remote = request.locations.get(CONTEXT, _FROM_SESSION)
@@ -185,27 +200,31 @@ def by_session(request: BuildRequest) -> BuildRequest:
 def _refuse(request: web.Request) -> None:
     """Raises for parameters beyond this builder, if the client's version has them at all."""
     version = version_of(request)
-    if version >= (1, 25) and flag(request, "squash"):
+    if version >= (1, 25) and query_flag(request, "squash"):
         raise InvalidArgument("squash is not supported: use a multi-stage build")
-    if version >= (1, 25) and text(request, "securityopt"):
+    if version >= (1, 25) and query_text(request, "securityopt"):
         raise InvalidArgument("security options are not supported on linux")
-    if version >= (1, 38) and text(request, "version") not in ("", "1", "2"):
-        raise InvalidArgument(f'invalid version "{text(request, "version")}"')
+    if version >= (1, 38) and query_text(request, "version") not in ("", "1", "2"):
+        raise InvalidArgument(f'invalid version "{query_text(request, "version")}"')
     if _with_session(request):
         return
-    if version >= (1, 31) and text(request, "remote") == _FROM_SESSION:
+    if version >= (1, 31) and query_text(request, "remote") == _FROM_SESSION:
         raise NotSupported("remote=client-session: only builds with version=2 have sessions")
-    if version >= (1, 40) and text(request, "outputs") not in ("", "null", "[]"):
+    if version >= (1, 40) and query_text(request, "outputs") not in ("", "null", "[]"):
         raise NotSupported("outputs: only builds with version=2 have them")
 
 
 def _with_session(request: web.Request) -> bool:
     """Without a session the body is the context, as for the classic builder."""
-    return version_of(request) >= (1, 38) and text(request, "version") == "2" and text(request, "session") != ""
+    return (
+        version_of(request) >= (1, 38)
+        and query_text(request, "version") == "2"
+        and query_text(request, "session") != ""
+    )
 
 
-def _number(request: web.Request, name: str, least: int = 0) -> int:
-    value = integer(request, name, 0) or 0
+def _parse_number(request: web.Request, name: str, least: int = 0) -> int:
+    value = query_integer(request, name, 0) or 0
     if value < least:
         raise InvalidArgument(f"invalid value for {name}: {value}")
     return value
@@ -213,14 +232,14 @@ def _number(request: web.Request, name: str, least: int = 0) -> int:
 
 def _shm_size(request: web.Request) -> int:
     """0 is the default, as for a container; the CLI sends 0 for the default."""
-    value = integer(request, "shmsize", 0) or 0
+    value = query_integer(request, "shmsize", 0) or 0
     if value < 0:
         raise InvalidArgument("SHM size can not be less than 0")
     return value
 
 
-def _json(request: web.Request, name: str, what: str, kind: type[T]) -> T | None:
-    value = text(request, name)
+def _parse_json(request: web.Request, name: str, what: str, kind: type[T]) -> T | None:
+    value = query_text(request, name)
     if not value or value == "null":
         return None
     try:
@@ -229,7 +248,7 @@ def _json(request: web.Request, name: str, what: str, kind: type[T]) -> T | None
         raise InvalidArgument(f"error reading {what}: {error}") from None
 
 
-def _auths(request: web.Request) -> dict[str, AuthConfig]:
+def _parse_auths(request: web.Request) -> dict[str, AuthConfig]:
     """`X-Registry-Config`: base64 (either alphabet) of a map from registry to login."""
     header = request.headers.get("X-Registry-Config", "")
     if not header:

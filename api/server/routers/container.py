@@ -13,24 +13,24 @@ from api.errors import InvalidArgument, ShoalError
 from api.server.access import runlogs
 from api.server.http import (
     Route,
-    empty,
-    filters,
-    flag,
+    empty_response,
     hijack,
-    integer,
     is_admin,
     json_stream,
+    query_filters,
+    query_flag,
+    query_integer,
+    query_text,
     raw_stream,
+    read_cached_body,
     read_json,
     reply,
-    sent,
     stream_type,
-    text,
     to_json,
     version_of,
 )
 from api.server.jsoncache import Encoded
-from api.server.queries import attach_options, log_options, screen
+from api.server.queries import attach_options, log_options, parse_terminal_size
 from api.server.requestkeys import HEADERS, VERSION
 from api.server.streams import send_all
 from api.server.version_defaults import settle, settle_update
@@ -78,20 +78,20 @@ def routes(backend: Containers) -> list[Route]:
 
     async def list_containers(request: web.Request) -> web.StreamResponse:
         summaries = await backend.list(
-            all=flag(request, "all"),
-            limit=integer(request, "limit", 0) or 0,
-            size=flag(request, "size"),
-            filters=filters(request, FILTERS),
-            since=text(request, "since"),
-            before=text(request, "before"),
+            all=query_flag(request, "all"),
+            limit=query_integer(request, "limit", 0) or 0,
+            size=query_flag(request, "size"),
+            filters=query_filters(request, FILTERS),
+            since=query_text(request, "since"),
+            before=query_text(request, "before"),
         )
-        return reply(request, listed.each(summaries, request[VERSION]))
+        return reply(request, listed.encode_each(summaries, request[VERSION]))
 
     async def create(request: web.Request) -> web.StreamResponse:
         version = version_of(request)
-        platform = text(request, "platform") if version >= (1, 41) else ""
+        platform = query_text(request, "platform") if version >= (1, 41) else ""
         body, options = settle(await read_json(request, CreateBody), version, platform)
-        created = await backend.create(text(request, "name") or None, body, options)
+        created = await backend.create(query_text(request, "name") or None, body, options)
         if any(name.lower().startswith("shoal.") for name in body.labels or ()):
             from manager.labels.names import object_warnings  # late: a host without a swarm does not load `manager`
 
@@ -99,10 +99,10 @@ def routes(backend: Containers) -> list[Route]:
         return reply(request, created, status=201)
 
     async def prune(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.prune(filters(request)))
+        return reply(request, await backend.prune(query_filters(request)))
 
     async def inspect(request: web.Request) -> web.StreamResponse:
-        found = await backend.inspect(_name(request), flag(request, "size"))
+        found = await backend.inspect(_name_in_path(request), query_flag(request, "size"))
         if version_of(request) >= (1, 25) and not found.host_config.runtime:
             found.host_config = msgspec.structs.replace(found.host_config, runtime=found.default_runtime)
         if request[VERSION] is not None and version_of(request) >= (1, 45):
@@ -112,57 +112,57 @@ def routes(backend: Containers) -> list[Route]:
         return reply(request, found)
 
     async def top(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.top(_name(request), text(request, "ps_args")))
+        return reply(request, await backend.top(_name_in_path(request), query_text(request, "ps_args")))
 
     async def changes(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.changes(_name(request)))
+        return reply(request, await backend.changes(_name_in_path(request)))
 
     async def resize(request: web.Request) -> web.StreamResponse:
-        await backend.resize(_name(request), *screen(request))
-        return empty(200)
+        await backend.resize(_name_in_path(request), *parse_terminal_size(request))
+        return empty_response(200)
 
     async def start(request: web.Request) -> web.StreamResponse:
-        if text(request, "checkpoint") and version_of(request) >= (1, 25):
+        if query_text(request, "checkpoint") and version_of(request) >= (1, 25):
             raise InvalidArgument("checkpoint is only supported in experimental mode")
         if request.can_read_body:
-            _check_start(await sent(request))
-        await backend.start(_name(request))
-        return empty()
+            _check_start(await read_cached_body(request))
+        await backend.start(_name_in_path(request))
+        return empty_response()
 
     async def stop(request: web.Request) -> web.StreamResponse:
-        await backend.stop(_name(request), integer(request, "t"), _signal(request))
-        return empty()
+        await backend.stop(_name_in_path(request), query_integer(request, "t"), _query_signal(request))
+        return empty_response()
 
     async def restart(request: web.Request) -> web.StreamResponse:
-        await backend.restart(_name(request), integer(request, "t"), _signal(request))
-        return empty()
+        await backend.restart(_name_in_path(request), query_integer(request, "t"), _query_signal(request))
+        return empty_response()
 
     async def kill(request: web.Request) -> web.StreamResponse:
-        await backend.kill(_name(request), text(request, "signal"))
-        return empty()
+        await backend.kill(_name_in_path(request), query_text(request, "signal"))
+        return empty_response()
 
     async def update(request: web.Request) -> web.StreamResponse:
         body = settle_update(await read_json(request, UpdateBody), version_of(request))
-        return reply(request, await backend.update(_name(request), body))
+        return reply(request, await backend.update(_name_in_path(request), body))
 
     async def rename(request: web.Request) -> web.StreamResponse:
-        await backend.rename(_name(request), text(request, "name"))
-        return empty()
+        await backend.rename(_name_in_path(request), query_text(request, "name"))
+        return empty_response()
 
     async def pause(request: web.Request) -> web.StreamResponse:
-        await backend.pause(_name(request))
-        return empty()
+        await backend.pause(_name_in_path(request))
+        return empty_response()
 
     async def unpause(request: web.Request) -> web.StreamResponse:
-        await backend.unpause(_name(request))
-        return empty()
+        await backend.unpause(_name_in_path(request))
+        return empty_response()
 
     async def wait(request: web.Request) -> web.StreamResponse:
         version = version_of(request)
-        condition = text(request, "condition") if version >= (1, 30) else ""
+        condition = query_text(request, "condition") if version >= (1, 30) else ""
         if condition not in ("", *CONDITIONS):
             raise InvalidArgument(f'invalid condition: "{condition}"')
-        waiting = backend.waiter(_name(request), condition or "not-running")
+        waiting = backend.waiter(_name_in_path(request), condition or "not-running")
         if version < (1, 30):
             return reply(request, WaitResponse(status_code=await waiting))
         # The response header confirms that the wait is registered: clients start the container only then.
@@ -178,7 +178,7 @@ def routes(backend: Containers) -> list[Route]:
         return response
 
     async def remove(request: web.Request) -> web.StreamResponse:
-        response = empty()
+        response = empty_response()
 
         async def respond() -> None:
             response.headers.update(request[HEADERS])
@@ -187,16 +187,16 @@ def routes(backend: Containers) -> list[Route]:
                 await response.write_eof()
 
         await backend.remove(
-            _name(request),
-            force=flag(request, "force"),
-            volumes=flag(request, "v"),
-            link=flag(request, "link"),
+            _name_in_path(request),
+            force=query_flag(request, "force"),
+            volumes=query_flag(request, "v"),
+            link=query_flag(request, "link"),
             respond=respond,
         )
         return response
 
     async def attach(request: web.Request) -> web.StreamResponse:
-        session = await backend.attach(_name(request), attach_options(request))
+        session = await backend.attach(_name_in_path(request), attach_options(request))
         try:
             connection = await hijack(request, framed=session.framed)
         except BaseException:
@@ -208,12 +208,12 @@ def routes(backend: Containers) -> list[Route]:
     async def logs(request: web.Request) -> web.StreamResponse:
         media_type, options = _json_log_type(request), log_options(request)
         if not is_admin(request):
-            options = runlogs.options_for_reader(options, (await backend.inspect(_name(request))).config.labels)
+            options = runlogs.options_for_reader(options, (await backend.inspect(_name_in_path(request))).config.labels)
         if media_type:
-            objects = backend.json_logs(_name(request), options, record_separator(media_type))
+            objects = backend.json_logs(_name_in_path(request), options, record_separator(media_type))
             return await send_all(request, objects, media_type)
-        pieces = backend.logs(_name(request), options)
-        framed = not backend.has_terminal(_name(request))
+        pieces = backend.logs(_name_in_path(request), options)
+        framed = not backend.has_terminal(_name_in_path(request))
         if UPGRADE_HEADER in request.headers and version_of(request) < (1, 40):
             connection = await hijack(request, framed=framed)
             with contextlib.suppress(ConnectionResetError):
@@ -227,16 +227,16 @@ def routes(backend: Containers) -> list[Route]:
         )
 
     async def export(request: web.Request) -> web.StreamResponse:
-        pieces = await backend.export(_name(request))
+        pieces = await backend.export(_name_in_path(request))
         first = await anext(aiter(pieces))  # a failure before the first byte is an HTTP status
         return await send_all(request, pieces, "application/octet-stream", first)
 
     async def stats(request: web.Request) -> web.StreamResponse:
-        stream_on = flag(request, "stream", True)
-        one_shot = version_of(request) >= (1, 41) and flag(request, "one-shot")
+        stream_on = query_flag(request, "stream", True)
+        one_shot = version_of(request) >= (1, 41) and query_flag(request, "one-shot")
         if one_shot and stream_on:
             raise InvalidArgument("cannot have stream=true and one-shot=true")
-        documents = await backend.stats(_name(request), stream=stream_on, one_shot=one_shot)
+        documents = await backend.stats(_name_in_path(request), stream=stream_on, one_shot=one_shot)
         stream = await json_stream(request)
         with contextlib.suppress(ConnectionResetError):
             async for document in documents:
@@ -245,29 +245,29 @@ def routes(backend: Containers) -> list[Route]:
         return stream.response
 
     async def archive_stat(request: web.Request) -> web.StreamResponse:
-        found = await backend.archive_stat(_name(request), text(request, "path"))
-        response = empty(200)
-        response.headers[PATH_STAT] = _header(found)
+        found = await backend.archive_stat(_name_in_path(request), query_text(request, "path"))
+        response = empty_response(200)
+        response.headers[PATH_STAT] = _encode_header(found)
         return response
 
     async def archive_get(request: web.Request) -> web.StreamResponse:
-        found, pieces = await backend.archive_get(_name(request), text(request, "path"))
-        return await send_all(request, pieces, "application/x-tar", headers={PATH_STAT: _header(found)})
+        found, pieces = await backend.archive_get(_name_in_path(request), query_text(request, "path"))
+        return await send_all(request, pieces, "application/x-tar", headers={PATH_STAT: _encode_header(found)})
 
     async def archive_put(request: web.Request) -> web.StreamResponse:
         await backend.archive_put(
-            _name(request),
-            text(request, "path"),
+            _name_in_path(request),
+            query_text(request, "path"),
             request.content.iter_any(),
-            keep_kinds=flag(request, "noOverwriteDirNonDir"),
-            as_user=flag(request, "copyUIDGID"),
+            keep_kinds=query_flag(request, "noOverwriteDirNonDir"),
+            as_user=query_flag(request, "copyUIDGID"),
         )
-        return empty(200)
+        return empty_response(200)
 
     async def attach_ws(request: web.Request) -> web.StreamResponse:
         if not web.WebSocketResponse().can_prepare(request):
             raise InvalidArgument("this endpoint speaks the websocket protocol: no upgrade to it was asked for")
-        session = await backend.attach(_name(request), attach_options(request, raw=True))
+        session = await backend.attach(_name_in_path(request), attach_options(request, raw=True))
         connection = WebSocket(binary=version_of(request) >= (1, 28))
         try:
             await connection.open(request)
@@ -320,7 +320,7 @@ def _json_log_type(request: web.Request) -> str:
     """The media type for logs as JSON; "" for the raw stream. Raises InvalidArgument."""
     if version_of(request) < (1, 54):
         return ""
-    wanted = text(request, "format")
+    wanted = query_text(request, "format")
     if wanted not in ("", "json"):
         raise InvalidArgument(f"unsupported log format: {wanted!r:.40}; the only format is json")
     accepted = json_stream_type(request.headers.get("Accept", ""))
@@ -329,12 +329,12 @@ def _json_log_type(request: web.Request) -> str:
     return accepted if request[VERSION] is not None else ""  # older clients without a version expect the raw stream
 
 
-def _header(found: PathStat) -> str:
+def _encode_header(found: PathStat) -> str:
     return base64.b64encode(msgspec.json.encode(found)).decode()
 
 
-def _signal(request: web.Request) -> str:
-    return text(request, "signal") if version_of(request) >= (1, 42) else ""
+def _query_signal(request: web.Request) -> str:
+    return query_text(request, "signal") if version_of(request) >= (1, 42) else ""
 
 
 def _check_start(body: bytes) -> None:
@@ -350,5 +350,5 @@ def _check_start(body: bytes) -> None:
         )
 
 
-def _name(request: web.Request) -> str:
+def _name_in_path(request: web.Request) -> str:
     return request.match_info["name"]

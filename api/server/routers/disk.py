@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.server.http import Route, reply, version_of
-from api.server.queries import boolean
-from api.server.routers.image import summaries
+from api.server.queries import parse_boolean
+from api.server.routers.image import summaries_for_version
 from api.types.disk import DiskUsage, UsageTotals
 from api.types.since import Version
 from api.types.volume import VolumeUsage
@@ -36,9 +36,9 @@ def routes(backend: DiskBackend) -> list[Route]:
             if kind not in KINDS:
                 raise InvalidArgument(f"unknown object type: {kind}")
         found = await backend.of(kinds or KINDS)
-        found = replace(found, images=found.images and summaries(found.images, version, counted=True))
+        found = replace(found, images=found.images and summaries_for_version(found.images, version, counted=True))
         if version >= (1, 52):
-            _add_totals(found, version if boolean(request, "verbose") else None)
+            _add_totals(found, version if parse_boolean(request, "verbose") else None)
         return reply(request, found)
 
     # Others may wait for the same result: a leaving client does not end the work.

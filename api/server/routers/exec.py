@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from api.server.http import Route, empty, hijack, read_json, reply, version_of
-from api.server.queries import screen
+from api.server.http import Route, empty_response, hijack, read_json, reply, version_of
+from api.server.queries import parse_terminal_size
 from api.types.exec import ExecBody, ExecStartBody
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ def routes(backend: Execs) -> list[Route]:
             request.match_info["id"], detach=body.detach, tty=body.tty, console_size=body.console_size
         )
         if session is None:
-            return empty(200)
+            return empty_response(200)
         try:
             connection = await hijack(request, framed=session.framed)
         except BaseException:
@@ -37,8 +37,8 @@ def routes(backend: Execs) -> list[Route]:
         return connection.response
 
     async def resize(request: web.Request) -> web.StreamResponse:
-        await backend.resize(request.match_info["id"], *screen(request))
-        return empty(200 if version_of(request) >= (1, 25) else 201)
+        await backend.resize(request.match_info["id"], *parse_terminal_size(request))
+        return empty_response(200 if version_of(request) >= (1, 25) else 201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         return reply(request, backend.inspect(request.match_info["id"]))

@@ -13,8 +13,8 @@ from aiohttp import web
 from api.errors import InvalidArgument
 from api.server.access import runlogs
 from api.server.backends import ClusterBackend
-from api.server.http import Route, flag, integer, is_admin, reply, text
-from api.server.queries import moment
+from api.server.http import Route, is_admin, query_flag, query_integer, query_text, reply
+from api.server.queries import parse_timestamp
 from api.server.streams import send_all
 from api.types.history import ENTRIES_MAX, KINDS, Rates, Timeline, TimelineQuery
 from api.types.logsearch import LogSearch, LogSearchMessage
@@ -27,7 +27,7 @@ class LogSearchBackend(Protocol):
 
 
 class HistoryBackend(Protocol):
-    async def timeline(self, query: TimelineQuery) -> Timeline: ...
+    async def fetch_timeline(self, query: TimelineQuery) -> Timeline: ...
 
     async def rates(self, *, service: str, node: str, since_ns: int) -> Rates: ...
 
@@ -37,21 +37,21 @@ def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBack
 
     async def search_logs(request: web.Request) -> web.StreamResponse:
         backend.control()
-        async with aclosing(logs.search(_search(request), text(request, "node"))) as messages:
+        async with aclosing(logs.search(_search(request), query_text(request, "node"))) as messages:
             shown = (message async for message in messages if is_admin(request) or not runlogs.is_run(message.task))
             lines = (msgspec.json.encode(message) + b"\n" async for message in shown)
             return await send_all(request, lines, "application/x-ndjson")
 
     async def timeline(request: web.Request) -> web.StreamResponse:
         backend.control()
-        return reply(request, await history.timeline(_timeline_query(request)))
+        return reply(request, await history.fetch_timeline(_timeline_query(request)))
 
     async def rates(request: web.Request) -> web.StreamResponse:
         backend.control()
-        service, node = _name(request, "service"), _name(request, "node")
+        service, node = _query_name(request, "service"), _query_name(request, "node")
         if not service and not node:
             raise InvalidArgument("one of service and node is required")
-        return reply(request, await history.rates(service=service, node=node, since_ns=_time(request, "since")))
+        return reply(request, await history.rates(service=service, node=node, since_ns=_query_time(request, "since")))
 
     return [
         Route("GET", "/swarm/logs/search", search_logs),
@@ -61,52 +61,55 @@ def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBack
 
 
 def _timeline_query(request: web.Request) -> TimelineQuery:
-    kinds, limit = [kind for kind in text(request, "kind").split(",") if kind], integer(request, "limit", 100)
+    kinds, limit = (
+        [kind for kind in query_text(request, "kind").split(",") if kind],
+        query_integer(request, "limit", 100),
+    )
     if not set(kinds) <= set(KINDS):
         raise InvalidArgument(f"invalid value for kind: expected some of {', '.join(KINDS)}")
     if limit is None or not 0 <= limit <= ENTRIES_MAX:
         raise InvalidArgument(f"invalid value for limit: expected a number from 0 to {ENTRIES_MAX}")
     return TimelineQuery(
-        service=_name(request, "service"),
-        stack=_name(request, "stack"),
-        node_id=_name(request, "node"),
-        task_id=_name(request, "task"),
+        service=_query_name(request, "service"),
+        stack=_query_name(request, "stack"),
+        node_id=_query_name(request, "node"),
+        task_id=_query_name(request, "task"),
         kinds=kinds,
-        since_ns=_time(request, "since"),
-        until_ns=_time(request, "until"),
+        since_ns=_query_time(request, "since"),
+        until_ns=_query_time(request, "until"),
         limit=limit,
     )
 
 
-def _name(request: web.Request, parameter: str) -> str:
-    if not (value := text(request, parameter)).isprintable():
+def _query_name(request: web.Request, parameter: str) -> str:
+    if not (value := query_text(request, parameter)).isprintable():
         raise InvalidArgument(f"invalid value for {parameter}: it has characters that no name has")
     return value
 
 
 def _search(request: web.Request) -> LogSearch:
-    tail = None if text(request, "tail") == "all" else integer(request, "tail")
+    tail = None if query_text(request, "tail") == "all" else query_integer(request, "tail")
     if tail is not None and not 0 <= tail < 2**63:
         raise InvalidArgument("invalid value for tail: expected all, or a number from 0")
     search = LogSearch(
-        services=[name for name in _name(request, "services").split(",") if name],
-        stack=_name(request, "stack"),
-        task_id=_name(request, "task"),
-        removed_only=flag(request, "removed"),
-        since_ns=_time(request, "since"),
+        services=[name for name in _query_name(request, "services").split(",") if name],
+        stack=_query_name(request, "stack"),
+        task_id=_query_name(request, "task"),
+        removed_only=query_flag(request, "removed"),
+        since_ns=_query_time(request, "since"),
         tail=tail,
-        pattern=_pattern(text(request, "grep")),
+        pattern=_check_pattern(query_text(request, "grep")),
     )
     if not (search.services or search.stack or search.task_id):
         raise InvalidArgument("one of services, stack and task is required")
     return search
 
 
-def _time(request: web.Request, name: str) -> int:
-    return min(max(moment(request, name), 0), 2**63 - 1)
+def _query_time(request: web.Request, name: str) -> int:
+    return min(max(parse_timestamp(request, name), 0), 2**63 - 1)
 
 
-def _pattern(pattern: str) -> str:
+def _check_pattern(pattern: str) -> str:
     if len(pattern) > PATTERN_MAX:
         raise InvalidArgument(f"invalid value for grep: it is longer than {PATTERN_MAX} characters")
     try:

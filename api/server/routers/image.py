@@ -16,18 +16,18 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.server.http import (
     Route,
-    empty,
-    filters,
-    flag,
+    empty_response,
+    query_filters,
+    query_flag,
+    query_text,
     raw_stream,
     reply,
-    text,
     version_of,
 )
 from api.server.platforms import requested_platform, requested_platforms
-from api.server.queries import boolean
+from api.server.queries import parse_boolean
 from api.server.requestkeys import VERSION
-from api.server.streams import streamed
+from api.server.streams import stream_progress
 from api.types.image import (
     ImageSummary,
 )
@@ -49,7 +49,7 @@ _OF_CONTAINERS = (
 _NEED_NOT_BE = ("ExposedPorts", "Healthcheck", "MacAddress", "NetworkDisabled", "PublishService", "Shell", "StopSignal")
 
 
-async def _tarball(request: web.Request, pieces: AsyncIterator[bytes]) -> web.StreamResponse:
+async def _stream_tarball(request: web.Request, pieces: AsyncIterator[bytes]) -> web.StreamResponse:
     response: web.StreamResponse | None = None
     async for piece in pieces:
         if response is None:  # the first piece comes before the head: an unknown image is still a status
@@ -58,12 +58,14 @@ async def _tarball(request: web.Request, pieces: AsyncIterator[bytes]) -> web.St
     return response if response is not None else await raw_stream(request, "application/x-tar")
 
 
-def terse(config: dict[str, Any]) -> dict[str, Any]:
+def without_empty_fields(config: dict[str, Any]) -> dict[str, Any]:
     """A configuration for clients after 1.24: without empty optional fields."""
     return {key: value for key, value in config.items() if value or key not in _NEED_NOT_BE}
 
 
-def summaries(images: Sequence[ImageSummary], version: Version, *, counted: bool = False) -> list[ImageSummary]:
+def summaries_for_version(
+    images: Sequence[ImageSummary], version: Version, *, counted: bool = False
+) -> list[ImageSummary]:
     """The summaries for a version of the API. In 1.24, an image without a parent has no `ParentId`. Before 1.43,
     `<none>` stands for a missing name, and before 1.51 only disk usage (`counted`) has the number of containers."""
     none, no_digest = ["<none>:<none>"], ["<none>@<none>"]
@@ -83,35 +85,38 @@ def routes(backend: ImageService) -> list[Route]:
     """The image endpoints over `backend`. `name` in a path is an image's id or reference."""
 
     async def list_images(request: web.Request) -> web.StreamResponse:
-        wanted = filters(request, FILTERS)
+        wanted = query_filters(request, FILTERS)
         version = version_of(request)
         gone = request[VERSION] is not None and version >= (1, 41)
-        name = "" if gone else text(request, "filter")  # Shoal's older programs name no version
-        shared = version >= (1, 42) and flag(request, "shared-size")
-        manifests = version >= (1, 47) and boolean(request, "manifests")
-        identity = version >= (1, 54) and boolean(request, "identity")
+        name = "" if gone else query_text(request, "filter")  # Shoal's older programs name no version
+        shared = version >= (1, 42) and query_flag(request, "shared-size")
+        manifests = version >= (1, 47) and parse_boolean(request, "manifests")
+        identity = version >= (1, 54) and parse_boolean(request, "identity")
         if identity and not manifests:
             raise InvalidArgument("identity requires manifests=1")
-        every = flag(request, "all")
+        every = query_flag(request, "all")
         found = backend.list(wanted, every=every, name=name, shared=shared, manifests=manifests, identity=identity)
-        return reply(request, summaries(found, version))
+        return reply(request, summaries_for_version(found, version))
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         wanted = requested_platform(request, (1, 49))
-        manifests = version_of(request) >= (1, 48) and boolean(request, "manifests")
+        manifests = version_of(request) >= (1, 48) and parse_boolean(request, "manifests")
         if wanted and manifests:
             raise InvalidArgument("conflicting options: manifests and platform options cannot both be set")
-        found = backend.inspect(_name(request), wanted, manifests=manifests)
+        found = backend.inspect(_name_in_path(request), wanted, manifests=manifests)
         if found.created is UNSET and version_of(request) < (1, 44):
             found.created = ZERO_TIME
         if request[VERSION] is not None and version_of(request) >= (1, 25):
-            found.config, found.container_config = terse(found.config), terse(found.container_config)
+            found.config, found.container_config = (
+                without_empty_fields(found.config),
+                without_empty_fields(found.container_config),
+            )
         if request[VERSION] is not None and version_of(request) >= (1, 50):
             found.config = {key: value for key, value in found.config.items() if key not in _OF_CONTAINERS}
         return reply(request, found)
 
     async def history(request: web.Request) -> web.StreamResponse:
-        return reply(request, backend.history(_name(request), requested_platform(request, (1, 48))))
+        return reply(request, backend.history(_name_in_path(request), requested_platform(request, (1, 48))))
 
     async def attestations(request: web.Request) -> web.StreamResponse:
         if version_of(request) < (1, 55):
@@ -119,31 +124,31 @@ def routes(backend: ImageService) -> list[Route]:
         platforms, kinds = requested_platforms(request, "platform", (1, 55)), request.query.getall("type", [])
         if len(platforms) > 1:
             raise InvalidArgument("multiple platforms are not supported")
-        whole = boolean(request, "statement")
-        found = await backend.attestations(_name(request), "".join(platforms))
+        whole = parse_boolean(request, "statement")
+        found = await backend.attestations(_name_in_path(request), "".join(platforms))
         found = [each for each in found if not kinds or each.predicate_type in kinds]
         return reply(request, [each if whole else replace(each, statement=UNSET) for each in found])
 
     async def tag(request: web.Request) -> web.StreamResponse:
-        await backend.tag(_name(request), text(request, "repo"), text(request, "tag"))
-        return empty(201)
+        await backend.tag(_name_in_path(request), query_text(request, "repo"), query_text(request, "tag"))
+        return empty_response(201)
 
     async def remove(request: web.Request) -> web.StreamResponse:
-        force, prune = flag(request, "force"), not flag(request, "noprune")
+        force, prune = query_flag(request, "force"), not query_flag(request, "noprune")
         platforms = requested_platforms(request, "platforms", (1, 50))
         if len(platforms) > 1:
             raise InvalidArgument("multiple platforms are not supported")
         platform = "".join(platforms)
-        return reply(request, await backend.remove(_name(request), force=force, prune=prune, platform=platform))
+        return reply(request, await backend.remove(_name_in_path(request), force=force, prune=prune, platform=platform))
 
     async def prune(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.prune(filters(request)))
+        return reply(request, await backend.prune(query_filters(request)))
 
     async def load(request: web.Request) -> web.StreamResponse:
-        quiet, only = flag(request, "quiet"), _archive_platforms(request)
+        quiet, only = query_flag(request, "quiet"), _archive_platforms(request)
         body = request.content.iter_chunked(_CHUNK)
         # Clients of `load` look for an archive's error in the stream.
-        return await streamed(
+        return await stream_progress(
             request,
             backend,
             lambda report: backend.load(body, report, quiet=quiet, only=only),
@@ -151,14 +156,14 @@ def routes(backend: ImageService) -> list[Route]:
         )
 
     async def save_one(request: web.Request) -> web.StreamResponse:
-        return await save(request, [_name(request)])
+        return await save(request, [_name_in_path(request)])
 
     async def save_many(request: web.Request) -> web.StreamResponse:
         return await save(request, request.query.getall("names", []))
 
     async def save(request: web.Request, names: Sequence[str]) -> web.StreamResponse:
         layout = version_of(request) >= (1, 25)
-        return await _tarball(request, backend.save(names, layout=layout, only=_archive_platforms(request)))
+        return await _stream_tarball(request, backend.save(names, layout=layout, only=_archive_platforms(request)))
 
     one = "/images/{name:.+}"
     return [
@@ -181,5 +186,5 @@ def _archive_platforms(request: web.Request) -> Sequence[str]:
     return platforms if version_of(request) >= (1, 52) else platforms[:1]
 
 
-def _name(request: web.Request) -> str:
+def _name_in_path(request: web.Request) -> str:
     return request.match_info["name"]

@@ -10,9 +10,9 @@ from aiohttp import web
 from api.errors import InvalidArgument, NotFound
 from api.rules import addressusage
 from api.rules.networkcheck import check_ipam, check_name
-from api.server.http import Route, empty, filters, read_json, reply, text, version_of
+from api.server.http import Route, empty_response, query_filters, query_text, read_json, reply, version_of
 from api.server.requestkeys import VERSION
-from api.server.version_defaults import endpoint, settle_network
+from api.server.version_defaults import adapt_endpoint, settle_network
 from api.types.endpoint import EndpointSettings
 from api.types.network import Network, NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect, PruneReport
 from api.wire.booleans import parse_bool
@@ -29,7 +29,7 @@ class NetworkBackend(Protocol):
 
     async def remove(self, ref: str) -> None: ...
 
-    async def joinable(self, ref: str) -> str:
+    async def resolve_joinable(self, ref: str) -> str:
         """The network's name for a container of this host that joins or leaves. Raises Forbidden for a network of swarm
         scope reserved for services."""
         ...
@@ -74,58 +74,58 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
     """The six endpoints. `ref` is a network's id, name, or unique id prefix."""
 
     async def list_networks(request: web.Request) -> web.StreamResponse:
-        found = await backend.list(filters(request))
+        found = await backend.list(query_filters(request))
         if version_of(request) >= (1, 28):
             for network in found:  # only an inspection lists the members
                 network.containers = {}
-        return reply(request, [_shown(request, network) for network in found])
+        return reply(request, [_adapt_to_version(request, network) for network in found])
 
     async def create(request: web.Request) -> web.StreamResponse:
         body = checked_create(request, await read_json(request, NetworkCreate))
         return reply(request, await backend.create(body), status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
-        ref, scope, verbose = request.match_info["name"], text(request, "scope"), text(request, "verbose")
+        ref, scope, verbose = request.match_info["name"], query_text(request, "scope"), query_text(request, "verbose")
         detailed = bool(verbose) and parse_bool(f"invalid value for verbose: {verbose}", verbose)
         network = await backend.inspect(ref, scope=scope, verbose=detailed)
         if scope not in ("", network.scope):
             raise NotFound(f"network {ref} not found")
         if network.scope != "swarm" and version_of(request) >= (1, 52):
-            network.status = addressusage.status(network)
-        return reply(request, _shown(request, network))
+            network.status = addressusage.compute_status(network)
+        return reply(request, _adapt_to_version(request, network))
 
     async def prune(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.prune(filters(request)))
+        return reply(request, await backend.prune(query_filters(request)))
 
     async def connect(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, NetworkConnect)
         # as with dockerd, a missing container is reported before a missing network
-        members.get(_container(body.container))
-        network = await backend.joinable(request.match_info["name"])
-        settings = endpoint(body.endpoint_config, version_of(request))
-        await members.connect_network(_container(body.container), network, settings)
-        return empty(200)
+        members.get(_require_container(body.container))
+        network = await backend.resolve_joinable(request.match_info["name"])
+        settings = adapt_endpoint(body.endpoint_config, version_of(request))
+        await members.connect_network(_require_container(body.container), network, settings)
+        return empty_response(200)
 
     async def disconnect(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, NetworkDisconnect)
         if not body.force:
-            members.get(_container(body.container))
+            members.get(_require_container(body.container))
         name = request.match_info["name"]
         try:
-            network = await backend.joinable(name)
+            network = await backend.resolve_joinable(name)
         except NotFound:
-            container = members.get(_container(body.container))
+            container = members.get(_require_container(body.container))
             if container.running:
                 if not body.force:
                     raise
                 raise NotFound(f"container {container.id} is not connected to the network {name}") from None
             network = name
-        await members.disconnect_network(_container(body.container), network, force=body.force)
-        return empty(200)
+        await members.disconnect_network(_require_container(body.container), network, force=body.force)
+        return empty_response(200)
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await backend.remove(request.match_info["name"])
-        return empty()
+        return empty_response()
 
     return [
         Route("GET", "/networks", list_networks),
@@ -138,14 +138,14 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
     ]
 
 
-def _shown(request: web.Request, network: Network) -> Network:
+def _adapt_to_version(request: web.Request, network: Network) -> Network:
     """Networks without addresses have null where 1.24 has an empty list."""
     if request[VERSION] is not None and version_of(request) >= (1, 25):
         network.ipam.config = network.ipam.config or None
     return network
 
 
-def _container(ref: str) -> str:
+def _require_container(ref: str) -> str:
     if not ref:
         raise InvalidArgument("Container: a container's name or id is needed")
     return ref

@@ -10,7 +10,7 @@ from api.errors import ShoalError
 from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend
 from api.server.convert.swarm import node_view
-from api.server.http import Route, empty, filters, flag, read_json, reply
+from api.server.http import Route, empty_response, query_filters, query_flag, read_json, reply
 from api.server.queries import required_version
 from api.types.swarm import NodeSpec
 
@@ -22,7 +22,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def list_nodes(request: web.Request) -> web.StreamResponse:
         control = backend.control()
-        nodes = await control.list_nodes(filters(request, FILTERS))
+        nodes = await control.list_nodes(query_filters(request, FILTERS))
         signers = control.signers()
         return reply(request, [node_view(node, signers) for node in nodes])
 
@@ -32,8 +32,8 @@ def routes(backend: ClusterBackend) -> list[Route]:
         return reply(request, node_view(node, control.signers()))
 
     async def remove(request: web.Request) -> web.StreamResponse:
-        await backend.control().remove_node(request.match_info["id"], force=flag(request, "force"))
-        return empty(200)
+        await backend.control().remove_node(request.match_info["id"], force=query_flag(request, "force"))
+        return empty_response(200)
 
     async def update(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -42,7 +42,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
         with suppress(ShoalError):  # the update reports it
             notes_of(request).specs = (await control.get_node(request.match_info["id"])).spec, spec
         await control.update_node(request.match_info["id"], spec, version)
-        return empty(200)
+        return empty_response(200)
 
     return [
         Route("GET", "/nodes", list_nodes),

@@ -7,9 +7,9 @@ from contextlib import aclosing
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
-from api.server.http import Route, flag, raw_stream, reply, text
+from api.server.http import Route, query_flag, query_text, raw_stream, reply
 from api.server.requestkeys import REDACT
-from api.types.overview import complete
+from api.types.overview import with_consequence_entries
 
 
 def routes(backend: ClusterBackend) -> list[Route]:
@@ -25,10 +25,10 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def problems(request: web.Request) -> web.StreamResponse:
         found = await backend.control().problems()
-        return reply(request, found if flag(request, "grouped") else complete(found))
+        return reply(request, found if query_flag(request, "grouped") else with_consequence_entries(found))
 
     async def status(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.control().service_reports(text(request, "service")))
+        return reply(request, await backend.control().service_reports(query_text(request, "service")))
 
     return [
         Route("GET", "/swarm/picture", overview),

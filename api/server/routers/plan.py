@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
 from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
-from api.server.http import Route, decode_json, flag, read_json, reply
+from api.server.http import Route, decode_json, query_flag, read_json, reply
 from api.server.routers.network import checked_create
 from api.server.routers.service import warnings_of
 from api.types.network import NetworkCreate
@@ -56,11 +56,11 @@ class _Planner:
             if change.verb not in ("create", "update", "remove"):
                 raise InvalidArgument(f"cannot plan the verb {change.verb!r}: use create, update or remove")
             if change.kind == "services":
-                await self._service(change, result)
+                await self._plan_service(change, result)
             elif change.kind in _DEPENDENCIES:
-                await self._dependency(_DEPENDENCIES[change.kind], change, result)
+                await self._plan_dependency(_DEPENDENCIES[change.kind], change, result)
             elif change.kind == "networks" and change.verb == "create":
-                body = checked_create(self._request, self._body(change, NetworkCreate))
+                body = checked_create(self._request, self._decode_body(change, NetworkCreate))
                 await self._networks.try_create(body, self._sandbox)
             elif change.kind == "networks" and change.verb == "remove":
                 await self._sandbox.remove_network(change.ref)
@@ -70,36 +70,40 @@ class _Planner:
             result.error = error.message
         return result
 
-    def _body(self, change: PlannedChange, kind: type[T]) -> T:
+    def _decode_body(self, change: PlannedChange, kind: type[T]) -> T:
         return decode_json(self._request, msgspec.json.encode(change.body), kind)
 
-    async def _service(self, change: PlannedChange, result: PlannedResult) -> None:
+    async def _plan_service(self, change: PlannedChange, result: PlannedResult) -> None:
         sandbox = self._sandbox
         if change.verb == "remove":
             result.name = (await sandbox.get_service(change.ref)).spec.name
             await sandbox.remove_service(change.ref)
             return
-        spec = self._with_ids(self._body(change, ServiceSpec))
+        spec = self._with_ids(self._decode_body(change, ServiceSpec))
         before = None if change.verb == "create" else await sandbox.get_service(change.ref)
-        local = change.local_image or flag(self._request, "localImage")
+        local = change.local_image or query_flag(self._request, "localImage")
         spec, warnings = await self._images.pin(spec, before, "", local=local)
         if before is None:
             await sandbox.create_service(spec)
         else:
             await sandbox.update_service(change.ref, spec, before.meta.version)
             after = await sandbox.get_service(change.ref)
-            result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
+            result.before, result.after, result.effect = (
+                before.spec,
+                after.spec,
+                sandbox.describe_update_effect(before, after),
+            )
             result.is_canary = after.canary is not None and after.canary.promoted_spec is not None
         result.no_node = sandbox.why_no_node(spec)
         result.misspelled_labels = sandbox.misspelled_labels(spec)
         result.warnings = await warnings_of(sandbox, spec, warnings) or []
 
-    async def _dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:
+    async def _plan_dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:
         sandbox = self._sandbox
         if change.verb == "remove":
             await sandbox.remove_dependency(kind, change.ref)
             return
-        spec = self._body(change, SecretBody if kind == "secret" else DependencySpec)
+        spec = self._decode_body(change, SecretBody if kind == "secret" else DependencySpec)
         if change.verb == "create":
             self._ids[change.ref] = await sandbox.create_dependency(kind, spec)
             return

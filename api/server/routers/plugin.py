@@ -14,17 +14,17 @@ from api.errors import InvalidArgument
 from api.server.http import (
     Route,
     auth_config,
-    empty,
-    filters,
-    flag,
-    integer,
+    empty_response,
     is_first,
+    query_filters,
+    query_flag,
+    query_integer,
+    query_text,
     read_json,
     reply,
-    text,
 )
 from api.server.requestkeys import HEADERS
-from api.server.streams import streamed
+from api.server.streams import stream_progress
 from api.types.plugin import PluginPrivilege
 
 if TYPE_CHECKING:
@@ -39,29 +39,31 @@ def routes(backend: Plugins) -> list[Route]:
     async def list_plugins(request: web.Request) -> web.StreamResponse:
         if is_first(request):
             return reply(request, backend.list_first())
-        return reply(request, backend.list(filters(request)))
+        return reply(request, backend.list(query_filters(request)))
 
     async def privileges(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.privileges(text(request, "remote"), auth_config(request)))
+        return reply(request, await backend.privileges(query_text(request, "remote"), auth_config(request)))
 
     async def pull(request: web.Request) -> web.StreamResponse:
-        name, remote, auth = text(request, "name"), text(request, "remote"), auth_config(request)
+        name, remote, auth = query_text(request, "name"), query_text(request, "remote"), auth_config(request)
         if is_first(request):
             return reply(request, await backend.pull_first(name, auth))
         if not remote:
             raise InvalidArgument("remote: the plugin's reference is required")
         granted = await read_json(request, list[PluginPrivilege], optional=True)
         name = request[HEADERS]["Docker-Plugin-Name"] = backend.name_of(remote, name)  # the CLI goes on with this name
-        return await streamed(request, backend, lambda report: backend.pull(remote, name, granted, auth, report))
+        return await stream_progress(request, backend, lambda report: backend.pull(remote, name, granted, auth, report))
 
     async def upgrade(request: web.Request) -> web.StreamResponse:
-        name, remote, auth = request.match_info["name"], text(request, "remote"), auth_config(request)
+        name, remote, auth = request.match_info["name"], query_text(request, "remote"), auth_config(request)
         granted = await read_json(request, list[PluginPrivilege], optional=True)
-        return await streamed(request, backend, lambda report: backend.upgrade(name, remote, granted, auth, report))
+        return await stream_progress(
+            request, backend, lambda report: backend.upgrade(name, remote, granted, auth, report)
+        )
 
     async def create(request: web.Request) -> web.StreamResponse:
-        await backend.create(text(request, "name"), request.content.iter_chunked(_CHUNK))
-        return empty()
+        await backend.create(query_text(request, "name"), request.content.iter_chunked(_CHUNK))
+        return empty_response()
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         if is_first(request):
@@ -72,27 +74,27 @@ def routes(backend: Plugins) -> list[Route]:
         return reply(request, backend.inspect_first(request.match_info["name"]))
 
     async def enable(request: web.Request) -> web.StreamResponse:
-        timeout = 0 if is_first(request) else integer(request, "timeout", 0) or 0
+        timeout = 0 if is_first(request) else query_integer(request, "timeout", 0) or 0
         if timeout < 0:
             raise InvalidArgument(f"negative timeout {timeout} for enabling a plugin")
         await backend.enable(request.match_info["name"], timeout)
-        return _done()
+        return _ok_response()
 
     async def disable(request: web.Request) -> web.StreamResponse:
-        await backend.disable(request.match_info["name"], force=flag(request, "force"))
-        return _done()
+        await backend.disable(request.match_info["name"], force=query_flag(request, "force"))
+        return _ok_response()
 
     async def remove(request: web.Request) -> web.StreamResponse:
-        await backend.remove(request.match_info["name"], force=flag(request, "force"))
-        return _done()
+        await backend.remove(request.match_info["name"], force=query_flag(request, "force"))
+        return _ok_response()
 
     async def set_up(request: web.Request) -> web.StreamResponse:
         await backend.set(request.match_info["name"], await read_json(request, list[str]))
-        return empty()
+        return empty_response()
 
     async def push(request: web.Request) -> web.StreamResponse:
         name, auth = request.match_info["name"], auth_config(request)
-        return await streamed(request, backend, lambda report: backend.push(name, auth, report))
+        return await stream_progress(request, backend, lambda report: backend.push(name, auth, report))
 
     return [
         Route("GET", "/plugins", list_plugins),
@@ -110,6 +112,6 @@ def routes(backend: Plugins) -> list[Route]:
     ]
 
 
-def _done() -> web.Response:
+def _ok_response() -> web.Response:
     """A 200 without a body, as in the document."""
     return web.Response(text="", content_type="text/plain", charset="utf-8")

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Protocol
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.server.http import Route, auth_config, filters, flag, integer, reply, text, version_of
+from api.server.http import Route, auth_config, query_filters, query_flag, query_integer, query_text, reply, version_of
 from api.server.platforms import requested_platform
-from api.server.streams import Report, streamed
+from api.server.streams import Report, stream_progress
 from api.types.image import SearchResult
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class ImportBackend(Protocol):
     ) -> str: ...
 
 
-def not_automated(found: Sequence[SearchResult], *, automated_only: bool) -> list[SearchResult]:
+def clear_automated_flag(found: Sequence[SearchResult], *, automated_only: bool) -> list[SearchResult]:
     """Search results for API 1.44, where no image counts as automated. A search for automated images keeps the images
     that the registry doesn't call automated."""
     matching = [each for each in found if not automated_only or not each.is_automated]
@@ -55,53 +55,57 @@ def routes(backend: Registries, importer: ImportBackend, drives: ImageService) -
 
     async def create(request: web.Request) -> web.StreamResponse:
         """Pull or import: the query decides."""
-        image, source = text(request, "fromImage"), text(request, "fromSrc")
+        image, source = query_text(request, "fromImage"), query_text(request, "fromSrc")
         if bool(image) == bool(source):
             raise InvalidArgument("exactly one of fromImage and fromSrc must be given")
-        platform = text(request, "platform") if version_of(request) >= (1, 32) else ""
+        platform = query_text(request, "platform") if version_of(request) >= (1, 32) else ""
         if image:
             return await pull(request, image, platform)
         return await import_image(request, source, platform)
 
     async def pull(request: web.Request, image: str, platform: str) -> web.StreamResponse:
-        tag, auth = text(request, "tag"), auth_config(request)
-        return await streamed(request, drives, lambda report: backend.pull_tags(image, tag, auth, report, platform))
+        tag, auth = query_text(request, "tag"), auth_config(request)
+        return await stream_progress(
+            request, drives, lambda report: backend.pull_tags(image, tag, auth, report, platform)
+        )
 
     async def push(request: web.Request) -> web.StreamResponse:
-        name, tag, auth = _name(request), text(request, "tag"), auth_config(request)
+        name, tag, auth = _name_in_path(request), query_text(request, "tag"), auth_config(request)
         platform = requested_platform(request, (1, 46))
         if platform:  # a missing one is a status, and no error in the stream
             drives.inspect(f"{name}:{tag}" if tag else name, platform)
         announced = version_of(request) >= (1, 25)  # the document of 1.24 has a status for a missing image
-        return await streamed(
+        return await stream_progress(
             request,
             drives,
             lambda report: backend.push(name, tag, auth, report, announced=announced, platform=platform),
         )
 
     async def distribution(request: web.Request) -> web.StreamResponse:
-        platforms = not flag(request, "digestonly")
-        return reply(request, await backend.distribution(_name(request), auth_config(request), platforms=platforms))
+        platforms = not query_flag(request, "digestonly")
+        return reply(
+            request, await backend.distribution(_name_in_path(request), auth_config(request), platforms=platforms)
+        )
 
     async def volumes(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.image_volumes(_name(request), auth_config(request)))
+        return reply(request, await backend.image_volumes(_name_in_path(request), auth_config(request)))
 
     async def search(request: web.Request) -> web.StreamResponse:
-        limit, wanted = integer(request, "limit") or SEARCH_LIMIT, dict(filters(request, SEARCH_FILTERS))
+        limit, wanted = query_integer(request, "limit") or SEARCH_LIMIT, dict(query_filters(request, SEARCH_FILTERS))
         nothing_automated = version_of(request) >= (1, 44)
         if nothing_automated and set(wanted.get("is-automated", ())) <= {"false", "0"}:
             wanted.pop("is-automated", None)
-        found = await backend.search(text(request, "term"), limit, wanted, auth_config(request))
+        found = await backend.search(query_text(request, "term"), limit, wanted, auth_config(request))
         if nothing_automated:
-            found = not_automated(found, automated_only="is-automated" in wanted)
+            found = clear_automated_flag(found, automated_only="is-automated" in wanted)
         return reply(request, found)
 
     async def import_image(request: web.Request, source: str, platform: str) -> web.StreamResponse:
-        repository, tag = text(request, "repo"), text(request, "tag")
+        repository, tag = query_text(request, "repo"), query_text(request, "tag")
         reference = f"{repository}:{tag}" if repository and tag else repository
-        changes, message = request.query.getall("changes", []), text(request, "message")
+        changes, message = request.query.getall("changes", []), query_text(request, "message")
         body = request.content.iter_chunked(_CHUNK)
-        return await streamed(
+        return await stream_progress(
             request,
             drives,
             lambda report: importer.import_image(source, body, reference, message, changes, report, platform),
@@ -116,5 +120,5 @@ def routes(backend: Registries, importer: ImportBackend, drives: ImageService) -
     ]
 
 
-def _name(request: web.Request) -> str:
+def _name_in_path(request: web.Request) -> str:
     return request.match_info["name"]

@@ -7,8 +7,8 @@ from aiohttp import web
 
 from api.errors import InvalidArgument
 from api.server.backends import ClusterBackend
-from api.server.convert.meta import head, plain
-from api.server.http import Route, empty, filters, integer, read_json, reply, version_of
+from api.server.convert.meta import common_fields, to_stored_form
+from api.server.http import Route, empty_response, query_filters, query_integer, read_json, reply, version_of
 from api.types.secret import Config, DependencySpec, Kind, Secret, SecretBody
 from api.types.swarm_views import SpecView
 from api.wire import versions
@@ -30,13 +30,13 @@ def _routes(kind: Kind, backend: ClusterBackend) -> list[Route]:
     async def read_spec(request: web.Request) -> DependencySpec:
         spec = await read_json(request, SecretBody if kind == "secret" else DependencySpec)
         if spec.templating is not None and version_of(request) < TEMPLATES_SINCE:
-            version = versions.text(version_of(request))
+            version = versions.format_version(version_of(request))
             raise InvalidArgument(f"{kind} templating is not supported on the specified API version: {version}")
         return spec
 
     async def list_all(request: web.Request) -> web.StreamResponse:
-        found = await backend.control().list_dependencies(kind, filters(request, FILTERS[kind]))
-        return reply(request, [view(dependency) for dependency in found])
+        found = await backend.control().list_dependencies(kind, query_filters(request, FILTERS[kind]))
+        return reply(request, [to_view(dependency) for dependency in found])
 
     async def create(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -45,19 +45,19 @@ def _routes(kind: Kind, backend: ClusterBackend) -> list[Route]:
         )
 
     async def inspect(request: web.Request) -> web.StreamResponse:
-        return reply(request, view(await backend.control().get_dependency(kind, request.match_info["id"])))
+        return reply(request, to_view(await backend.control().get_dependency(kind, request.match_info["id"])))
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await backend.control().remove_dependency(kind, request.match_info["id"])
-        return empty()
+        return empty_response()
 
     async def update(request: web.Request) -> web.StreamResponse:
         control = backend.control()
-        version = integer(request, "version")
+        version = query_integer(request, "version")
         if version is None or version < 0:
             raise InvalidArgument(f"invalid {kind} version")
         await control.update_dependency(kind, request.match_info["id"], await read_spec(request), version)
-        return empty(200)
+        return empty_response(200)
 
     return [
         Route("GET", f"/{kind}s", list_all),
@@ -68,9 +68,9 @@ def _routes(kind: Kind, backend: ClusterBackend) -> list[Route]:
     ]
 
 
-def view(dependency: Secret | Config) -> SpecView:
+def to_view(dependency: Secret | Config) -> SpecView:
     """A config whole, a secret without its data. Pure."""
     shown = dependency.spec if isinstance(dependency, Config) else msgspec.structs.replace(dependency.spec, data=b"")
-    spec = plain(shown)
+    spec = to_stored_form(shown)
     spec.setdefault("Labels", {})
-    return SpecView(**head(dependency.id, dependency.meta), spec=spec)
+    return SpecView(**common_fields(dependency.id, dependency.meta), spec=spec)

@@ -15,8 +15,19 @@ from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
 from api.server.connection import Connection
 from api.server.convert.oldclients import with_unknown_fields
 from api.server.convert.swarm import service_view
-from api.server.http import Route, body_of, empty, filters, flag, is_first, read_json, reply, text, version_of
-from api.server.queries import boolean, required_version
+from api.server.http import (
+    Route,
+    body_of,
+    empty_response,
+    is_first,
+    query_filters,
+    query_flag,
+    query_text,
+    read_json,
+    reply,
+    version_of,
+)
+from api.server.queries import parse_boolean, required_version
 from api.types.auth import decode_auth
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Service
@@ -34,7 +45,7 @@ DECODING_CLIENTS = (DOCKER_CLI, "docker-sdk-", "Go-http-client/")
 they ask for, and fail on an empty body; their User-Agent identifies them."""
 
 
-def _auth(request: web.Request) -> str:
+def _read_registry_auth(request: web.Request) -> str:
     """The login for pulling nodes, unchanged; empty for none. So is a broken login: some clients send `null`."""
     header = request.headers.get("X-Registry-Auth", "")
     try:
@@ -44,7 +55,7 @@ def _auth(request: web.Request) -> str:
         return ""
 
 
-def _command(request: web.Request) -> str:
+def _command_id_of(request: web.Request) -> str:
     """The API has no request for a whole stack, but the docker CLI keeps one connection for each command."""
     return request.protocol.id if isinstance(request.protocol, Connection) else ""
 
@@ -68,7 +79,7 @@ def _canary_warnings(service: Service) -> list[str]:
 
 
 def _rollback_warnings(before: Service, restored: ServiceSpec) -> list[str] | None:
-    notes = accesscontrol.notes(before.spec, restored)
+    notes = accesscontrol.describe_rollback_losses(before.spec, restored)
     files = accesscontrol.password_files(before.previous_spec or restored)
     if any(restored.labels.get(file.label) != file.value_with(file.name) for file in files):
         notes.append("keeps its present passwords. To restore the earlier ones, deploy that file")
@@ -87,19 +98,19 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
 
     async def list_services(request: web.Request) -> web.StreamResponse:
         control, first = backend.control(), is_first(request)
-        services = await control.list_services(filters(request, FILTERS))
-        if version_of(request) < (1, 41) or not flag(request, "status"):
+        services = await control.list_services(query_filters(request, FILTERS))
+        if version_of(request) < (1, 41) or not query_flag(request, "status"):
             return reply(request, [service_view(service, first=first) for service in services])
         counted = zip(services, control.count_tasks(services), strict=True)
         return reply(request, [service_view(service, counts=counts, first=first) for service, counts in counted])
 
     async def create(request: web.Request) -> web.StreamResponse:
         control = backend.control()
-        spec, auth = await read_json(request, ServiceSpec), _auth(request)
+        spec, auth = await read_json(request, ServiceSpec), _read_registry_auth(request)
         notes_of(request).specs = ServiceSpec(name=spec.name), spec
-        spec, warnings = await images.pin(spec, None, auth, local=flag(request, "localImage"))
-        service_id = await control.create_service(spec, auth, command=_command(request))
-        await images.stored(spec)
+        spec, warnings = await images.pin(spec, None, auth, local=query_flag(request, "localImage"))
+        service_id = await control.create_service(spec, auth, command=_command_id_of(request))
+        await images.on_spec_stored(spec)
         created = ServiceCreated(id=service_id, warnings=await warnings_of(control, spec, warnings))
         return reply(request, created, status=201)
 
@@ -110,8 +121,8 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             request,
             service_view(
                 service,
-                defaults=boolean(request, "insertDefaults"),
-                waiting=control.waiting(service),
+                defaults=parse_boolean(request, "insertDefaults"),
+                waiting=control.list_waiting_tasks(service),
                 next_run=control.next_run(service),
                 first=is_first(request),
             ),
@@ -119,12 +130,12 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await backend.control().remove_service(request.match_info["id"])
-        return empty(200)
+        return empty_response(200)
 
     async def update(request: web.Request) -> web.StreamResponse:
         control = backend.control()
         version = required_version(request)
-        roll_back, login_from = text(request, "rollback"), text(request, "registryAuthFrom")
+        roll_back, login_from = query_text(request, "rollback"), query_text(request, "registryAuthFrom")
         if roll_back not in ("", "none", "previous"):
             raise InvalidArgument(f"unrecognized rollback option {roll_back}")
         if login_from not in ("", "spec", "previous-spec"):
@@ -132,7 +143,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
                 "unsupported registryAuthFrom value", legacy_message=f"unsupported registryAuthFrom value: {login_from}"
             )
         spec = await read_json(request, ServiceSpec)
-        back, auth = roll_back == "previous", _auth(request)
+        back, auth = roll_back == "previous", _read_registry_auth(request)
         if login_from == "previous-spec" and not auth and not is_first(request):
             before = await control.get_service(request.match_info["id"])
             if before.previous_spec is None:
@@ -142,7 +153,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
         if back and before.previous_spec is not None:
             notes_of(request).specs = before.spec, before.previous_spec
         elif not back:
-            local, read_back = flag(request, "localImage"), await _was_read_back(request)
+            local, read_back = query_flag(request, "localImage"), await _was_read_back(request)
             from_cli = read_back and request.headers.get("User-Agent", "").startswith(DOCKER_CLI)
             if from_cli:
                 template = with_unknown_fields(spec.task_template, before.spec.task_template, version_of(request))
@@ -152,10 +163,13 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back, scaling=scaling)
             notes_of(request).specs = before.spec, spec
         # A command that edits or scales several services has no file.
-        ref, command = request.match_info["id"], "" if back or await _was_read_back(request) else _command(request)
+        ref, command = (
+            request.match_info["id"],
+            "" if back or await _was_read_back(request) else _command_id_of(request),
+        )
         await control.update_service(ref, spec, version, auth, roll_back=back, command=command)
         if not back:
-            await images.stored(spec)
+            await images.on_spec_stored(spec)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):
             if back:
                 restored = await control.get_service(before.id)
@@ -163,11 +177,11 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             if from_cli:
                 warnings = [*warnings, *_canary_warnings(await control.get_service(before.id))]
             return reply(request, ServiceUpdated(warnings=await warnings_of(control, spec, warnings)))
-        return empty(200)
+        return empty_response(200)
 
     async def promote(request: web.Request) -> web.StreamResponse:
         await backend.control().promote_service(request.match_info["id"])
-        return empty(200)
+        return empty_response(200)
 
     return [
         Route("GET", "/services", list_services),

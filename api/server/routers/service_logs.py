@@ -12,14 +12,14 @@ from aiohttp import web
 from api.errors import InvalidArgument, ShoalError
 from api.server.access import runlogs
 from api.server.backends import ClusterBackend
-from api.server.http import Route, flag, is_admin, stream_type, text
+from api.server.http import Route, is_admin, query_flag, query_text, stream_type
 from api.server.queries import log_options
 from api.server.streams import send_all
 from api.types.logs import INCOMPLETE, LogBatchView, LogLineView, LogPiece, LogsMessage, LogsWanted
 from api.types.stream import LogOptions
 from api.types.swarm import TaskSpec
-from api.wire.loglines import details_of, dressed
-from api.wire.stdcopy import frame
+from api.wire.loglines import details_of, format_line
+from api.wire.stdcopy import encode_frame
 from base.supervise import TaskOwner
 from base.text import whole
 
@@ -33,30 +33,34 @@ def routes(backend: ClusterBackend) -> list[Route]:
     """The routes of this area."""
 
     async def of_service(request: web.Request) -> web.StreamResponse:
-        options = _options(request)
+        options = _parse_options(request)
         service = await backend.control().get_service(request.match_info["id"])
-        wanted = _wanted(request, options, service.spec.task_template, service_id=service.id)
+        wanted = _build_logs_request(request, options, service.spec.task_template, service_id=service.id)
         return await respond(request, options, wanted, tty=service.spec.task_template.container_spec.tty)
 
     async def of_task(request: web.Request) -> web.StreamResponse:
-        options = _options(request)
+        options = _parse_options(request)
         task = await backend.control().get_task(request.match_info["id"])
-        wanted = _wanted(request, options, task.spec, service_id=task.service_id, task_id=task.id)
+        wanted = _build_logs_request(request, options, task.spec, service_id=task.service_id, task_id=task.id)
         return await respond(request, options, wanted, tty=task.spec.container_spec.tty)
 
     async def of_services(request: web.Request) -> web.StreamResponse:
         """One stream for a whole stack: an SSH connection carries only ten."""
-        options, control = _options(request), backend.control()
+        options, control = _parse_options(request), backend.control()
         async with AsyncExitStack() as stack:
             sources = {}
-            for ref in text(request, "services").split(","):
+            for ref in query_text(request, "services").split(","):
                 if not ref:
                     raise InvalidArgument("services must be names or IDs, separated by commas")
                 service = await control.get_service(ref)
-                messages = control.logs(_wanted(request, options, service.spec.task_template, service_id=service.id))
+                messages = control.logs(
+                    _build_logs_request(request, options, service.spec.task_template, service_id=service.id)
+                )
                 sources[service.id] = await stack.enter_async_context(aclosing(messages))
                 await anext(messages)
-            return await send_all(request, await stack.enter_async_context(aclosing(_merged(sources))), JSON_LINES)
+            return await send_all(
+                request, await stack.enter_async_context(aclosing(_merge_streams(sources))), JSON_LINES
+            )
 
     async def respond(
         request: web.Request, options: LogOptions, wanted: LogsWanted, *, tty: bool
@@ -64,7 +68,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
         async with aclosing(backend.control().logs(wanted)) as messages:
             await anext(messages)  # a failure before the first line is an HTTP status
             shown = messages if is_admin(request) else _without_attributes(messages)
-            pieces = output(shown, options, wanted.service_id, framed=not tty)
+            pieces = stream_output(shown, options, wanted.service_id, framed=not tty)
             return await send_all(request, pieces, stream_type(request, framed=not tty))
 
     return [
@@ -74,14 +78,14 @@ def routes(backend: ClusterBackend) -> list[Route]:
     ]
 
 
-def _options(request: web.Request) -> LogOptions:
+def _parse_options(request: web.Request) -> LogOptions:
     """Raises InvalidArgument for a malformed `tail`, which for a container's logs means all lines."""
-    tail = text(request, "tail")
+    tail = query_text(request, "tail")
     if tail.startswith("-") and whole(tail[1:]) is not None:
         raise InvalidArgument("negative tail values not supported")
     if tail not in ("", "all") and whole(tail) is None:
         raise InvalidArgument('tail value must be a positive integer or "all"')
-    return msgspec.structs.replace(log_options(request), details=flag(request, "details"))
+    return msgspec.structs.replace(log_options(request), details=query_flag(request, "details"))
 
 
 async def _without_attributes(messages: AsyncIterator[LogsMessage]) -> AsyncIterator[LogsMessage]:
@@ -91,7 +95,7 @@ async def _without_attributes(messages: AsyncIterator[LogsMessage]) -> AsyncIter
         yield replace(message, pieces=[replace(piece, attributes={}) for piece in message.pieces])
 
 
-def _wanted(
+def _build_logs_request(
     request: web.Request, options: LogOptions, spec: TaskSpec, *, service_id: str, task_id: str = ""
 ) -> LogsWanted:
     if not is_admin(request):
@@ -107,14 +111,14 @@ def _wanted(
     )
 
 
-async def output(
+async def stream_output(
     messages: AsyncIterator[LogsMessage], options: LogOptions, service_id: str, *, framed: bool
 ) -> AsyncGenerator[bytes, None]:
     """The client's bytes. An error after the first of them is reported in the stream."""
     problem = ""
     try:
         async for message in messages:
-            data = b"".join(_lines(piece, options, service_id, framed=framed) for piece in message.pieces)
+            data = b"".join(_format_lines(piece, options, service_id, framed=framed) for piece in message.pieces)
             if data:
                 yield data
             problem = message.incomplete
@@ -122,22 +126,22 @@ async def output(
         problem = error.message
     if problem:
         text = f"Error grabbing logs: {problem}\n".encode()
-        yield frame(SYSTEM, text) if framed else text
+        yield encode_frame(SYSTEM, text) if framed else text
 
 
-def _lines(piece: LogPiece, options: LogOptions, service_id: str, *, framed: bool) -> bytes:
+def _format_lines(piece: LogPiece, options: LogOptions, service_id: str, *, framed: bool) -> bytes:
     details = None
     if options.details:
         context = {"node.id": piece.node_id, "service.id": service_id, "task.id": piece.task_id}
         details = details_of(piece.attributes | {CONTEXT + name: value for name, value in context.items()})
     texts = []
     for line in piece.lines:
-        data = dressed(line.data, line.time_ns, timestamps=options.timestamps, details=details)
-        texts.append(frame(STDERR if line.stderr else STDOUT, data) if framed else data)
+        data = format_line(line.data, line.time_ns, timestamps=options.timestamps, details=details)
+        texts.append(encode_frame(STDERR if line.stderr else STDOUT, data) if framed else data)
     return b"".join(texts)
 
 
-async def _merged(sources: Mapping[str, AsyncIterator[LogsMessage]]) -> AsyncGenerator[bytes, None]:
+async def _merge_streams(sources: Mapping[str, AsyncIterator[LogsMessage]]) -> AsyncGenerator[bytes, None]:
     """`sources`: by service ID. Each is read only as fast as the client reads."""
     owner, pending = TaskOwner("service-logs"), {}
 

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from api.server.http import Route, empty, flag, read_json, reply
+from api.server.http import Route, empty_response, query_flag, read_json, reply
 from api.types.site import (
     SiteForgetBody,
     SiteForgetView,
@@ -46,15 +46,15 @@ def routes(backend: Callable[[], Awaitable[SiteBackend]]) -> list[Route]:
 
     async def configure(request: web.Request) -> web.StreamResponse:
         await (await backend()).configure(await read_json(request, SiteSettingsBody))
-        return empty()
+        return empty_response()
 
     async def turn_off(request: web.Request) -> web.StreamResponse:
         await (await backend()).turn_off()
-        return empty()
+        return empty_response()
 
     async def back_up(request: web.Request) -> web.StreamResponse:
-        await (await backend()).back_up(check=flag(request, "check"))
-        return empty()
+        await (await backend()).back_up(check=query_flag(request, "check"))
+        return empty_response()
 
     async def snapshots(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).snapshots(await read_json(request, SiteSource)))
@@ -66,8 +66,8 @@ def routes(backend: Callable[[], Awaitable[SiteBackend]]) -> list[Route]:
         return reply(request, await (await backend()).restore(await read_json(request, SiteRestoreBody)))
 
     async def take_over(request: web.Request) -> web.StreamResponse:
-        await (await backend()).take_over(force=flag(request, "force"))
-        return empty()
+        await (await backend()).take_over(force=query_flag(request, "force"))
+        return empty_response()
 
     return [
         Route("GET", "/swarm/site", report),

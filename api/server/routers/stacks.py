@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.server.access.identity import Identity
 from api.server.backends import ImagePinner
-from api.server.http import Route, empty, flag, is_admin, read_json, reply, text
+from api.server.http import Route, empty_response, is_admin, query_flag, query_text, read_json, reply
 from api.server.requestkeys import IDENTITY
 from api.types.access import VersionKey
 from api.types.stacks import LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
@@ -40,20 +40,20 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
 
     async def lock(request: web.Request) -> web.StreamResponse:
         stacks, body = backend(), await read_json(request, LockBody)
-        body.holder = _verified(body.holder, request.get(IDENTITY))
+        body.holder = _verify_holder(body.holder, request.get(IDENTITY))
         await stacks.lock(request.match_info["name"], body)
-        return empty()
+        return empty_response()
 
     async def unlock(request: web.Request) -> web.StreamResponse:
-        await backend().unlock(request.match_info["name"], text(request, "token"))
-        return empty()
+        await backend().unlock(request.match_info["name"], query_text(request, "token"))
+        return empty_response()
 
     async def begin(request: web.Request) -> web.StreamResponse:
         stacks, body = backend(), await read_json(request, RevisionBody)
-        body.services = [await _pinned(images, spec) for spec in body.services]
+        body.services = [await _pin_image(images, spec) for spec in body.services]
         number = await stacks.begin(request.match_info["name"], body)
         for spec in body.services:
-            await images.stored(spec)
+            await images.on_spec_stored(spec)
         return reply(request, RevisionNumber(number=number), status=201)
 
     async def finish(request: web.Request) -> web.StreamResponse:
@@ -61,19 +61,19 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
         return reply(request, RevisionNumber(number=number))
 
     async def history(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend().history(request.match_info["name"], specs=flag(request, "specs")))
+        return reply(request, await backend().history(request.match_info["name"], specs=query_flag(request, "specs")))
 
     async def clear(request: web.Request) -> web.StreamResponse:
         await backend().clear(request.match_info["name"])
-        return empty()
+        return empty_response()
 
     async def version_key(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend().version_key(text(request, "stack"), is_admin=is_admin(request)))
+        return reply(request, await backend().version_key(query_text(request, "stack"), is_admin=is_admin(request)))
 
     async def grant_check(request: web.Request) -> web.StreamResponse:
         """Only a stack's certificate needs grants, and `daemon.access.stack` has refused it if one is missing."""
         backend()
-        return empty()
+        return empty_response()
 
     return [
         Route("POST", "/swarm/stacks/{name}/grant-check", grant_check),
@@ -87,7 +87,7 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
     ]
 
 
-def _verified(holder: str, who: Identity | None) -> str:
+def _verify_holder(holder: str, who: Identity | None) -> str:
     """The client says `USER@HOST`. The daemon knows the user better, unless that is root, who may act for others."""
     if not holder or who is None or who.via not in ("tls", "sudo", "unix"):
         return holder
@@ -97,7 +97,7 @@ def _verified(holder: str, who: Identity | None) -> str:
     return f"{who.user}{at}{host}"
 
 
-async def _pinned(images: ImagePinner, spec: ServiceSpec) -> ServiceSpec:
+async def _pin_image(images: ImagePinner, spec: ServiceSpec) -> ServiceSpec:
     """Only the manager chooses pins, whatever the client has sent."""
     if IMAGE_ID_LABEL in spec.task_template.container_spec.labels:
         with suppress(InvalidArgument):  # the label may be older than the service's image

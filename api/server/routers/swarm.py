@@ -7,8 +7,8 @@ from aiohttp import web
 from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend
 from api.server.convert.swarm import swarm_view
-from api.server.http import Route, empty, flag, read_json, reply
-from api.server.queries import boolean, required_version
+from api.server.http import Route, empty_response, query_flag, read_json, reply
+from api.server.queries import parse_boolean, required_version
 from api.types.cluster import SwarmInit, SwarmJoin, SwarmUpdate, UnlockKey
 
 
@@ -25,11 +25,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def join(request: web.Request) -> web.StreamResponse:
         await backend.join(await read_json(request, SwarmJoin))
-        return empty(200)
+        return empty_response(200)
 
     async def leave(request: web.Request) -> web.StreamResponse:
-        await backend.leave(force=flag(request, "force"))
-        return empty(200)
+        await backend.leave(force=query_flag(request, "force"))
+        return empty_response(200)
 
     async def update(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -41,11 +41,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
             version,
             worker_token=update.join_tokens.worker,
             manager_token=update.join_tokens.manager,
-            rotate_worker_token=boolean(request, "rotateWorkerToken"),
-            rotate_manager_token=boolean(request, "rotateManagerToken"),
-            rotate_unlock_key=boolean(request, "rotateManagerUnlockKey"),
+            rotate_worker_token=parse_boolean(request, "rotateWorkerToken"),
+            rotate_manager_token=parse_boolean(request, "rotateManagerToken"),
+            rotate_unlock_key=parse_boolean(request, "rotateManagerUnlockKey"),
         )
-        return empty(200)
+        return empty_response(200)
 
     async def unlock_key(request: web.Request) -> web.StreamResponse:
         return reply(request, UnlockKey(unlock_key=(await backend.control().get_cluster()).unlock_key))
@@ -53,11 +53,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def backup(request: web.Request) -> web.StreamResponse:
         """`shoal backup` copies the files itself. This brings them up to date, and gives the audit log its entry."""
         await backend.control().get_cluster()
-        return empty()
+        return empty_response()
 
     async def unlock(request: web.Request) -> web.StreamResponse:
         await backend.unlock((await read_json(request, UnlockKey)).unlock_key)
-        return empty(200)
+        return empty_response(200)
 
     return [
         Route("GET", "/swarm", inspect),

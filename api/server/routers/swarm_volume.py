@@ -7,7 +7,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from api.server.http import Route, empty, flag, read_json, reply, text
+from api.server.http import Route, empty_response, query_flag, query_text, read_json, reply
 from api.types.dataplan import DataPlan, DataRequest
 from api.types.volumelocations import Locations
 from api.types.volumeviews import (
@@ -24,15 +24,15 @@ from api.types.volumeviews import (
 
 
 class SwarmVolumeBackend(Protocol):
-    async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
+    async def list_volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
 
-    async def directories(self, body: PathsBody) -> SwarmVolumes: ...
+    async def list_directories(self, body: PathsBody) -> SwarmVolumes: ...
 
     async def data_plan(self, stack: str, request: DataRequest) -> DataPlan: ...
 
     async def missing_images(self, body: Images) -> Images: ...
 
-    async def locations(self, stack: str) -> Locations: ...
+    async def list_locations(self, stack: str) -> Locations: ...
 
     async def record_locations(self, body: Locations) -> Locations: ...
 
@@ -40,7 +40,7 @@ class SwarmVolumeBackend(Protocol):
 
     async def move(self, body: TransferBody) -> TransferView: ...
 
-    async def failover(self, body: TransferBody) -> TransferView: ...
+    async def start_failover(self, body: TransferBody) -> TransferView: ...
 
     async def adopt(self, body: TransferBody) -> TransferView: ...
 
@@ -57,10 +57,13 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     """The routes of this area. The backend is loaded with the first request."""
 
     async def volumes(request: web.Request) -> web.StreamResponse:
-        return reply(request, await (await backend()).volumes(text(request, "service"), sizes=flag(request, "size")))
+        return reply(
+            request,
+            await (await backend()).list_volumes(query_text(request, "service"), sizes=query_flag(request, "size")),
+        )
 
     async def directories(request: web.Request) -> web.StreamResponse:
-        return reply(request, await (await backend()).directories(await read_json(request, PathsBody)))
+        return reply(request, await (await backend()).list_directories(await read_json(request, PathsBody)))
 
     async def data_plan(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, DataRequest)
@@ -70,20 +73,20 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
         return reply(request, await (await backend()).missing_images(await read_json(request, Images)))
 
     async def locations(request: web.Request) -> web.StreamResponse:
-        return reply(request, await (await backend()).locations(text(request, "stack")))
+        return reply(request, await (await backend()).list_locations(query_text(request, "stack")))
 
     async def record_locations(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).record_locations(await read_json(request, Locations)))
 
     async def remove(request: web.Request) -> web.StreamResponse:
         await (await backend()).remove(await read_json(request, RemovalBody))
-        return empty()
+        return empty_response()
 
     async def move(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).move(await read_json(request, TransferBody)))
 
     async def failover(request: web.Request) -> web.StreamResponse:
-        return reply(request, await (await backend()).failover(await read_json(request, TransferBody)))
+        return reply(request, await (await backend()).start_failover(await read_json(request, TransferBody)))
 
     async def adopt(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).adopt(await read_json(request, TransferBody)))

@@ -9,7 +9,17 @@ from typing import Protocol
 from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
-from api.server.http import Route, filters, is_admin, raw_stream, read_json, reply, text, to_json, version_of
+from api.server.http import (
+    Route,
+    is_admin,
+    query_filters,
+    query_text,
+    raw_stream,
+    read_json,
+    reply,
+    to_json,
+    version_of,
+)
 from api.server.requestkeys import IDENTITY, VERSION
 from api.types.access import ROLE_LABEL
 from api.types.auth import AuthConfig
@@ -99,12 +109,12 @@ def routes(backend: SystemBackend) -> list[Route]:
         return reply(request, found)
 
     async def events(request: web.Request) -> web.StreamResponse:
-        since, until = _moment(request, "since"), _moment(request, "until")
+        since, until = _query_time(request, "since"), _query_time(request, "until")
         if since is not None and until is not None and since > until:
-            raise InvalidArgument(f"`since` time ({text(request, 'since')}) cannot be after `until` time "
-                                  f"({text(request, 'until')})")  # fmt: skip
+            raise InvalidArgument(f"`since` time ({query_text(request, 'since')}) cannot be after `until` time "
+                                  f"({query_text(request, 'until')})")  # fmt: skip
         # As with dockerd, unknown filters have no effect: scripts ask for `status=start`.
-        wanted = {name: values for name, values in filters(request).items() if name in EVENT_FILTERS}
+        wanted = {name: values for name, values in query_filters(request).items() if name in EVENT_FILTERS}
         if version_of(request) < (1, 30):
             wanted["scope"] = ["local"]  # older clients know no other scope
         stream = backend.events(since, until, wanted, whole_names=version_of(request) < (1, 25))
@@ -113,7 +123,9 @@ def routes(backend: SystemBackend) -> list[Route]:
             response, separator = await raw_stream(request, kind), record_separator(kind)
             async for event in stream:
                 if event.is_known_to(version_of(request)):
-                    await response.write(separator + to_json(request, event.known_to(version_of(request))) + b"\n")
+                    await response.write(
+                        separator + to_json(request, event.adapt_to_version(version_of(request))) + b"\n"
+                    )
         finally:
             stream.close()
         return response
@@ -140,8 +152,8 @@ def _normalize_registries(registries: RegistryConfig) -> None:
     registries.index_configs["docker.io"].mirrors = registries.mirrors
 
 
-def _moment(request: web.Request, name: str) -> int | None:
-    value = text(request, name)
+def _query_time(request: web.Request, name: str) -> int | None:
+    value = query_text(request, name)
     if value in ("", "0"):
         return None
     try:

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from api.server.backends import ClusterBackend
 from api.server.convert.swarm import task_view
-from api.server.http import Route, filters, is_first, reply
+from api.server.http import Route, is_first, query_filters, reply
 
 FILTERS = ("id", "name", "service", "node", "label", "desired-state", "_up-to-date", "runtime")
 
@@ -16,7 +16,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def list_tasks(request: web.Request) -> web.StreamResponse:
         control = backend.control()
-        tasks = await control.list_tasks(filters(request, FILTERS))
+        tasks = await control.list_tasks(query_filters(request, FILTERS))
         networks = control.networks()
         return reply(request, [task_view(task, networks, first=is_first(request)) for task in tasks])
 

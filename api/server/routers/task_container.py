@@ -45,10 +45,10 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def of_container(request: web.Request) -> web.StreamResponse:
         task, what = request.match_info["id"], request.match_info["what"]
-        async with backend.control().tunnel(task) as (container_id, tunnel):
+        async with backend.control().open_tunnel(task) as (container_id, tunnel):
             head = await _ask(request, tunnel, f"containers/{container_id}/{what}")
             if not request.get(WHOLE):
-                return await _response(request, head, tunnel)
+                return await _relay_response(request, head, tunnel)
             body = head.rest
             while data := await tunnel.read():
                 body += data
@@ -59,34 +59,34 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def of_exec(request: web.Request) -> web.StreamResponse:
         task, what = request.match_info["id"], request.match_info["what"]
-        async with backend.control().tunnel(task) as (_, tunnel):
-            return await _response(request, await _ask(request, tunnel, f"{_exec(request)}/{what}"), tunnel)
+        async with backend.control().open_tunnel(task) as (_, tunnel):
+            return await _relay_response(request, await _ask(request, tunnel, f"{_exec(request)}/{what}"), tunnel)
 
     async def start(request: web.Request) -> web.StreamResponse:
         body = await body_of(request)
-        async with backend.control().tunnel(request.match_info["id"]) as (_, tunnel):
+        async with backend.control().open_tunnel(request.match_info["id"]) as (_, tunnel):
             head = await _ask(request, tunnel, f"{_exec(request)}/start", body)
-            if head.status != 200 or _says(body, "Detach"):
-                return await _response(request, head, tunnel)
-            connection = await hijack(request, framed=not _says(body, "Tty"))
+            if head.status != 200 or _read_body_flag(body, "Detach"):
+                return await _relay_response(request, head, tunnel)
+            connection = await hijack(request, framed=not _read_body_flag(body, "Tty"))
             await _join(connection, head.rest, tunnel)
             return connection.response
 
     async def attach(request: web.Request) -> web.StreamResponse:
         task = await backend.control().get_task(request.match_info["id"])
-        async with backend.control().tunnel(task.id) as (container_id, tunnel):
+        async with backend.control().open_tunnel(task.id) as (container_id, tunnel):
             head = await _ask(request, tunnel, f"containers/{container_id}/attach", b"")
             if head.status != 200:
-                return await _response(request, head, tunnel)
+                return await _relay_response(request, head, tunnel)
             connection = await hijack(request, framed=not task.spec.container_spec.tty)
             await _join(connection, head.rest, tunnel)
             return connection.response
 
     async def connect(request: web.Request) -> web.StreamResponse:
-        async with backend.control().tunnel(request.match_info["id"]) as (container_id, tunnel):
+        async with backend.control().open_tunnel(request.match_info["id"]) as (container_id, tunnel):
             head = await _ask(request, tunnel, f"containers/{container_id}/connect", b"")
             if head.status != 200:
-                return await _response(request, head, tunnel)
+                return await _relay_response(request, head, tunnel)
             connection = await hijack(request, framed=False)
             await _join(connection, head.rest, tunnel)
             return connection.response
@@ -100,14 +100,14 @@ def routes(backend: ClusterBackend) -> list[Route]:
         Route("GET", "/exec/task/{id}/{exec}/{what:json}", of_exec),
         Route("POST", "/exec/task/{id}/{exec}/{what:resize}", of_exec),
         Route("POST", "/exec/task/{id}/{exec}/start", start),
-        Route("GET", "/tasks/{id}/container/{what:json|logs|stats|top}", _moved),
-        Route("POST", "/tasks/{id}/container/{what:exec}", _moved),
-        Route("GET", "/tasks/{id}/exec/{exec}/{what:json}", _moved),
-        Route("POST", "/tasks/{id}/exec/{exec}/{what:resize|start}", _moved),
+        Route("GET", "/tasks/{id}/container/{what:json|logs|stats|top}", _redirect_old_path),
+        Route("POST", "/tasks/{id}/container/{what:exec}", _redirect_old_path),
+        Route("GET", "/tasks/{id}/exec/{exec}/{what:json}", _redirect_old_path),
+        Route("POST", "/tasks/{id}/exec/{exec}/{what:resize|start}", _redirect_old_path),
     ]
 
 
-async def _moved(request: web.Request) -> web.StreamResponse:
+async def _redirect_old_path(request: web.Request) -> web.StreamResponse:
     """Lead a client on from the old path, with its method and body."""
     version, _, rest = request.rel_url.raw_path.partition("/tasks/")
     task, kind, page = rest.split("/", 2)
@@ -128,7 +128,7 @@ async def _ask(request: web.Request, tunnel: TunnelStream, path: str, body: byte
     if body is None:
         body = await body_of(request)
     query = request.rel_url.raw_query_string
-    target = f"/v{versions.text(version_of(request))}/{path}" + (f"?{query}" if query else "")
+    target = f"/v{versions.format_version(version_of(request))}/{path}" + (f"?{query}" if query else "")
     kind = f"Content-Type: {JSON}\r\n" if body else ""
     head = f"{request.method} {target} HTTP/1.0\r\nHost: shoald\r\n{kind}Content-Length: {len(body)}\r\n\r\n"
     await tunnel.write(head.encode() + body)
@@ -143,7 +143,7 @@ async def _ask(request: web.Request, tunnel: TunnelStream, path: str, body: byte
     return Head(int(status[1]) if status else 502, content[1].decode() if content else "", rest)
 
 
-async def _response(request: web.Request, head: Head, tunnel: TunnelStream) -> web.StreamResponse:
+async def _relay_response(request: web.Request, head: Head, tunnel: TunnelStream) -> web.StreamResponse:
     """Hand the answer on during its arrival."""
     response = web.StreamResponse(status=head.status)
     if head.kind:
@@ -185,7 +185,7 @@ async def _join(connection: RawStream, first: bytes, tunnel: TunnelStream) -> No
     await connection.close()
 
 
-def _says(body: bytes, name: str) -> bool:
+def _read_body_flag(body: bytes, name: str) -> bool:
     """A switch in a JSON body. Raises InvalidArgument."""
     try:
         found = msgspec.json.decode(body) if body.strip() else {}

@@ -19,10 +19,12 @@ _ABSENT = {
 
 def routes() -> list[Route]:
     """To be searched before all others, whose names may hold slashes."""
-    return [Route(method, path, _refusal(what)) for what, pages in _ABSENT.items() for method, path in pages]
+    return [
+        Route(method, path, _make_refusing_handler(what)) for what, pages in _ABSENT.items() for method, path in pages
+    ]
 
 
-def _refusal(what: str) -> Handler:
+def _make_refusing_handler(what: str) -> Handler:
     async def refuse(_request: web.Request) -> web.StreamResponse:
         raise NotSupported(f"{what} are not supported by this engine")
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from api.errors import NotSupported
-from api.server.http import Route, empty, filters, flag, read_json, reply, version_of
+from api.server.http import Route, empty_response, query_filters, query_flag, read_json, reply, version_of
 from api.types.since import Version
 from api.types.volume import ANONYMOUS, Volume, VolumeCreate
 
@@ -22,31 +22,31 @@ def routes(backend: VolumeStore) -> list[Route]:
     """The volume endpoints over `backend`."""
 
     async def list_volumes(request: web.Request) -> web.StreamResponse:
-        found = await backend.list(filters(request))
-        found.volumes = [_known_to(version_of(request), volume) for volume in found.volumes]
+        found = await backend.list(query_filters(request))
+        found.volumes = [_adapt_to_version(version_of(request), volume) for volume in found.volumes]
         return reply(request, found)
 
     async def create(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, VolumeCreate, optional=version_of(request) >= (1, 25))
         if body.cluster_volume_spec:
             raise NotSupported("ClusterVolumeSpec is not supported by this engine")
-        return reply(request, _known_to(version_of(request), await backend.create(body)), status=201)
+        return reply(request, _adapt_to_version(version_of(request), await backend.create(body)), status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
-        return reply(request, _known_to(version_of(request), await backend.inspect(request.match_info["name"])))
+        return reply(request, _adapt_to_version(version_of(request), await backend.inspect(request.match_info["name"])))
 
     async def update(request: web.Request) -> web.StreamResponse:
         raise NotSupported(f"update {request.match_info['name']}: cluster volumes are not supported by this engine")
 
     async def prune(request: web.Request) -> web.StreamResponse:
-        wanted = filters(request)
+        wanted = query_filters(request)
         if version_of(request) < DISTINGUISHED:
             wanted["all"] = ["true"]
         return reply(request, await backend.prune(wanted))
 
     async def remove(request: web.Request) -> web.StreamResponse:
-        await backend.remove(request.match_info["name"], force=flag(request, "force"))
-        return empty()
+        await backend.remove(request.match_info["name"], force=query_flag(request, "force"))
+        return empty_response()
 
     return [
         Route("GET", "/volumes", list_volumes),
@@ -58,7 +58,7 @@ def routes(backend: VolumeStore) -> list[Route]:
     ]
 
 
-def _known_to(version: Version, volume: Volume) -> Volume:
+def _adapt_to_version(version: Version, volume: Volume) -> Volume:
     """Older clients have never seen the label of anonymous volumes."""
     if version < DISTINGUISHED and volume.labels:
         volume.labels = {key: value for key, value in volume.labels.items() if key != ANONYMOUS} or None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
-from api.server.http import Route, empty, read_json, reply
+from api.server.http import Route, empty_response, read_json, reply
 from api.types.wireguard import WireGuardChange
 
 
@@ -15,6 +15,6 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def update(request: web.Request) -> web.StreamResponse:
         await backend.control().update_wireguard(await read_json(request, WireGuardChange))
-        return empty(200)
+        return empty_response(200)
 
     return [Route("GET", "/swarm/wireguard", status), Route("POST", "/swarm/wireguard", update)]

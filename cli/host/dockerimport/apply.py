@@ -16,7 +16,7 @@ from pathlib import Path
 from api.errors import Conflict, NotFound, ShoalError
 from cli.host.dockerimport.containers import create_request
 from cli.host.dockerimport.layers import Layer, image_archive
-from cli.host.dockerimport.owners import Owner, moved
+from cli.host.dockerimport.owners import Owner, make_owner_mapper
 from cli.host.dockerimport.plan import Existing, Plan
 from cli.host.dockerimport.report import Reporter
 from cli.host.dockerimport.source import Container, Image, Kind, Network, Skipped, Source, Volume
@@ -33,7 +33,7 @@ LayersOf = Callable[[Image], Sequence[Layer]]
 
 
 @contextlib.contextmanager
-def alone(engine: Engine) -> Iterator[None]:
+def hold_import_lock(engine: Engine) -> Iterator[None]:
     """A single import at a time: a second import would take the first one's half-made objects for leftovers. Raises
     Conflict."""
     descriptor = os.open(str(engine.get("/info")["DockerRootDir"]), os.O_RDONLY | os.O_DIRECTORY)
@@ -108,21 +108,21 @@ class Importer:
         self._sweep()
         self._missing = {each.name for each in plan.left if each.kind == "volume" and each.damaged}
         for image, tags in plan.images:
-            self._one("image", image.name, partial(self._image, image, tags))
+            self._import_object("image", image.name, partial(self._import_image, image, tags))
         for volume in plan.volumes:
-            self._one("volume", volume.name, partial(self._volume, volume))
+            self._import_object("volume", volume.name, partial(self._import_volume, volume))
         for network in plan.networks:
-            self._one("network", network.name, partial(self._network, network))
+            self._import_object("network", network.name, partial(self._import_network, network))
         for container in plan.containers:
-            self._one("container", container.name, partial(self._container, container))
+            self._import_object("container", container.name, partial(self._import_container, container))
 
-    def _one(self, kind: Kind, name: str, carry: Callable[[], None]) -> None:
+    def _import_object(self, kind: Kind, name: str, carry: Callable[[], None]) -> None:
         self._reporter.begin(kind, name)
         try:
             carry()
         except (ShoalError, OSError, RecursionError) as error:
             self.failed.append(Skipped(kind, name, str(error), damaged=True))
-            self._reporter.failed(str(error))
+            self._reporter.report_failure(str(error))
             if kind == "volume":
                 self._missing.add(name)
         else:
@@ -136,19 +136,19 @@ class Importer:
 
     # --- the kinds -----------------------------------------------------------------------------------------------
 
-    def _image(self, image: Image, tags: Sequence[str]) -> None:
+    def _import_image(self, image: Image, tags: Sequence[str]) -> None:
         try:
             self._engine.get(f"/images/{image.id}/json")
         except NotFound:
             pieces = image_archive(image, self._layers(image), tags, self._known)
-            self._engine.load(self._reporter.counted(pieces))
+            self._engine.load(self._reporter.count_bytes(pieces))
             self._known.update(image.diff_ids)
             return
         for tag in tags:
             repository, _, word = tag.rpartition(":")
             self._engine.post(f"/images/{image.id}/tag", repo=repository, tag=word)
 
-    def _volume(self, volume: Volume) -> None:
+    def _import_volume(self, volume: Volume) -> None:
         body = {"Name": volume.name, "Driver": "local", "DriverOpts": volume.options, "Labels": volume.labels}
         made = self._engine.post("/volumes/create", body)
         if volume.data is None:
@@ -164,7 +164,7 @@ class Importer:
             self._fill(
                 volume.data,
                 Path(made["Mountpoint"]),
-                Copying(live=True, owner=moved(*self._roots), on_progress=self._reporter.count),
+                Copying(live=True, owner=make_owner_mapper(*self._roots), on_progress=self._reporter.count),
             )
         except BaseException:
             if volume.name not in self._before:  # or a program would begin again in an empty volume
@@ -172,7 +172,7 @@ class Importer:
                     self._engine.delete(f"/volumes/{volume.name}")
             raise
 
-    def _network(self, network: Network) -> None:
+    def _import_network(self, network: Network) -> None:
         body = dict(network.create_body)
         if network.bridge in self._interfaces():
             # With the same subnet on two bridges, the host would send the other bridge's packets to the older bridge.
@@ -185,7 +185,7 @@ class Importer:
             self._reporter.note(f"it got a different subnet, because dockerd's interface {network.bridge} is still up")
         self._engine.post("/networks/create", body)
 
-    def _container(self, container: Container) -> None:
+    def _import_container(self, container: Container) -> None:
         if missing := sorted(self._missing & {mount.source for mount in container.mounts}):
             raise NotFound(f"its volume {missing[0]} has not been imported")
         image = self._image_name(container)
@@ -193,7 +193,9 @@ class Importer:
         made = self._engine.post("/containers/create", create_request(container, image, self._names), name=passing)
         try:
             data = self._engine.get(f"/containers/{made['Id']}/json")["GraphDriver"]["Data"]
-            how = Copying(live=True, overlay=True, owner=moved(self._roots[0]), on_progress=self._reporter.count)
+            how = Copying(
+                live=True, overlay=True, owner=make_owner_mapper(self._roots[0]), on_progress=self._reporter.count
+            )
             self._fill(container.upper, Path(data["UpperDir"]), how)
             self._engine.post(f"/containers/{made['Id']}/rename", name=container.name)
         except BaseException:
@@ -221,7 +223,7 @@ class Importer:
         remove_tree(beside)
         beside.mkdir(mode=0o700)
         try:
-            with _opened(source) as there, _opened(beside) as here:
+            with _open_directory(source) as there, _open_directory(beside) as here:
                 copy_tree(there, here, how)
                 sync_filesystem(here)
             beside.rename(target)
@@ -230,7 +232,7 @@ class Importer:
 
 
 @contextlib.contextmanager
-def _opened(directory: Path) -> Iterator[int]:
+def _open_directory(directory: Path) -> Iterator[int]:
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         yield descriptor

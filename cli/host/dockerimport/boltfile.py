@@ -48,7 +48,11 @@ class Bucket:
         try:
             root, _ = _BUCKET.unpack_from(self._offset)
             walk = _Walk(self._file)
-            found = walk.page(root, _DEPTH_MAX) if root else walk.elements(self._offset[_BUCKET.size :], _DEPTH_MAX)
+            found = (
+                walk.read_page(root, _DEPTH_MAX)
+                if root
+                else walk.read_elements(self._offset[_BUCKET.size :], _DEPTH_MAX)
+            )
             for key, value, is_bucket in found:
                 yield key, Bucket(self._file, value) if is_bucket else value
         except struct.error:
@@ -70,9 +74,9 @@ class Bucket:
         return found
 
 
-def opened(data: bytes) -> Bucket:
+def parse_file(data: bytes) -> Bucket:
     """The whole file. Raises InvalidArgument for a file of another kind."""
-    file = _newest(data)
+    file = _read_newest_state(data)
     return Bucket(file, _BUCKET.pack(file.root, 0))
 
 
@@ -91,7 +95,7 @@ class _Walk:
         self._seen: set[int] = set()
         """In a tree, no page comes twice."""
 
-    def page(self, number: int, depth: int) -> Iterator[tuple[bytes, bytes, bool]]:
+    def read_page(self, number: int, depth: int) -> Iterator[tuple[bytes, bytes, bool]]:
         """(key, value, whether the value is a bucket) of all leaves below a page."""
         data, size = self._file.data, self._file.page_size
         start = number * size
@@ -99,9 +103,9 @@ class _Walk:
             raise InvalidArgument(f"the file's tree leads to page {number}, which is missing or used twice")
         self._seen.add(number)
         _, _, _, more = _HEAD.unpack_from(data, start)
-        yield from self.elements(data[start : start + (more + 1) * size], depth)
+        yield from self.read_elements(data[start : start + (more + 1) * size], depth)
 
-    def elements(self, page: bytes, depth: int) -> Iterator[tuple[bytes, bytes, bool]]:
+    def read_elements(self, page: bytes, depth: int) -> Iterator[tuple[bytes, bytes, bool]]:
         """The same for a page's content."""
         _, kind, count, _ = _HEAD.unpack_from(page)
         if depth == 0 or kind not in (_BRANCH, _LEAF):
@@ -109,7 +113,7 @@ class _Walk:
         for number in range(count):
             if kind == _BRANCH:
                 _, _, below = _BRANCH_ELEMENT.unpack_from(page, _HEAD.size + number * _BRANCH_ELEMENT.size)
-                yield from self.page(below, depth - 1)
+                yield from self.read_page(below, depth - 1)
                 continue
             position = _HEAD.size + number * _LEAF_ELEMENT.size
             flags, offset, key_size, size = _LEAF_ELEMENT.unpack_from(page, position)
@@ -119,34 +123,34 @@ class _Walk:
             yield page[position + offset : start], page[start : start + size], bool(flags & _IS_BUCKET)
 
 
-def _newest(data: bytes) -> _File:
+def _read_newest_state(data: bytes) -> _File:
     """The file after its last finished transaction. The offset of the second meta page gives the page size."""
-    found = [file for offset in (0, *_offsets()) if (file := _meta(data, offset)) is not None]
+    found = [file for offset in (0, *_meta_page_offsets()) if (file := _parse_meta_page(data, offset)) is not None]
     if not found:
         raise InvalidArgument("the file has no valid meta page")
     return max(found, key=lambda file: file.transaction)
 
 
-def _offsets() -> Iterator[int]:
+def _meta_page_offsets() -> Iterator[int]:
     size, last = _PAGE_SIZES
     while size <= last:
         yield size
         size *= 2
 
 
-def _meta(data: bytes, offset: int) -> _File | None:
+def _parse_meta_page(data: bytes, offset: int) -> _File | None:
     start = offset + _HEAD.size
     if len(data) < start + _META.size:
         return None
     magic, version, page_size, _, root, _, _, _, transaction, checksum = _META.unpack_from(data, start)
     if (magic, version) != (_MAGIC, _VERSION) or offset not in (0, page_size):
         return None
-    if checksum != fnv(data[start : start + _META.size - 8]):
+    if checksum != fnv_hash(data[start : start + _META.size - 8]):
         return None
     return _File(data, page_size, root, transaction)
 
 
-def fnv(data: bytes) -> int:
+def fnv_hash(data: bytes) -> int:
     """FNV-1a of 64 bits, the checksum of meta pages."""
     value = 0xCBF29CE484222325
     for byte in data:

@@ -14,11 +14,11 @@ from pathlib import Path
 
 from api.errors import Cancelled, Forbidden, Upstream
 from api.wire.hosts import DEFAULT_HOST
-from cli.host.dockerimport.apply import Importer, alone, look
+from cli.host.dockerimport.apply import Importer, hold_import_lock, look
 from cli.host.dockerimport.dataroot import DataRoot
 from cli.host.dockerimport.owners import root_of
-from cli.host.dockerimport.plan import planned
-from cli.host.dockerimport.report import Reporter, summary
+from cli.host.dockerimport.plan import plan_import
+from cli.host.dockerimport.report import Reporter, format_summary
 from cli.host.dockerimport.source import KINDS
 from cli.host.dockerimport.target import Engine
 from cli.parser import Parser
@@ -37,20 +37,20 @@ def main(words: Sequence[str]) -> str:
     path = data_root(given.source)
     root = DataRoot(path, given.containerd)
     engine = Engine(given.host)
-    with contextlib.nullcontext() if given.dry_run else alone(engine):
+    with contextlib.nullcontext() if given.dry_run else hold_import_lock(engine):
         source = root.read()
         there = look(engine)
-        plan = planned(source, there, kinds)
+        plan = plan_import(source, there, kinds)
         if given.dry_run:
             lines = [f"would import: {line}" for line in plan.lines()] or ["nothing to import"]
-            return "\n".join([*lines, *summary([], plan.left).splitlines()[1:]])
+            return "\n".join([*lines, *format_summary([], plan.left).splitlines()[1:]])
         roots = root_of(str(path)), root_of(engine.get("/info")["DockerRootDir"])
         importer = Importer(engine, source, there, root.layers, Reporter(sys.stdout, len(plan.lines())), roots=roots)
         try:
             importer.carry(plan)
         except KeyboardInterrupt:
             raise Cancelled("interrupted; run the same command again to continue") from None
-    text = summary(importer.done, [*plan.left, *importer.failed])
+    text = format_summary(importer.done, [*plan.left, *importer.failed])
     failed = len(importer.failed) + sum(each.damaged for each in plan.left)
     if failed:
         sys.stdout.write(text + "\n")

@@ -11,8 +11,8 @@ from functools import cached_property
 from pathlib import Path
 
 from api.errors import InvalidArgument, NotFound
-from cli.host.dockerimport.boltfile import Bucket, opened
-from cli.host.dockerimport.files import content, each_of, hex_digits
+from cli.host.dockerimport.boltfile import Bucket, parse_file
+from cli.host.dockerimport.files import each_of, hex_digits, read_content
 from cli.host.dockerimport.layers import Layer
 from cli.host.dockerimport.source import Image, Skipped
 from worker.engine.files import limits
@@ -41,7 +41,7 @@ class Containerd:
     @cached_property
     def _moby(self) -> Bucket:
         try:
-            return opened(content(self._names)).at(_VERSION, _NAMESPACE)
+            return parse_file(read_content(self._names)).at(_VERSION, _NAMESPACE)
         except FileNotFoundError:
             return Bucket()
 
@@ -61,16 +61,16 @@ class Containerd:
                 named.setdefault(digest, []).append(name.decode(errors="replace"))
         except InvalidArgument as error:
             left.append(Skipped("image", "meta.db", f"failed to read the image names: {error}", damaged=True))
-        return each_of("image", sorted(named), lambda digest: self._image(digest, named[digest]), left)
+        return each_of("image", sorted(named), lambda digest: self._read_image(digest, named[digest]), left)
 
-    def _image(self, digest: str, names: Sequence[str]) -> Image:
-        manifest = parse_manifest(self._blob(digest))
+    def _read_image(self, digest: str, names: Sequence[str]) -> Image:
+        manifest = parse_manifest(self._read_blob(digest))
         if manifest.is_index:
-            here = [each for each in manifest.manifests if self._path(each.digest).exists()]
-            manifest = parse_manifest(self._blob(choose_platform(here, HOST).digest))
+            here = [each for each in manifest.manifests if self._blob_path(each.digest).exists()]
+            manifest = parse_manifest(self._read_blob(choose_platform(here, HOST).digest))
         if manifest.config is None:
             raise InvalidArgument("an index within an index")
-        raw = self._blob(manifest.config.digest)
+        raw = self._read_blob(manifest.config.digest)
         tags = [parse_reference(name).tagged().familiar() for name in sorted(names) if "@" not in name]
         image = Image(
             id=manifest.config.digest,
@@ -83,22 +83,22 @@ class Containerd:
         return image
 
     def layers(self, image: Image) -> list[Layer]:
-        return [Blob(self._path(layer.digest)) for layer in self._manifests[image.id].layers]
+        return [Blob(self._blob_path(layer.digest)) for layer in self._manifests[image.id].layers]
 
     def upper(self, container: str) -> Path:
         known = self._moby.at(b"snapshots", DRIVER.encode(), hex_digits(container).encode())
         name = dict(known.values()).get(b"name", b"")
-        bucket = opened(content(self._snapshots / "metadata.db")).at(_VERSION, b"snapshots", name)
+        bucket = parse_file(read_content(self._snapshots / "metadata.db")).at(_VERSION, b"snapshots", name)
         number = dict(bucket.values()).get(b"id", b"")
         if not number:
             raise NotFound("containerd has no snapshot for it")
-        return self._snapshots / "snapshots" / str(varint(number)) / "fs"
+        return self._snapshots / "snapshots" / str(decode_varint(number)) / "fs"
 
-    def _path(self, digest: str) -> Path:
+    def _blob_path(self, digest: str) -> Path:
         return self._blobs / hex_digits(digest.removeprefix("sha256:"))
 
-    def _blob(self, digest: str) -> bytes:
-        return content(self._path(digest))
+    def _read_blob(self, digest: str) -> bytes:
+        return read_content(self._blob_path(digest))
 
 
 class Blob:
@@ -122,7 +122,7 @@ class Blob:
             raise InvalidArgument(f"failed to read a layer: {error}") from None
 
 
-def varint(data: bytes) -> int:
+def decode_varint(data: bytes) -> int:
     """Seven bits a byte, the lowest first."""
     value = 0
     for position, byte in enumerate(data[:_ID_BYTES]):

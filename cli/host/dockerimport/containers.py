@@ -30,18 +30,20 @@ def create_request(container: Container, image: str, names: Mapping[str, str]) -
             config.pop(key, None)
     if host.get("UTSMode") == "host":
         config.pop("Hostname", None)
-    endpoints = {names.get(name, name): _endpoint(container, each) for name, each in container.endpoints.items()}
+    endpoints = {
+        names.get(name, name): _convert_endpoint(container, each) for name, each in container.endpoints.items()
+    }
     return {**config, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": endpoints}}
 
 
 def needs(container: Container) -> set[str]:
     """Names and ids of containers to be made before."""
     host = container.host_config
-    joined = {str(host.get(key) or "").removeprefix(SHARED) for key in _MODES if _joins(host.get(key))}
+    joined = {str(host.get(key) or "").removeprefix(SHARED) for key in _MODES if _joins_other_container(host.get(key))}
     return joined | {str(link).partition(":")[0].strip("/") for link in host.get("Links") or []}
 
 
-def in_order(containers: Sequence[Container]) -> list[Container]:
+def sort_by_dependency(containers: Sequence[Container]) -> list[Container]:
     """Each container after the containers it needs. A circle is cut somewhere: the engine will report the fault."""
     known = {key: each for each in containers for key in (each.id, each.name)}
     found: dict[str, Container] = {}
@@ -61,7 +63,7 @@ def in_order(containers: Sequence[Container]) -> list[Container]:
     return list(found.values())
 
 
-def _joins(mode: Any) -> bool:
+def _joins_other_container(mode: Any) -> bool:
     return str(mode or "").startswith(SHARED)
 
 
@@ -69,15 +71,15 @@ def _host_config(container: Container, names: Mapping[str, str]) -> dict[str, An
     host = {key: value for key, value in container.host_config.items() if value is not None}
     for key in _MODES:
         mode = str(host.get(key, ""))
-        if _joins(mode):
+        if _joins_other_container(mode):
             other = mode.removeprefix(SHARED)
             host[key] = SHARED + names.get(other, other)
         elif mode in names:
             host[key] = names[mode]
     # All mounts from other containers are among the mounts by now.
     host.pop("VolumesFrom", None)
-    host["Mounts"] = [_named(each, container.mounts) for each in host.get("Mounts") or []]
-    targets = {_target(bind) for bind in host.get("Binds") or []} | {each.get("Target") for each in host["Mounts"]}
+    host["Mounts"] = [_with_volume_name(each, container.mounts) for each in host.get("Mounts") or []]
+    targets = {_bind_target(bind) for bind in host.get("Binds") or []} | {each.get("Target") for each in host["Mounts"]}
     host["Binds"] = [
         *(host.get("Binds") or []),
         *(
@@ -89,13 +91,13 @@ def _host_config(container: Container, names: Mapping[str, str]) -> dict[str, An
     return host
 
 
-def _target(bind: str) -> str:
+def _bind_target(bind: str) -> str:
     """Where a text of `Binds` is mounted: `SOURCE:TARGET[:OPTIONS]`, or a target alone."""
     parts = bind.split(":")
     return (parts[1] if len(parts) > 1 else parts[0]).rstrip("/") or "/"
 
 
-def _named(mount: Mapping[str, Any], mounts: Sequence[MountPoint]) -> dict[str, Any]:
+def _with_volume_name(mount: Mapping[str, Any], mounts: Sequence[MountPoint]) -> dict[str, Any]:
     """With the volume made by dockerd."""
     if mount.get("Type") != "volume" or mount.get("Source"):
         return dict(mount)
@@ -103,7 +105,7 @@ def _named(mount: Mapping[str, Any], mounts: Sequence[MountPoint]) -> dict[str, 
     return {**mount, "Source": made}
 
 
-def _endpoint(container: Container, endpoint: Mapping[str, Any]) -> dict[str, Any]:
+def _convert_endpoint(container: Container, endpoint: Mapping[str, Any]) -> dict[str, Any]:
     found = {key: endpoint[key] for key in _ENDPOINT_KEYS if endpoint.get(key)}
     # Engines before 25 wrote down the short id, which has changed.
     aliases = [alias for alias in found.pop("Aliases", []) if alias != container.id[:_SHORT_ID]]

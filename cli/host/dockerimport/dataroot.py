@@ -16,8 +16,8 @@ from api.errors import NotFound, ShoalError
 from api.types.base import Api
 from api.types.container import TASK_ID_LABEL
 from cli.host.dockerimport import containerd, networks, overlay2
-from cli.host.dockerimport.boltfile import opened
-from cli.host.dockerimport.files import content, each_of, hex_digits, names_in
+from cli.host.dockerimport.boltfile import parse_file
+from cli.host.dockerimport.files import each_of, hex_digits, names_in, read_content
 from cli.host.dockerimport.layers import Layer
 from cli.host.dockerimport.source import Container, Image, MountPoint, Network, Skipped, Source, Volume
 from worker.engine.containers.config.names import check_name
@@ -109,10 +109,10 @@ class DataRoot:
         """The whole content."""
         left: list[Skipped] = []
         return Source(
-            images=self._images(left),
-            volumes=self._volumes(left),
-            networks=self._networks(left),
-            containers=each_of("container", names_in(self._root / "containers"), self._container, left),
+            images=self._read_images(left),
+            volumes=self._read_volumes(left),
+            networks=self._read_networks(left),
+            containers=each_of("container", names_in(self._root / "containers"), self._read_container, left),
             left=left,
         )
 
@@ -120,7 +120,7 @@ class DataRoot:
         """Lowest first. Raises InvalidArgument, OSError."""
         return self._store_by_image[image.id].layers(image)
 
-    def _images(self, left: list[Skipped]) -> Sequence[Image]:
+    def _read_images(self, left: list[Skipped]) -> Sequence[Image]:
         """Of an image or tag in both stores, containerd's counts: dockerd's newer store."""
         found: list[Image] = []
         tags: set[str] = set()
@@ -140,27 +140,27 @@ class DataRoot:
 
     # --- volumes -------------------------------------------------------------------------------------------------
 
-    def _volumes(self, left: list[Skipped]) -> Sequence[Volume]:
+    def _read_volumes(self, left: list[Skipped]) -> Sequence[Volume]:
         """With labels and options, kept in a single file for all volumes."""
         known: Mapping[str, bytes] = {}
         try:
-            data = content(self._root / "volumes/metadata.db")
-            records = opened(data).at(b"volumes").values()
+            data = read_content(self._root / "volumes/metadata.db")
+            records = parse_file(data).at(b"volumes").values()
             known = {key.decode(errors="replace"): value for key, value in records if value}
         except FileNotFoundError:
             pass
         except (ShoalError, OSError) as error:
             left.append(Skipped("volume", "metadata.db", f"failed to read the volume labels: {error}", damaged=True))
         names = sorted({*names_in(self._root / "volumes"), *known})
-        return each_of("volume", names, lambda name: self._volume(name, known.get(name, b"")), left)
+        return each_of("volume", names, lambda name: self._read_volume(name, known.get(name, b"")), left)
 
-    def _volume(self, name: str, record: bytes) -> Volume | Skipped:
+    def _read_volume(self, name: str, record: bytes) -> Volume | Skipped:
         about = documents.decode(record, _VolumeLabels, "metadata.db") if record else _VolumeLabels()
         if about.driver not in ("", LOCAL):
             return Skipped("volume", name, f"it belongs to a volume plugin: {about.driver}")
         check_volume(name)
         path = self._root / "volumes" / name
-        options = {key: value for key, value in (about.options or _mounted(path)).items() if value}
+        options = {key: value for key, value in (about.options or _options_from_mount(path)).items() if value}
         elsewhere = bool(options.get("type") or options.get("device"))
         data = None if elsewhere else path / "_data"
         if data is None:
@@ -171,12 +171,12 @@ class DataRoot:
 
     # --- networks ------------------------------------------------------------------------------------------------
 
-    def _networks(self, left: list[Skipped]) -> Sequence[Network]:
+    def _read_networks(self, left: list[Skipped]) -> Sequence[Network]:
         try:
-            data = content(self._root / "network/files/local-kv.db")
+            data = read_content(self._root / "network/files/local-kv.db")
             records = [
                 value[networks.INDEX_BYTES :]
-                for key, value in opened(data).at(b"libnetwork").values()
+                for key, value in parse_file(data).at(b"libnetwork").values()
                 if key.startswith(networks.PREFIX)
             ]
         except FileNotFoundError:
@@ -190,10 +190,10 @@ class DataRoot:
 
     # --- containers ----------------------------------------------------------------------------------------------
 
-    def _container(self, name: str) -> Container | Skipped:
+    def _read_container(self, name: str) -> Container | Skipped:
         directory = self._root / "containers" / hex_digits(name)
-        record = documents.decode(content(directory / "config.v2.json"), _Container, "config.v2.json")
-        host = documents.decode(content(directory / "hostconfig.json"), dict[str, Any], "hostconfig.json")
+        record = documents.decode(read_content(directory / "config.v2.json"), _Container, "config.v2.json")
+        host = documents.decode(read_content(directory / "hostconfig.json"), dict[str, Any], "hostconfig.json")
         called = check_name(record.name)
         if record.state.dead or record.state.removal_in_progress:
             return Skipped("container", called, "it was being removed")
@@ -228,10 +228,10 @@ def _with_image(config: Mapping[str, Any], called: str, ids: Mapping[str, str]) 
     return {**config, "Labels": {key: ids[called] if value == called else value for key, value in labels.items()}}
 
 
-def _mounted(volume: Path) -> dict[str, str]:
+def _options_from_mount(volume: Path) -> dict[str, str]:
     """Options derived from their mount, if dockerd has not kept them otherwise."""
     try:
-        found = documents.decode(content(volume / "opts.json"), _VolumeMount, "opts.json")
+        found = documents.decode(read_content(volume / "opts.json"), _VolumeMount, "opts.json")
     except FileNotFoundError:
         return {}
     return {"type": found.mount_type, "o": found.mount_opts, "device": found.mount_device}

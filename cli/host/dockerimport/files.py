@@ -44,7 +44,7 @@ def names_in(directory: Path) -> list[str]:
         return []
 
 
-def content(path: Path) -> bytes:
+def read_content(path: Path) -> bytes:
     """Raises InvalidArgument for a file larger than any of its kind."""
     with open(path, "rb") as file:
         data = file.read(FILE_MAX + 1)
@@ -53,9 +53,9 @@ def content(path: Path) -> bytes:
     return data
 
 
-def line(path: Path) -> str:
+def read_line(path: Path) -> str:
     """The content of a file with a single word."""
-    return content(path).decode("ascii", errors="replace").strip()
+    return read_content(path).decode("ascii", errors="replace").strip()
 
 
 def hex_digits(name: str) -> str:
@@ -65,7 +65,7 @@ def hex_digits(name: str) -> str:
     return name
 
 
-def component(name: str) -> str:
+def check_path_component(name: str) -> str:
     """A directory's name, safe as a part of a path. Raises InvalidArgument."""
     if _COMPONENT.fullmatch(name) is None:
         raise InvalidArgument(f"{name!r} is not a valid directory name")

@@ -69,7 +69,7 @@ class Overlay2Layer:
         self._files = files
 
     def size(self) -> int:
-        return sum(part.size if part.type == _FILE else len(part.payload or b"") for part in self._parts())
+        return sum(part.size if part.type == _FILE else len(part.payload or b"") for part in self._read_parts())
 
     def archive(self) -> Iterator[bytes]:
         try:
@@ -77,15 +77,15 @@ class Overlay2Layer:
         except OSError as error:
             raise InvalidArgument(f"failed to read the files of a layer: {error}") from None
         try:
-            for part in self._parts():
+            for part in self._read_parts():
                 if part.type == _BYTES:
                     yield part.payload or b""
                 elif part.size:
-                    yield from _content(root, part)
+                    yield from _read_content(root, part)
         finally:
             os.close(root)
 
-    def _parts(self) -> Iterator[_Part]:
+    def _read_parts(self) -> Iterator[_Part]:
         decoder = msgspec.json.Decoder(_Part)
         try:
             with gzip.open(self._around) as lines:
@@ -98,7 +98,7 @@ class Overlay2Layer:
             raise InvalidArgument(f"failed to read {self._around}: {error}") from None
 
 
-def _content(root: int, part: _Part) -> Iterator[bytes]:
+def _read_content(root: int, part: _Part) -> Iterator[bytes]:
     """Exactly as many bytes as in the archive. The name comes from an image: it leads nowhere out of the layer."""
     name = os.fsdecode(part.name_raw or part.name.encode())
     left = part.size
@@ -120,10 +120,12 @@ def image_archive(
     image: Image, layers: Sequence[Layer], tags: Sequence[str], known: Collection[str]
 ) -> Iterator[bytes]:
     """An image for `POST /images/load`. Layers in `known`, by their diff ids, are named and left empty."""
-    return whole_archive(_members(image, layers, tags, known))
+    return whole_archive(_iter_archive_members(image, layers, tags, known))
 
 
-def _members(image: Image, layers: Sequence[Layer], tags: Sequence[str], known: Collection[str]) -> Iterator[bytes]:
+def _iter_archive_members(
+    image: Image, layers: Sequence[Layer], tags: Sequence[str], known: Collection[str]
+) -> Iterator[bytes]:
     names = [f"{diff_id.removeprefix('sha256:')}.tar" for diff_id in image.diff_ids]
     for number, (name, diff_id, layer) in enumerate(zip(names, image.diff_ids, layers, strict=True)):
         if name in names[:number]:

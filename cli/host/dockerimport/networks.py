@@ -70,8 +70,8 @@ def read(record: bytes) -> Network | Skipped:
         return Skipped("network", found.name, "it was being removed")
     if found.scope == "swarm" or found.ingress or found.network_type == "overlay":
         return Skipped("network", found.name, "it belongs to a swarm")
-    requested, subnets = _subnets(found.ipam_v4_config, found.ipam_v4_info)
-    asked6, subnets6 = _subnets(found.ipam_v6_config, found.ipam_v6_info) if found.enable_ipv6 else (False, [])
+    requested, subnets = _convert_subnets(found.ipam_v4_config, found.ipam_v4_info)
+    asked6, subnets6 = _convert_subnets(found.ipam_v6_config, found.ipam_v6_info) if found.enable_ipv6 else (False, [])
     options = (found.generic or {}).get(_OPTIONS) or {}
     if not isinstance(options, dict):
         raise InvalidArgument(f"network {found.name}: its options are not a JSON object")
@@ -92,19 +92,23 @@ def read(record: bytes) -> Network | Skipped:
     return Network(found.name, found.id, body, free_subnet=not (requested or asked6 or own), bridge=bridge)
 
 
-def _subnets(config: str, info: str) -> tuple[bool, list[dict[str, Any]]]:
+def _convert_subnets(config: str, info: str) -> tuple[bool, list[dict[str, Any]]]:
     """Whether the user named the subnets, and each in the form of a request: the user's or dockerd's choice."""
     requests = documents.decode(config.encode(), list[_SubnetRequest], "ipam config")
     if any(body.preferred_pool for body in requests):
         return True, [
-            _filled(Subnet=each.preferred_pool, IPRange=each.sub_pool, Gateway=each.gateway, Aux=each.aux_addresses)
+            _without_empty_fields(
+                Subnet=each.preferred_pool, IPRange=each.sub_pool, Gateway=each.gateway, Aux=each.aux_addresses
+            )
             for each in requests
         ]
     given = documents.decode(info.encode(), list[_Given], "ipam info")
     pools = [documents.decode(each.data.encode(), _Pool, "ipam data") for each in given]
-    return False, [_filled(Subnet=each.pool, Gateway=each.gateway.partition("/")[0]) for each in pools if each.pool]
+    return False, [
+        _without_empty_fields(Subnet=each.pool, Gateway=each.gateway.partition("/")[0]) for each in pools if each.pool
+    ]
 
 
-def _filled(**fields: Any) -> dict[str, Any]:
+def _without_empty_fields(**fields: Any) -> dict[str, Any]:
     names = {"Aux": "AuxiliaryAddresses"}
     return {names.get(key, key): value for key, value in fields.items() if value}

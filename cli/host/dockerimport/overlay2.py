@@ -7,7 +7,7 @@ from pathlib import Path
 
 from api.errors import ShoalError
 from api.types.base import Api
-from cli.host.dockerimport.files import component, content, each_of, hex_digits, line, names_in
+from cli.host.dockerimport.files import check_path_component, each_of, hex_digits, names_in, read_content, read_line
 from cli.host.dockerimport.layers import AROUND, Layer, Overlay2Layer, chain_ids
 from cli.host.dockerimport.source import Image, Skipped
 from worker.engine.images import documents
@@ -34,21 +34,23 @@ class Overlay2:
         return self._records.is_dir()
 
     def images(self, left: list[Skipped]) -> Sequence[Image]:
-        tags = self._tags(left)
+        tags = self._read_tags(left)
 
         def read(name: str) -> Image:
-            raw = content(self._records / "imagedb/content/sha256" / hex_digits(name))
+            raw = read_content(self._records / "imagedb/content/sha256" / hex_digits(name))
             image = f"sha256:{name}"
             named = [parse_reference(tag).tagged().familiar() for tag in sorted(tags.get(image, []))]
             return Image(id=image, config=raw, diff_ids=tuple(parse_config(raw).rootfs.diff_ids), tags=named)
 
         return each_of("image", names_in(self._records / "imagedb/content/sha256"), read, left)
 
-    def _tags(self, left: list[Skipped]) -> dict[str, list[str]]:
+    def _read_tags(self, left: list[Skipped]) -> dict[str, list[str]]:
         """References by image, without those by digest."""
         found: dict[str, list[str]] = {}
         try:
-            named = documents.decode(content(self._records / "repositories.json"), _Repositories, "repositories.json")
+            named = documents.decode(
+                read_content(self._records / "repositories.json"), _Repositories, "repositories.json"
+            )
         except FileNotFoundError:
             return found
         except (ShoalError, OSError) as error:
@@ -64,11 +66,11 @@ class Overlay2:
         found: list[Layer] = []
         for chain in chain_ids(image.diff_ids):
             record = self._records / "layerdb/sha256" / hex_digits(chain.removeprefix("sha256:"))
-            found.append(Overlay2Layer(record / AROUND, self._files(line(record / "cache-id"))))
+            found.append(Overlay2Layer(record / AROUND, self._layer_directory(read_line(record / "cache-id"))))
         return found
 
     def upper(self, container: str) -> Path:
-        return self._files(line(self._records / "layerdb/mounts" / hex_digits(container) / "mount-id"))
+        return self._layer_directory(read_line(self._records / "layerdb/mounts" / hex_digits(container) / "mount-id"))
 
-    def _files(self, name: str) -> Path:
-        return self._layers / component(name) / "diff"
+    def _layer_directory(self, name: str) -> Path:
+        return self._layers / check_path_component(name) / "diff"

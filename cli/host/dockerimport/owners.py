@@ -16,7 +16,7 @@ def root_of(data_root: str) -> Owner:
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
-def moved(source: Owner, target: Owner = (0, 0)) -> Callable[[int, int], Owner]:
+def make_owner_mapper(source: Owner, target: Owner = (0, 0)) -> Callable[[int, int], Owner]:
     """From ids counted from one root user to ids counted from another. Lower ids are the host's own."""
 
     def owner(uid: int, gid: int) -> Owner:

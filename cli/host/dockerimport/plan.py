@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import msgspec
 
-from cli.host.dockerimport.containers import in_order
+from cli.host.dockerimport.containers import sort_by_dependency
 from cli.host.dockerimport.source import Container, Image, Kind, Network, Skipped, Source, Volume
 
 HERE = "it already exists"
@@ -49,28 +49,30 @@ class Plan(msgspec.Struct, frozen=True):
         return [f"{kind} {name}" for kind, name in named]
 
 
-def planned(source: Source, there: Existing, kinds: Collection[Kind]) -> Plan:
+def plan_import(source: Source, there: Existing, kinds: Collection[Kind]) -> Plan:
     """The steps for the chosen kinds."""
     left = [each for each in source.left if each.kind in kinds]
-    images = _images(source, there, left) if "image" in kinds else []
+    images = _plan_images(source, there, left) if "image" in kinds else []
     volumes, networks, containers = source.volumes, source.networks, source.containers
     filled = {each.name for each in volumes if not each.empty}
     whole = set(there.volumes) - (filled & set(there.empty))
     return Plan(
         images=images,
-        volumes=_new("volume", volumes, whole, left) if "volume" in kinds else [],
-        networks=_new("network", networks, there.networks, left) if "network" in kinds else [],
-        containers=in_order(_new("container", containers, there.containers, left)) if "container" in kinds else [],
+        volumes=_select_new("volume", volumes, whole, left) if "volume" in kinds else [],
+        networks=_select_new("network", networks, there.networks, left) if "network" in kinds else [],
+        containers=sort_by_dependency(_select_new("container", containers, there.containers, left))
+        if "container" in kinds
+        else [],
         left=left,
     )
 
 
-def _new(kind: Kind, found: Sequence[T], there: Collection[str], left: list[Skipped]) -> list[T]:
+def _select_new(kind: Kind, found: Sequence[T], there: Collection[str], left: list[Skipped]) -> list[T]:
     left += [Skipped(kind, each.name, HERE) for each in found if each.name in there]
     return [each for each in found if each.name not in there]
 
 
-def _images(source: Source, there: Existing, left: list[Skipped]) -> list[tuple[Image, Sequence[str]]]:
+def _plan_images(source: Source, there: Existing, left: list[Skipped]) -> list[tuple[Image, Sequence[str]]]:
     used = {container.image for container in source.containers}
     found: list[tuple[Image, Sequence[str]]] = []
     unnamed = 0

@@ -30,34 +30,34 @@ class Reporter:
         self._number += 1
         self.name = name
         self._bytes, self._notified = 0, self._clock()
-        self._line(f"[{self._number}/{self._total}] {kind} {name}")
+        self._write_line(f"[{self._number}/{self._total}] {kind} {name}")
 
     def note(self, text: str) -> None:
         """A remark on the present object."""
-        self._line(f"{_INDENT}note: {text}")
+        self._write_line(f"{_INDENT}note: {text}")
 
-    def failed(self, why: str) -> None:
-        self._line(f"{_INDENT}failed: {why}")
+    def report_failure(self, why: str) -> None:
+        self._write_line(f"{_INDENT}failed: {why}")
 
     def count(self, size: int) -> None:
         """More bytes were copied."""
         self._bytes += size
         if self._clock() - self._notified >= INTERVAL_S:
             self._notified = self._clock()
-            self._line(f"{_INDENT}{self._bytes / 1e6:,.0f} MB")
+            self._write_line(f"{_INDENT}{self._bytes / 1e6:,.0f} MB")
 
-    def counted(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
+    def count_bytes(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """The same pieces."""
         for piece in pieces:
             self.count(len(piece))
             yield piece
 
-    def _line(self, text: str) -> None:
+    def _write_line(self, text: str) -> None:
         self._out.write(text + "\n")
         self._out.flush()
 
 
-def summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
+def format_summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
     """The objects taken over, and the others: a line for each reason. Pure."""
     counts = [(sum(each == kind for each, _ in done), kind) for kind in KINDS]
     came = ", ".join(f"1 {kind}" if count == 1 else f"{count} {kind}s" for count, kind in counts if count)
@@ -67,10 +67,10 @@ def summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
         for each in left:
             if each.damaged == damaged:
                 reasons.setdefault(each.why, []).append(f"{each.kind} {each.name}")
-        lines += [f"{verb}: {_listed(names)}: {why}" for why, names in reasons.items()]
+        lines += [f"{verb}: {_format_names(names)}: {why}" for why, names in reasons.items()]
     return "\n".join(lines)
 
 
-def _listed(names: Sequence[str]) -> str:
+def _format_names(names: Sequence[str]) -> str:
     more = len(names) - _NAMES_SHOWN
     return ", ".join(names[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")

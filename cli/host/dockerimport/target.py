@@ -11,7 +11,7 @@ import msgspec
 
 from api.client.client import Client
 from api.client.responses import decode
-from api.client.target import local
+from api.client.target import local_target
 from api.errors import InvalidArgument, NotModified
 
 VERSION = "/v1.44"
@@ -28,7 +28,7 @@ class Engine:
         socket."""
         if not host.startswith("unix://"):
             raise InvalidArgument(f"{host}: both engines must be on this host, and be addressed by their unix sockets")
-        self._target, self._version = local(host), version
+        self._target, self._version = local_target(host), version
 
     def get(self, path: str, **query: Any) -> Any:
         """The response's JSON. Raises the engine's refusal by its kind of error, and Unavailable."""
@@ -45,7 +45,7 @@ class Engine:
     def load(self, archive: Iterable[bytes]) -> None:
         """Load images from an archive during its making. Raises as `get`, and the errors of `archive`."""
         with Client(self._target, version=self._version, timeout_s=LOAD_S) as client:
-            text = client.upload("/images/load", _gathered(archive), "application/x-tar", quiet=1)
+            text = client.upload("/images/load", _coalesce_chunks(archive), "application/x-tar", quiet=1)
         for line in text.splitlines():
             if line.strip() and (error := msgspec.json.decode(line).get("error")):
                 raise InvalidArgument(str(error))
@@ -56,7 +56,7 @@ class Engine:
         return None
 
 
-def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def _coalesce_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """The same bytes in pieces worth a system call."""
     waiting = bytearray()
     for piece in pieces:

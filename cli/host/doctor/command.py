@@ -15,7 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
-from api.rules.architectures import unsupported
+from api.rules.architectures import why_unsupported
 from api.server.routers.background import BackgroundTasks
 from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
@@ -38,7 +38,7 @@ from cli.host.doctor import (
     swarmfacts,
     updates,
 )
-from cli.host.doctor.findings import Finding, as_json, as_text, fault, ok, warning, wrong
+from cli.host.doctor.findings import Finding, as_json, as_text, fault, has_fault, ok, warning
 from cli.host.doctor.hostfacts import PortWanted
 from cli.parser import Parser
 from daemon.config import settings as daemon_config
@@ -71,18 +71,18 @@ def main(words: Sequence[str]) -> str:
     given = parser.parse(words)
     if os.geteuid():
         raise InvalidArgument("must be run as root, to check ports, firewalls and certificates")
-    config, findings = _configured(given.config_file, given.data_root)
-    if reason := unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
+    config, findings = _load_config(given.config_file, given.data_root)
+    if reason := why_unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
         findings.append(fault("kernel", *reason.split(": ", 1)))
     findings += asyncio.run(examine(config, given.host))
     text = as_json(findings) if given.json else as_text(findings)
-    if wrong(findings):
+    if has_fault(findings):
         sys.stdout.write(f"{text}\n")
         raise SystemExit(1)
     return text
 
 
-def _configured(file: str, data_root: str) -> tuple[Config, list[Finding]]:
+def _load_config(file: str, data_root: str) -> tuple[Config, list[Finding]]:
     """The readable settings of the daemon, and the faults in the others."""
     flags = [f"--config-file={file}"] if file else []
     flags += [f"--data-root={data_root}"] if data_root else []
@@ -98,22 +98,24 @@ def _configured(file: str, data_root: str) -> tuple[Config, list[Finding]]:
 async def examine(config: Config, host_given: str) -> list[Finding]:
     """All findings. `host_given`: the daemon's socket, if the user named it. Raises InvalidArgument for any other kind
     of socket."""
-    path = _socket(config, host_given)
+    path = _socket_path(config, host_given)
     client = swarmfacts.DaemonClient(path)
     findings: list[Finding] = []
     about: SystemInfo | None = None
     try:
-        about = await swarmfacts.info(client)
+        about = await swarmfacts.fetch_info(client)
     except Unavailable as error:
         process = hostfacts.lock_holder(config.data_root)
-        findings.append(_silent(path, error.message, process, config.exec_root, wanted=bool(host_given)))
+        findings.append(
+            _diagnose_silent_daemon(path, error.message, process, config.exec_root, wanted=bool(host_given))
+        )
     else:
         findings.append(ok("daemon", f"shoald {about.shoal_version or about.server_version} responds at {path}"))
         config = replace(config, data_root=Path(about.docker_root_dir), runtime=about.default_runtime)
         process = hostfacts.lock_holder(config.data_root)
     in_swarm = about is not None and about.swarm.local_node_state != "inactive"
-    encrypted = in_swarm and await swarmfacts.encrypted(client)
-    ports = _ports(config, about, encrypted=encrypted)
+    encrypted = in_swarm and await swarmfacts.has_encrypted_network(client)
+    ports = _list_swarm_ports(config, about, encrypted=encrypted)
     async with asyncio.TaskGroup() as group:
         looking = group.create_task(asyncio.to_thread(hostfacts.read, config, ports, process))
         asking = group.create_task(swarmfacts.read(client, about)) if about is not None else None
@@ -137,7 +139,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *(background.judge(tasks) if tasks is not None else ()),
         *(warning("settings", text, "correct the setting, or apply it as described") for text in pending or ()),
         *(background.of_audit_log(about.warnings or ()) if about is not None else ()),
-        *(await _labels(client) if about is not None else ()),
+        *(await _check_labels(client) if about is not None else ()),
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),
         *paths.judge(stalled or ()),
@@ -145,14 +147,14 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *host.judge(looking.result(), running=about is not None),
         *await asyncio.to_thread(updates.check, process, config.exec_root),
         *([await _self_test(client)] if about is not None else ()),
-        *(await _sandbox() if in_swarm and os.geteuid() == 0 else ()),
+        *(await _check_sandbox() if in_swarm and os.geteuid() == 0 else ()),
         *firewall.judge(base_chains, running=about is not None, wanted=reached, has_tunnel=bool(tunnel)),
         *(swarm.judge(asking.result()) if asking is not None else ()),
-        *(await _site(client) if asking is not None and asking.result().nodes else ()),
+        *(await _check_site(client) if asking is not None and asking.result().nodes else ()),
     ]
 
 
-async def _site(client: swarmfacts.DaemonClient) -> list[Finding]:
+async def _check_site(client: swarmfacts.DaemonClient) -> list[Finding]:
     with suppress(Unavailable):  # a daemon before 0.4.0
         return list(site.judge(await client.get("/swarm/site", SiteReport), time.time_ns()))
     return []
@@ -166,7 +168,7 @@ async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
         return warning("containers", f"no test container was run: {error.message}", hint)
 
 
-async def _sandbox() -> list[Finding]:
+async def _check_sandbox() -> list[Finding]:
     """Nothing without bubblewrap: only services with labels for volumes need it, and their problems name it."""
     if shutil.which("bwrap") is None:
         return []
@@ -178,7 +180,7 @@ async def _sandbox() -> list[Finding]:
     return [ok("volumes", "the sandbox for copies and backups works")]
 
 
-async def _labels(client: swarmfacts.DaemonClient) -> list[Finding]:
+async def _check_labels(client: swarmfacts.DaemonClient) -> list[Finding]:
     try:
         containers = await client.get("/v1.44/containers/json?all=1", list[dict[str, Any]])
         volumes = await client.get("/v1.44/volumes", dict[str, Any])
@@ -187,7 +189,7 @@ async def _labels(client: swarmfacts.DaemonClient) -> list[Finding]:
     return list(labels.judge(containers, volumes["Volumes"] or []))
 
 
-def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:
+def _list_swarm_ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:
     """A swarm's ports on this host, with a mark for ports needed now."""
     listen, data_path, part = SWARM_PORT, vxlan.PORT, about.swarm if about is not None else SwarmInfo()
     with suppress(OSError, ValueError):  # for root's eyes only, or damaged: the daemon says so
@@ -202,7 +204,7 @@ def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list
     ]
 
 
-def _socket(config: Config, given: str) -> str:
+def _socket_path(config: Config, given: str) -> str:
     hosts = [split_host(each) for each in ([given] if given else [*config.hosts, DEFAULT_HOST])]
     path = next((address for kind, address, _ in hosts if kind == "unix"), "")
     if not path:
@@ -210,7 +212,7 @@ def _socket(config: Config, given: str) -> str:
     return path
 
 
-def _silent(path: str, why: str, process: int, exec_root: Path, *, wanted: bool) -> Finding:
+def _diagnose_silent_daemon(path: str, why: str, process: int, exec_root: Path, *, wanted: bool) -> Finding:
     """Nobody answers at the daemon's socket."""
     if process:
         return fault(

@@ -48,6 +48,6 @@ def as_json(findings: Sequence[Finding]) -> str:
     return msgspec.json.format(msgspec.json.encode(findings), indent=2).decode()
 
 
-def wrong(findings: Sequence[Finding]) -> bool:
+def has_fault(findings: Sequence[Finding]) -> bool:
     """Whether there is a fault."""
     return any(each.level is Level.FAULT for each in findings)

@@ -72,30 +72,30 @@ def ports_named(listing: str) -> frozenset[int] | None:
             if "xt" in part and part["xt"].get("type") == "match":
                 return None
             match = part.get("match", {})
-            if _field(match.get("left")) == "dport":
-                found.update(_numbers(match.get("right")))
+            if _payload_field(match.get("left")) == "dport":
+                found.update(_port_numbers(match.get("right")))
         if "set" in each:
-            found.update(_numbers(each["set"].get("elem")))
+            found.update(_port_numbers(each["set"].get("elem")))
     return frozenset(found)
 
 
-def _field(left: Any) -> str:
+def _payload_field(left: Any) -> str:
     return str(left.get("payload", {}).get("field", "")) if isinstance(left, dict) else ""
 
 
-def _numbers(value: Any) -> Iterator[int]:
+def _port_numbers(value: Any) -> Iterator[int]:
     """Of a port, a set or a range."""
     if isinstance(value, int):
         yield value
     elif isinstance(value, list):
         for each in value:
-            yield from _numbers(each)
+            yield from _port_numbers(each)
     elif isinstance(value, dict) and isinstance(span := value.get("range"), list):
         first, last = span
         if isinstance(first, int) and isinstance(last, int):
             yield from range(first, last + 1)
     elif isinstance(value, dict):
-        yield from _numbers(value.get("set") or value.get("elem"))
+        yield from _port_numbers(value.get("set") or value.get("elem"))
 
 
 def judge(
@@ -108,7 +108,7 @@ def judge(
         if base_chain.hook == "forward":
             findings += _forward(base_chain, running=running)
         else:
-            findings += _input(base_chain, wanted, has_tunnel=has_tunnel)
+            findings += _check_input_chain(base_chain, wanted, has_tunnel=has_tunnel)
     yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
 
 
@@ -143,7 +143,7 @@ def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
     yield level("firewall", f"{name} drops forwarded packets, including those of containers", "; ".join(commands))
 
 
-def _input(base_chain: BaseChain, wanted: Collection[str], *, has_tunnel: bool) -> Iterator[Finding]:
+def _check_input_chain(base_chain: BaseChain, wanted: Collection[str], *, has_tunnel: bool) -> Iterator[Finding]:
     if not base_chain.chain.refuses_all():
         return
     refuses = f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, drops incoming packets"
@@ -158,13 +158,13 @@ def _input(base_chain: BaseChain, wanted: Collection[str], *, has_tunnel: bool) 
             needed = ", ".join([*wanted, *WEB_PORTS])
             yield warning("firewall", f"{refuses}, and its rules cannot be read", f"check that they allow {needed}")
         return
-    if closed := _closed(wanted, base_chain.named):
+    if closed := _find_closed_ports(wanted, base_chain.named):
         yield warning(
             "firewall",
             f"{refuses}, and no rule allows {', '.join(closed)}: other nodes may not reach this one",
             "open these ports to the other nodes",
         )
-    if wanted and (closed := _closed(WEB_PORTS, base_chain.named)):
+    if wanted and (closed := _find_closed_ports(WEB_PORTS, base_chain.named)):
         yield warning(
             "firewall",
             f"{refuses}, and no rule allows {', '.join(closed)}: this node cannot serve sites",
@@ -172,5 +172,5 @@ def _input(base_chain: BaseChain, wanted: Collection[str], *, has_tunnel: bool) 
         )
 
 
-def _closed(ports: Collection[str], named: Collection[int | str]) -> list[str]:
+def _find_closed_ports(ports: Collection[str], named: Collection[int | str]) -> list[str]:
     return [port for port in ports if port not in named and int(port.partition("/")[0]) not in named]

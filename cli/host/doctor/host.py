@@ -81,21 +81,21 @@ class HostFacts(msgspec.Struct, frozen=True):
 
 def judge(host: HostFacts, *, running: bool) -> Iterator[Finding]:
     """`running`: the daemon is."""
-    yield from _cgroups(host.cgroups)
-    yield from _runtime(host.runtime, host.nftables)
-    yield from _disk(host.disk)
-    for each in rules.network(
+    yield from _check_cgroups(host.cgroups)
+    yield from _check_runtime(host.runtime, host.nftables)
+    yield from _check_disk(host.disk)
+    for each in rules.check_network(
         forwarding=host.forwarding or not running, connections=host.connections, connections_max=host.connections_max
     ):
         yield fault("network", each.what, each.hint)
     for each in rules.open_files(host.open_files, host.open_files_max):
         yield warning("files", each.what, each.hint)
-    yield from _ports(host.ports)
+    yield from _check_ports(host.ports)
     for certificate in host.certificates:
-        yield _certificate(certificate, host.now_ns)
+        yield _check_certificate(certificate, host.now_ns)
 
 
-def _cgroups(cgroups: Cgroups) -> Iterator[Finding]:
+def _check_cgroups(cgroups: Cgroups) -> Iterator[Finding]:
     if not cgroups.version:
         yield fault("cgroups", "no cgroups are mounted at /sys/fs/cgroup", "mount them: containers need them to start")
         return
@@ -109,7 +109,7 @@ def _cgroups(cgroups: Cgroups) -> Iterator[Finding]:
         yield ok("cgroups", "swap limits are not enforced (boot with swapaccount=1 to enable them)")
 
 
-def _runtime(runtime: Runtime, nftables: str) -> Iterator[Finding]:
+def _check_runtime(runtime: Runtime, nftables: str) -> Iterator[Finding]:
     if not runtime.path:
         yield fault(
             "runtime", f"{runtime.name} is not installed, so containers cannot start", f"apt install {runtime.name}"
@@ -122,7 +122,7 @@ def _runtime(runtime: Runtime, nftables: str) -> Iterator[Finding]:
         yield fault("runtime", f"{nftables}: container networking is unavailable", "apt install libnftables1")
 
 
-def _disk(disk: Disk) -> Iterator[Finding]:
+def _check_disk(disk: Disk) -> Iterator[Finding]:
     if disk.filesystem in UNFIT:
         yield fault(
             "disk",
@@ -144,7 +144,7 @@ def _disk(disk: Disk) -> Iterator[Finding]:
         yield ok("disk", f"{disk.free_bytes / GIB:.1f} GiB free for {disk.path}")
 
 
-def _ports(ports: Sequence[Port]) -> Iterator[Finding]:
+def _check_ports(ports: Sequence[Port]) -> Iterator[Finding]:
     for port in ports:
         if port.holder:
             name = f"{port.number}/{port.protocol}"
@@ -157,7 +157,7 @@ def _ports(ports: Sequence[Port]) -> Iterator[Finding]:
         yield ok("ports", f"no other program uses {', '.join(f'{port.number}/{port.protocol}' for port in ports)}")
 
 
-def _certificate(certificate: Certificate, now_ns: int) -> Finding:
+def _check_certificate(certificate: Certificate, now_ns: int) -> Finding:
     left_ns, life_ns = certificate.ends_ns - now_ns, certificate.ends_ns - certificate.begins_ns
     days = f"{left_ns / DAY_NS:.0f} days" if left_ns > 2 * DAY_NS else f"{left_ns / DAY_NS * 24:.1f} hours"
     whose = "this node's certificate" if certificate.swarm else f"the API's certificate {certificate.path}"

@@ -24,7 +24,7 @@ from ca.identity import CERTIFICATE
 from cli.host.doctor import firewall, kernel
 from cli.host.doctor.firewall import BaseChain
 from cli.host.doctor.host import Certificate, Cgroups, Disk, HostFacts, Port, Runtime
-from cli.host.doctor.kernel import Kernel, filters
+from cli.host.doctor.kernel import Kernel, has_nftables_loaded
 from daemon.config.settings import Config
 from worker.engine.networks.firewall import foreignrules, legacy
 from worker.engine.networks.kernel.nft import Context
@@ -49,12 +49,12 @@ def read(config: Config, ports: Iterable[PortWanted], daemon: int) -> HostFacts:
     """`daemon`: the daemon's process, or 0."""
     open_files, open_files_max = openfiles.usage(daemon) if daemon else (0, 0)
     return HostFacts(
-        cgroups=_cgroups(),
-        runtime=_runtime(config.runtime),
-        nftables=_nftables(),
-        disk=_disk(config.data_root),
-        certificates=list(_certificates(config)),
-        ports=list(_held(ports, daemon)),
+        cgroups=_inspect_cgroups(),
+        runtime=_inspect_runtime(config.runtime),
+        nftables=_probe_nftables(),
+        disk=_inspect_disk(config.data_root),
+        certificates=list(_read_certificates(config)),
+        ports=list(_find_port_holders(ports, daemon)),
         forwarding=usage.text("/proc/sys/net/ipv4/ip_forward").strip() == "1",
         connections=usage.number("/proc/sys/net/netfilter/nf_conntrack_count"),
         connections_max=usage.number("/proc/sys/net/netfilter/nf_conntrack_max"),
@@ -78,19 +78,19 @@ def read_kernel() -> Kernel:
         release,
         present=frozenset(there) | built_in,
         loadable=kernel.read_modules(listing) if listing else None,
-        options=_options(release),
+        options=_read_kernel_options(release),
         seccomp=Path("/proc/sys/kernel/seccomp").exists(),
     )
 
 
-def _options(release: str) -> Mapping[str, str] | None:
+def _read_kernel_options(release: str) -> Mapping[str, str] | None:
     with suppress(OSError, EOFError):
         return kernel.read_options(gzip.decompress(Path("/proc/config.gz").read_bytes()).decode(errors="replace"))
     text = usage.text(f"/boot/config-{release}")
     return kernel.read_options(text) if text else None
 
 
-def _cgroups() -> Cgroups:
+def _inspect_cgroups() -> Cgroups:
     host = read_host(CGROUPS)
     if host.cgroup_version == 2:
         return Cgroups(2, frozenset(usage.text(CGROUPS / "cgroup.controllers").split()), host.swap_limit)
@@ -98,7 +98,7 @@ def _cgroups() -> Cgroups:
     return Cgroups(1 if mounted else 0, mounted, host.swap_limit)
 
 
-def _runtime(name: str) -> Runtime:
+def _inspect_runtime(name: str) -> Runtime:
     path = shutil.which(name) or ""
     version = ""
     with suppress(ProgramError):
@@ -109,12 +109,12 @@ def _runtime(name: str) -> Runtime:
 # --- disk and certificates -------------------------------------------------------------------------------------------
 
 
-def _disk(path: Path) -> Disk:
+def _inspect_disk(path: Path) -> Disk:
     there = next(each for each in (path, *path.parents) if each.exists())
     found = os.statvfs(there)
     return Disk(
         path=str(path),
-        filesystem=_filesystem(there),
+        filesystem=_filesystem_type_of(there),
         total_bytes=found.f_blocks * found.f_frsize,
         free_bytes=found.f_bavail * found.f_frsize,
         inodes=found.f_files,
@@ -122,7 +122,7 @@ def _disk(path: Path) -> Disk:
     )
 
 
-def _filesystem(path: Path) -> str:
+def _filesystem_type_of(path: Path) -> str:
     """The kind of the innermost mount with this path."""
     device = os.stat(path).st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
@@ -130,7 +130,7 @@ def _filesystem(path: Path) -> str:
     return next((fields[fields.index("-") + 1] for fields in reversed(lines) if fields[2] == number), "")
 
 
-def _certificates(config: Config) -> Iterator[Certificate]:
+def _read_certificates(config: Config) -> Iterator[Certificate]:
     own = config.data_root / "swarm" / "certificates" / CERTIFICATE
     for path, swarm in ((own, True), *([(config.tlscert, False)] if config.tls or config.tlsverify else [])):
         with suppress(OSError, ValueError):  # the file is missing, or readable only for root
@@ -142,16 +142,16 @@ def _certificates(config: Config) -> Iterator[Certificate]:
 # --- ports -----------------------------------------------------------------------------------------------------------
 
 
-def _held(ports: Iterable[PortWanted], daemon: int) -> Iterator[Port]:
+def _find_port_holders(ports: Iterable[PortWanted], daemon: int) -> Iterator[Port]:
     for port in ports:
-        inodes = set(_sockets(port))
-        holder = _holder(inodes) if inodes else 0  # VXLAN's own socket is the kernel's, and nobody's
+        inodes = set(_find_socket_inodes(port))
+        holder = _find_holder_pid(inodes) if inodes else 0  # VXLAN's own socket is the kernel's, and nobody's
         others = holder not in (0, daemon)
         name = f"{usage.text(f'/proc/{holder}/comm').strip()} (process {holder})" if others else ""
         yield Port(port.number, port.protocol, name, port.needed)
 
 
-def _sockets(port: PortWanted) -> Iterator[str]:
+def _find_socket_inodes(port: PortWanted) -> Iterator[str]:
     """Inodes of the sockets on the port."""
     state = _LISTENING if port.protocol == "tcp" else _UNCONNECTED
     for family in ("", "6"):
@@ -161,7 +161,7 @@ def _sockets(port: PortWanted) -> Iterator[str]:
                 yield fields[9]
 
 
-def _holder(inodes: set[str]) -> int:
+def _find_holder_pid(inodes: set[str]) -> int:
     links = {f"socket:[{inode}]" for inode in inodes}
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
@@ -192,7 +192,7 @@ def wireguard_port() -> int:
 # --- firewalls -------------------------------------------------------------------------------------------------------
 
 
-def _nftables() -> str:
+def _probe_nftables() -> str:
     try:
         Context().free()
     except Internal as error:
@@ -206,9 +206,9 @@ _INPUT = foreignrules.ForeignChain("ip", "filter", "INPUT")
 def read_base_chains(kernel: Kernel) -> list[BaseChain]:
     """The foreign chains in the way of containers and other nodes."""
     found: list[BaseChain] = []
-    if filters(kernel):
+    if has_nftables_loaded(kernel):
         with suppress(Internal):
-            found += _by_nft()
+            found += _list_base_chains()
     for foreign_chain in filter(legacy.present, foreignrules.FOREIGN_CHAINS[:1]):
         with suppress(Internal):
             listing = legacy.listed(foreign_chain)
@@ -227,7 +227,7 @@ def _ports_named(foreign_chain: foreignrules.ForeignChain, table: str) -> frozen
     return firewall.ports_named(table)
 
 
-def _by_nft() -> list[BaseChain]:
+def _list_base_chains() -> list[BaseChain]:
     context = Context()
     try:
         ask = partial(context.run, json=True)

@@ -57,7 +57,7 @@ def has(kernel: Kernel, feature: Feature) -> bool | None:
     return False if kernel.options is not None else None
 
 
-def filters(kernel: Kernel) -> bool:
+def has_nftables_loaded(kernel: Kernel) -> bool:
     """Whether nftables are loaded. Otherwise there are no rules, and a question for rules would load the module."""
     return "nf_tables" in kernel.present or (kernel.options or {}).get("NF_TABLES") == "y"
 
@@ -69,7 +69,7 @@ def judge(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Findin
     for feature, state in states.items():
         if state is False:
             level = warning if feature.swarm and not in_swarm else fault
-            yield level("kernel", f"{kernel.release} lacks {feature.what}", _hint(kernel, feature))
+            yield level("kernel", f"{kernel.release} lacks {feature.what}", _feature_hint(kernel, feature))
     if not kernel.seccomp:
         yield fault(
             "kernel",
@@ -83,7 +83,7 @@ def judge(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Findin
         yield ok("kernel", f"cannot determine whether {kernel.release} has {unknown}")
 
 
-def _hint(kernel: Kernel, feature: Feature) -> str:
+def _feature_hint(kernel: Kernel, feature: Feature) -> str:
     if kernel.options is not None and kernel.options.get(feature.option) == "m":
         if kernel.loadable is None:
             return "its modules are missing: reboot if the kernel was upgraded, or install them"

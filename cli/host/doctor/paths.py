@@ -10,4 +10,4 @@ from daemon.features.hostchecks import rules
 
 
 def judge(stalled: Sequence[StalledPath]) -> Iterator[Finding]:
-    return (fault("mounts", finding.what, finding.hint) for finding in rules.stalled(stalled))
+    return (fault("mounts", finding.what, finding.hint) for finding in rules.report_stalled_mounts(stalled))

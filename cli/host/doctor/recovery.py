@@ -11,7 +11,7 @@ from cli.host.doctor.findings import Finding, ok, warning
 def judge(losses: Losses) -> Iterator[Finding]:
     """No finding for an engine without any loss."""
     for each in losses.rebuilt:
-        yield from _rebuilt(each)
+        yield from _report_rebuilt_database(each)
     if losses.unknown:
         running = sum(each.running for each in losses.unknown)
         yield warning(
@@ -21,7 +21,7 @@ def judge(losses: Losses) -> Iterator[Finding]:
         )
 
 
-def _rebuilt(each: Rebuilt) -> Iterator[Finding]:
+def _report_rebuilt_database(each: Rebuilt) -> Iterator[Finding]:
     what = f"{each.file} was {each.reason} at {each.at}, and was rebuilt with {each.found} records"
     if not each.whole:
         yield warning(

@@ -12,5 +12,5 @@ from cli.swarm.site import protection
 def judge(report: SiteReport, now: int) -> Iterator[Finding]:
     if last := protection.last_backup(report, now):
         yield ok("backup", last)
-    for what, hint in protection.warnings(report):
+    for what, hint in protection.find_warnings(report):
         yield warning("backup", what, hint)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from api.types.debug import NodeCheck
-from api.types.overview import WARNING, Problem, flattened
+from api.types.overview import WARNING, Problem, flatten_problems
 from api.types.swarm_views import NodeView
 from api.types.system import SwarmInfo
 from cli.host.doctor import datapath
@@ -76,8 +76,8 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
                 "check below that its managers are reachable. A removed node must leave and join again",
             )
     names = {node.id: node.shown_name for node in facts.nodes}
-    yield from _managers(facts, names)
-    yield from _clocks(facts.check, names)
+    yield from _check_managers(facts, names)
+    yield from _check_clocks(facts.check, names)
     if facts.check is not None and facts.check.network_lag:
         yield warning(
             "network",
@@ -100,10 +100,10 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
             "if one holds a password that can be guessed, change the password and run shoal deploy",
         )
     if facts.nodes:
-        yield from _judged(facts)
+        yield from _report_swarm_problems(facts)
 
 
-def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
+def _check_managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
     views = {node.id: node.manager_status for node in facts.nodes if node.manager_status}
     mute = {node_id for node_id, status in views.items() if status.reachability == "unreachable"}
     if busy := _own_delay(facts):
@@ -205,12 +205,12 @@ def _own_delay(facts: SwarmFacts) -> float:
     return own if own > SLOW_S else 0.0
 
 
-def _judged(facts: SwarmFacts) -> Iterator[Finding]:
-    """What the managers find wrong. `_managers` has tried the managers itself."""
+def _report_swarm_problems(facts: SwarmFacts) -> Iterator[Finding]:
+    """What the managers find wrong. `_check_managers` has tried the managers itself."""
     if facts.problems is None:
         yield warning("tasks", "the running shoald is too old to report problems", "restart it to finish the upgrade")
         return
-    problems = [each for each in flattened(facts.problems) if each.about != "managers"]
+    problems = [each for each in flatten_problems(facts.problems) if each.about != "managers"]
     problems = [
         each for each in problems if (each.about, each.id) != ("daemon", facts.swarm.node_id)
     ]  # `background.py`
@@ -226,7 +226,7 @@ def _judged(facts: SwarmFacts) -> Iterator[Finding]:
         yield ok("tasks", "all are running or starting")
 
 
-def _clocks(check: NodeCheck | None, names: dict[str, str]) -> Iterator[Finding]:
+def _check_clocks(check: NodeCheck | None, names: dict[str, str]) -> Iterator[Finding]:
     if check is None:
         return
     offsets = {names.get(node_id, node_id): ahead_ms for node_id, ahead_ms in check.clocks.items()}

@@ -58,7 +58,7 @@ class DaemonClient:
                 raise Unavailable(error.reason if isinstance(error, Unreachable) else error.message) from None
 
 
-async def info(client: DaemonClient) -> SystemInfo:
+async def fetch_info(client: DaemonClient) -> SystemInfo:
     """Raises Unavailable when no daemon answers."""
     return await client.get("/v1.44/info", SystemInfo)
 
@@ -67,10 +67,10 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
     """All questions at once: silent hosts take no more time than the slowest."""
     swarm, root = about.swarm, Path(about.docker_root_dir)
     async with asyncio.TaskGroup() as group:
-        reached = [group.create_task(_reach(peer)) for peer in swarm.remote_managers or ()]
+        reached = [group.create_task(_probe_peer(peer)) for peer in swarm.remote_managers or ()]
         check = group.create_task(_check(client))
         asking = group.create_task(_ask_managers(client)) if swarm.control_available else None
-        unkeyed = group.create_task(_unkeyed(client)) if swarm.control_available else None
+        unkeyed = group.create_task(_find_unkeyed(client)) if swarm.control_available else None
     nodes, problems, refused = asking.result() if asking is not None else ([], None, "")
     return SwarmFacts(
         swarm=swarm,
@@ -84,7 +84,7 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
     )
 
 
-async def _unkeyed(client: DaemonClient) -> list[str]:
+async def _find_unkeyed(client: DaemonClient) -> list[str]:
     found: list[str] = []
     with suppress(Unavailable):
         for kind in ("secret", "config"):
@@ -92,7 +92,7 @@ async def _unkeyed(client: DaemonClient) -> list[str]:
     return found
 
 
-async def encrypted(client: DaemonClient) -> bool:
+async def has_encrypted_network(client: DaemonClient) -> bool:
     """Whether this host knows any encrypted network."""
     with suppress(Unavailable):
         networks: Sequence[Mapping[str, Any]] = await client.get("/v1.44/networks", list[dict[str, Any]])
@@ -100,7 +100,7 @@ async def encrypted(client: DaemonClient) -> bool:
     return False
 
 
-async def _reach(peer: RemoteManager) -> Reached:
+async def _probe_peer(peer: RemoteManager) -> Reached:
     host, _, port = peer.addr.rpartition(":")
     began = time.monotonic()
     try:

@@ -27,7 +27,7 @@ from api.types.access import (
 )
 from api.types.system import SystemInfo
 from cli import output
-from cli.output import printable
+from cli.output import make_printable
 from cli.parser import Parser
 from cli.swarm.access import context, gitexclude
 from cli.swarm.common.connection import connect
@@ -123,7 +123,7 @@ def _list(client: Client, given: argparse.Namespace) -> str:
         return output.as_json(body)
     rows = [["NAME", "ROLE", "ADDRESS", "CREATED", "EXPIRES", "STACK", "GRANTS"]]
     for view in decode(body, list[ClientView]):
-        expires = "expired" if view.expired else output.moment(view.expires_at)
+        expires = "expired" if view.expired else output.format_time(view.expires_at)
         if view.suspended and not view.expired:
             expires = "suspended"
         rows.append(
@@ -131,13 +131,13 @@ def _list(client: Client, given: argparse.Namespace) -> str:
                 view.name,
                 view.role,
                 view.address,
-                output.moment(view.created_at),
+                output.format_time(view.created_at),
                 expires,
                 view.stack,
                 shlex.join(view.grants),
             ]
         )
-    return output.table(rows)
+    return output.format_table(rows)
 
 
 def _add(client: Client, given: argparse.Namespace) -> str:
@@ -149,7 +149,7 @@ def _add(client: Client, given: argparse.Namespace) -> str:
             raise InvalidArgument("a stack's certificate needs one --stack, and no --reader")
         role, stack = STACK, given.stack[0]
         grants = _first_grants(client, stack, given)
-    address = printable(given.address).strip("[]") if given.address is not None else _own_address(client)
+    address = make_printable(given.address).strip("[]") if given.address is not None else _own_address(client)
     key_pem, request = context.new_key()
     target = given.output or Path(f"{given.name}.dockercontext")
     # The file comes first, so that no certificate is issued that cannot be saved.
@@ -157,7 +157,9 @@ def _add(client: Client, given: argparse.Namespace) -> str:
         body = ClientBody(role=role, request=request, address=address, days=given.days, stack=stack, grants=grants)
         issued = client.post(path, IssuedCertificate, body)
         try:
-            file.write(context.archive(given.name, f"Shoal swarm: {given.name}, {role}", address, issued, key_pem))
+            file.write(
+                context.build_archive(given.name, f"Shoal swarm: {given.name}, {role}", address, issued, key_pem)
+            )
             file.flush()
         except OSError:
             with suppress(ShoalError):
@@ -174,8 +176,8 @@ def _add(client: Client, given: argparse.Namespace) -> str:
     }[role]
     return (
         f"{given.name} is {rights}, at {context.host_url(address)}.\n"
-        f"{printable(str(target))} has the private key, so pass it on privately. On the client, run:\n"
-        f"  docker context import prod {shlex.quote(printable(target.name))} && docker context use prod"
+        f"{make_printable(str(target))} has the private key, so pass it on privately. On the client, run:\n"
+        f"  docker context import prod {shlex.quote(make_printable(target.name))} && docker context use prod"
     )
 
 
@@ -215,7 +217,7 @@ def _allow(client: Client, given: argparse.Namespace) -> str:
 
 
 def _deny(client: Client, given: argparse.Namespace) -> str:
-    client.request("POST", f"{_path_of(given.name)}/grants", GrantsBody(deny=list(map(printable, given.grants))))
+    client.request("POST", f"{_path_of(given.name)}/grants", GrantsBody(deny=list(map(make_printable, given.grants))))
     return f"{given.name} may no longer use {shlex.join(given.grants)}. Running services keep what they have"
 
 

@@ -26,7 +26,7 @@ def host_url(address: str) -> str:
     return f"tcp://[{address}]:{ACCESS_PORT}" if ":" in address else f"tcp://{address}:{ACCESS_PORT}"
 
 
-def archive(name: str, description: str, address: str, issued: IssuedCertificate, key_pem: bytes) -> bytes:
+def build_archive(name: str, description: str, address: str, issued: IssuedCertificate, key_pem: bytes) -> bytes:
     """As `docker context export` writes it."""
     meta = {
         "Name": name,

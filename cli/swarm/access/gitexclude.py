@@ -11,10 +11,10 @@ def exclude(path: Path) -> bool:
     """Lists the file in the clone's own `info/exclude`, which is never committed, so that `git add .` skips it. Returns
     whether it has done so. Nothing needs to be done outside a repository, or if the file is ignored already."""
     try:
-        if _git(path, "check-ignore", "--quiet", f"./{path.name}").returncode != 1:
+        if _run_git(path, "check-ignore", "--quiet", f"./{path.name}").returncode != 1:
             return False
-        prefix = _git(path, "rev-parse", "--show-prefix").stdout.removesuffix("\n")
-        excludes = path.parent / _git(path, "rev-parse", "--git-path", "info/exclude").stdout.removesuffix("\n")
+        prefix = _run_git(path, "rev-parse", "--show-prefix").stdout.removesuffix("\n")
+        excludes = path.parent / _run_git(path, "rev-parse", "--git-path", "info/exclude").stdout.removesuffix("\n")
         pattern = re.sub(r"([\\*?\[ ])", r"\\\1", f"/{prefix}{path.name}")
         if not pattern.isprintable():
             return False
@@ -26,7 +26,7 @@ def exclude(path: Path) -> bool:
     return True
 
 
-def _git(path: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def _run_git(path: Path, *words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["git", *words], cwd=path.parent, capture_output=True, text=True, errors="replace", timeout=30, check=False
     )

@@ -57,7 +57,7 @@ class Project:
         self._command += [f"--env-file={os.path.abspath(file)}" for file in env_files]
         self._command += [f"--profile={profile}" for profile in profiles]
 
-    def config(self, wanted: Sequence[str]) -> dict[str, Any]:
+    def load_config(self, wanted: Sequence[str]) -> dict[str, Any]:
         """The merged and interpolated file. As for Compose, naming a service in `wanted` enables its profile. Raises
         InvalidArgument with Compose's message, or NotFound."""
         config = self._with_profiles_of(wanted)
@@ -71,7 +71,7 @@ class Project:
     def _unmounted_files(self, names: Sequence[str]) -> dict[str, dict[str, Any]]:
         """Compose leaves out the secrets and configs that no service mounts. So it reads the files a second time, with
         a further service that mounts every key that may be declared. `names`: those that labels use."""
-        paths = self._paths()
+        paths = self._compose_file_paths()
         keys = sorted(self._possible_keys(paths, names))
         service = {"image": "none", "secrets": keys, "configs": keys}
         with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
@@ -104,7 +104,7 @@ class Project:
                 keys.update(key for kind in ("secrets", "configs") for key in json.loads(raw.stdout).get(kind, {}))
         return {key for key in keys if _KEY.fullmatch(key)}
 
-    def _paths(self) -> list[str]:
+    def _compose_file_paths(self) -> list[str]:
         """Of the files that Compose merges."""
         if self._files:
             return self._files
@@ -124,19 +124,19 @@ class Project:
         return paths
 
     def _with_profiles_of(self, wanted: Sequence[str]) -> dict[str, Any]:
-        config = self._config()
+        config = self._run_compose_config()
         if not (disabled := [name for name in wanted if name not in config.get("services", {})]):
             return config
         services = self.all_services()
         if unknown := [name for name in disabled if name not in services]:
             raise InvalidArgument(f"the Compose file has no service {unknown[0]}: it has {', '.join(sorted(services))}")
         # A flag replaces the variable.
-        profiles = [] if self._has_profiles else [self.variable("COMPOSE_PROFILES") or ""]
+        profiles = [] if self._has_profiles else [self.get_variable("COMPOSE_PROFILES") or ""]
         profiles += [services[name]["profiles"][0] for name in disabled]
         self._command += [
             f"--profile={profile.strip()}" for profile in ",".join(profiles).split(",") if profile.strip()
         ]
-        return self._config()
+        return self._run_compose_config()
 
     def all_services(self) -> dict[str, Any]:
         """Of all profiles. Their `env_file` may be missing, which Compose before 2.35 does not allow."""
@@ -146,8 +146,8 @@ class Project:
         raise InvalidArgument(f"cannot read the Compose file with all profiles: {done.stderr.strip()}")
 
     def name(self) -> str:
-        """The project's. Raises as `config`."""
-        return str(self._config(show_warnings=False)["name"])
+        """The project's. Raises as `load_config`."""
+        return str(self._run_compose_config(show_warnings=False)["name"])
 
     def commit(self) -> str:
         """Of the project's git repository, with + after uncommitted changes; empty without one."""
@@ -158,7 +158,7 @@ class Project:
             return ""
         return "" if done.returncode else done.stdout.strip()
 
-    def _config(self, *, show_warnings: bool = True) -> dict[str, Any]:
+    def _run_compose_config(self, *, show_warnings: bool = True) -> dict[str, Any]:
         done = self._run("config", "--format=json")
         if done.returncode and self._run("version", options=False).returncode:
             raise NotFound(
@@ -196,7 +196,7 @@ class Project:
         import yaml  # late: most deployments do without
 
         documents: list[Any] = []
-        for path in self._paths():
+        for path in self._compose_file_paths():
             with contextlib.suppress(OSError, yaml.YAMLError):  # Compose has read it a moment ago
                 documents += yaml.load_all(Path(path).read_bytes(), yaml.BaseLoader)
         return documents
@@ -279,7 +279,7 @@ class Project:
             raise InvalidArgument(f"cannot deploy {path}: it is too large for a config. COPY it into the image")
         return data
 
-    def variable(self, name: str) -> str | None:
+    def get_variable(self, name: str) -> str | None:
         """From the environment or from the `.env` file."""
         return self.variables([name]).get(name)
 
@@ -318,5 +318,5 @@ def references_in(config: Mapping[str, Any]) -> dict[str, list[Reference]]:
     found = {}
     for key, service in config.get("services", {}).items():
         labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})
-        found[key] = list(references.in_labels({name: str(value) for name, value in labels.items()}))
+        found[key] = list(references.find_in_labels({name: str(value) for name, value in labels.items()}))
     return found

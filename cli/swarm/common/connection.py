@@ -21,10 +21,10 @@ def connect(given: argparse.Namespace, *, changes: bool) -> Client:
 
 def service_path(service: str) -> str:
     """Raises InvalidArgument."""
-    return f"/services/{segment(not_empty(service))}"
+    return f"/services/{segment(require_not_empty(service))}"
 
 
-def not_empty(service: str) -> str:
+def require_not_empty(service: str) -> str:
     if not service:
         raise InvalidArgument("the service's name is empty: docker service ls lists the names")
     return service

@@ -15,7 +15,7 @@ HELPER_S: Final = 60.0
 
 def auth_header(image: str) -> dict[str, str]:
     """`X-Registry-Auth` for the image's registry; empty without a login."""
-    registry, config = _registry(image), docker_config()
+    registry, config = _registry_of(image), docker_config()
     helper = (config.get("credHelpers") or {}).get(registry) or config.get("credsStore")
     login = _from_helper(helper, registry) if helper else _from_file(config.get("auths") or {}, registry)
     if not login:
@@ -24,18 +24,20 @@ def auth_header(image: str) -> dict[str, str]:
     return {"X-Registry-Auth": encoded.decode()}
 
 
-def _registry(image: str) -> str:
+def _registry_of(image: str) -> str:
     first, slash, _ = image.partition("/")
     is_host = slash and ("." in first or ":" in first or first == "localhost")
     return first if is_host and first not in ("docker.io", "index.docker.io") else HUB
 
 
-def _hostname(address: str) -> str:
+def _hostname_of(address: str) -> str:
     return address.rpartition("://")[2].partition("/")[0]
 
 
 def _from_file(auths: dict[str, Any], registry: str) -> dict[str, str]:
-    entry = next((each for address, each in auths.items() if _hostname(address) == _hostname(registry)), None) or {}
+    entry = (
+        next((each for address, each in auths.items() if _hostname_of(address) == _hostname_of(registry)), None) or {}
+    )
     if entry.get("identitytoken"):
         return {"identitytoken": entry["identitytoken"]}
     try:

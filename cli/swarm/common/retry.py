@@ -16,12 +16,12 @@ UNAVAILABLE_S: Final = 30.0
 PAUSE_S: Final = 0.2
 
 
-def retried(request: Callable[[], T]) -> T:
+def call_with_retries(request: Callable[[], T]) -> T:
     """For a request that may be made twice."""
-    return once(request, lambda: None)
+    return apply_once(request, lambda: None)
 
 
-def once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
+def apply_once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
     """For a change whose response may be lost after it was committed. `outcome` reads its result, or None if it was
     not made. Raises the errors of both."""
     deadline: float | None = None

@@ -10,14 +10,16 @@ from api.types.labels import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import parse_time
 from cli import output
-from cli.parser import NODE, Parser, suggestion
+from cli.parser import NODE, Parser, suggest_similar
 from cli.swarm.common import project
-from cli.swarm.common.connection import not_empty, service_path
+from cli.swarm.common.connection import require_not_empty, service_path
 
 
 def services_of_stack(client: Client, name: str) -> list[ServiceView]:
     """Empty if there is no such stack, or if a service has exactly that name. A stack wins over a prefix of an ID."""
-    services = client.get("/services", list[ServiceView], filters={"label": [f"{STACK_LABEL}={not_empty(name)}"]})
+    services = client.get(
+        "/services", list[ServiceView], filters={"label": [f"{STACK_LABEL}={require_not_empty(name)}"]}
+    )
     namesakes = client.get("/services", list[ServiceView], filters={"name": [name]}) if services else []
     return [] if any(namesake.spec["Name"] == name for namesake in namesakes) else services
 
@@ -42,7 +44,7 @@ def service_named(client: Client, name: str) -> ServiceView:
         stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK_LABEL, "") for spec in specs}
         if members := sorted(service for service, stack in stacks.items() if stack == name):
             raise NotFound(f"{name} is a stack. Choose one of its services: {', '.join(members)}") from None
-        hint = suggestion(name, [*stacks, *stacks.values()])
+        hint = suggest_similar(name, [*stacks, *stacks.values()])
         raise NotFound(error.message + hint) from None
 
 

@@ -22,7 +22,7 @@ def since_of(text: str | None, now: int) -> int:
         ) from None
 
 
-def age(time: str, now: int) -> str:
+def format_age(time: str, now: int) -> str:
     seconds = max(-(-(now - parse_time(time)) // NS), 0)
     for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * size:

@@ -15,11 +15,11 @@ from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.compose import Project
 from cli.swarm.common.connection import connect
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import usedports
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET
 from cli.swarm.deploy.deployment import Deployment
-from cli.swarm.deploy.lock import locked, stack_path
+from cli.swarm.deploy.lock import hold_lock, stack_path
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.options import add_arguments, manager_info
 from cli.swarm.deploy.phases import FilePhases
@@ -87,15 +87,15 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
     project = Project(
         given.name, client.environment, files=given.file, env_files=given.env_file, profiles=given.profile
     )
-    config = project.config(given.services)
+    config = project.load_config(given.services)
     name = given.name or config["name"]
     if given.name and not services_of(client, name):
         _refuse_second_copy(client, given, config)
-    with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
+    with hold_lock(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
         deployment = Deployment(client, name, lock, given)
         phases = FilePhases(client, info, project, config, deployment.planner, given)
         stack = phases.read(name)
-        history = retried(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
+        history = call_with_retries(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
         deployment.variables = phases.check(stack, history)
         with phases.build(stack) as builds:
             changes = phases.plan(stack, history, builds)

@@ -44,7 +44,7 @@ class Deployment:
         plan = (self.planner.rollback_to, changes.lines, replaced, changes.changed_specs())
         if self._given.dry_run:
             last_line = "dry run: nothing was deployed" if changes.lines else "nothing would change"
-            return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest(plan)}"
+            return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(plan)}"
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
         self._executor.wait_for_jobs(changes)
@@ -76,7 +76,7 @@ class Deployment:
         subjects = [
             withdrawal.subject
             for withdrawal in self.planner.withdrawals
-            if withdrawal.works(site.working.values()) and withdrawal.service not in changes.removed_names
+            if withdrawal.is_working(site.working.values()) and withdrawal.service not in changes.removed_names
         ]
         if subjects and not prompt.confirm(f"This takes away {', '.join(subjects)}, where {self._name} serves now."):
             raise Cancelled("nothing was deployed")
@@ -117,7 +117,7 @@ class Deployment:
         )
         self._clean_up()
         for line in addresses.format_report(rows):
-            output.say(line)
+            output.print_line(line)
         if self._given.detach:
             return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
         if self.planner.rollback_to:
@@ -138,7 +138,7 @@ class Deployment:
         else:
             lines += self._recovery.settle_removals(failed, before)
         if site is not None and isinstance(error, SiteBroken) and (atomic or error.returning):
-            lines += map(output.printable, site.describe_still_broken())
+            lines += map(output.make_printable, site.describe_still_broken())
         if not atomic:
             lines += leftstate.describe_kept(self._client, failed)
         message = "\n".join(lines)

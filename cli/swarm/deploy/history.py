@@ -54,11 +54,11 @@ def main(words: Sequence[str]) -> str:
             return _clear(client, given.name)
     if not given.numbers:
         revisions = [replace(revision, services=[]) for revision in history.revisions]
-        return output.as_json(revisions) if given.json else _table(given.name, history)
+        return output.as_json(revisions) if given.json else _format_table(given.name, history)
     *first, last = (target_of(given.name, history.revisions, number) for number in given.numbers)
     earlier = first or revisiondiff.good_before(history.revisions, last.number)
     before = earlier[-1].services if earlier else []
-    changes = list(revisiondiff.changes(before, last.services, show_values=given.show_values))
+    changes = list(revisiondiff.list_changes(before, last.services, show_values=given.show_values))
     if given.json:
         return output.as_json(changes)
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
@@ -68,7 +68,7 @@ def main(words: Sequence[str]) -> str:
         lines.append("no differences")
     if not first:
         lines += _describe_result(last)
-    return "\n".join(map(output.printable, lines))
+    return "\n".join(map(output.make_printable, lines))
 
 
 def _describe_result(revision: RevisionView) -> list[str]:
@@ -93,16 +93,16 @@ def _clear(client: Client, stack: str) -> str:
     return f"removed the history of {stack}"
 
 
-def _table(stack: str, history: StackHistory) -> str:
+def _format_table(stack: str, history: StackHistory) -> str:
     if history.lock is not None:
-        output.note(f"{history.lock.holder} has been deploying {stack} since {output.moment(history.lock.since)}")
+        output.note(f"{history.lock.holder} has been deploying {stack} since {output.format_time(history.lock.since)}")
     if not history.revisions:
         return f"{stack} has no history yet: {output.program} deploy records it"
     titles = ("REVISION", "TIME", "USER", "COMMIT", "RESULT", "CHANGED")
-    return output.table([titles, *(_row(stack, revision) for revision in history.revisions)])
+    return output.format_table([titles, *(_format_row(stack, revision) for revision in history.revisions)])
 
 
-def _row(stack: str, revision: RevisionView) -> tuple[str, ...]:
+def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
     result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
     changed = ", ".join(name.removeprefix(f"{stack}_") for name in revision.changed)
-    return str(revision.number), output.moment(revision.time), revision.user, revision.commit, result, changed
+    return str(revision.number), output.format_time(revision.time), revision.user, revision.commit, result, changed

@@ -19,7 +19,7 @@ from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
 from api.types.stacks import LOCK_S, LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from cli import output
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 
 RENEW_S: Final = LOCK_S / 6
 POLL_S: Final = 0.5
@@ -34,7 +34,7 @@ def stack_path(stack: str) -> str:
 
 def history_of(client: Client, stack: str) -> StackHistory:
     """With specs."""
-    return retried(lambda: client.get(f"{stack_path(stack)}/revisions", StackHistory, specs=True))
+    return call_with_retries(lambda: client.get(f"{stack_path(stack)}/revisions", StackHistory, specs=True))
 
 
 class Lock:
@@ -48,10 +48,10 @@ class Lock:
 
     def acquire(self, timeout_s: float) -> None:
         """Raises Conflict if another deployment keeps the lock."""
-        body, poll = LockBody(token=self._token, holder=_user()), Poll(timeout_s, POLL_S)
+        body, poll = LockBody(token=self._token, holder=_describe_user()), Poll(timeout_s, POLL_S)
         while True:
             try:
-                retried(lambda: self._client.request("POST", f"{self._path}/lock", body))
+                call_with_retries(lambda: self._client.request("POST", f"{self._path}/lock", body))
                 break
             except Conflict as error:
                 if poll.expired:
@@ -71,13 +71,15 @@ class Lock:
     def confirm(self) -> None:
         """Before each change. Raises Conflict if another deployment has taken over."""
         if self._held:
-            retried(lambda: self._client.request("POST", f"{self._path}/lock", LockBody(token=self._token, renew=True)))
+            call_with_retries(
+                lambda: self._client.request("POST", f"{self._path}/lock", LockBody(token=self._token, renew=True))
+            )
 
     def begin(self, body: RevisionBody) -> None:
         body.token = self._token
         if self._held:
             try:
-                retried(lambda: self._client.post(f"{self._path}/revisions", RevisionNumber, body))
+                call_with_retries(lambda: self._client.post(f"{self._path}/revisions", RevisionNumber, body))
                 self._begun = True
             except InvalidArgument as error:
                 output.warn(f"this deployment is not recorded: {error.message}")
@@ -87,7 +89,7 @@ class Lock:
         body.token = self._token
         if self._begun:
             try:
-                retried(lambda: self._client.post(f"{self._path}/result", RevisionNumber, body))
+                call_with_retries(lambda: self._client.post(f"{self._path}/result", RevisionNumber, body))
             except ShoalError as error:
                 output.warn(f"failed to record the result of this deployment: {error.message}")
 
@@ -99,7 +101,7 @@ class Lock:
 
 
 @contextlib.contextmanager
-def locked(client: Client, stack: str, *, timeout_s: float, dry_run: bool) -> Iterator[Lock]:
+def hold_lock(client: Client, stack: str, *, timeout_s: float, dry_run: bool) -> Iterator[Lock]:
     """Within the block, SIGTERM acts like Ctrl-C, so that a cancelled CI job releases the lock."""
     _require_release(client, stack)
     lock = Lock(client, stack)
@@ -116,7 +118,7 @@ def locked(client: Client, stack: str, *, timeout_s: float, dry_run: bool) -> It
 def _require_release(client: Client, stack: str) -> None:
     """Managers before release 0.4.0 lack this route, and cannot store where a service's data is."""
     try:
-        retried(lambda: client.request("GET", "/swarm/volumes/locations", stack=stack))
+        call_with_retries(lambda: client.request("GET", "/swarm/volumes/locations", stack=stack))
     except NotSupported:
         raise NotSupported(
             "nothing was changed: a manager runs a release before 0.4.0. Install 0.4.0 on all "
@@ -124,9 +126,9 @@ def _require_release(client: Client, stack: str) -> None:
         ) from None
 
 
-def _user() -> str:
+def _describe_user() -> str:
     try:
         name = getpass.getuser()
     except (KeyError, OSError):  # a CI container may have no entry for its user
         name = f"uid {os.getuid()}"
-    return output.printable(f"{name[:100]}@{socket.gethostname()[:64]}")
+    return output.make_printable(f"{name[:100]}@{socket.gethostname()[:64]}")

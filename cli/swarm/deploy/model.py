@@ -141,7 +141,7 @@ def service_name(stack: str, key: str) -> str:
     return f"{stack}_{key.replace('.', '-')}"
 
 
-def tagged(image: str) -> str:
+def with_default_tag(image: str) -> str:
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
 
 
@@ -149,14 +149,14 @@ def mounts_of(spec: ServiceSpec) -> list[Mount]:
     return spec.task_template.container_spec.mounts
 
 
-def written(spec: ServiceSpec) -> dict[str, str]:
+def written_sources_by_path(spec: ServiceSpec) -> dict[str, str]:
     """By path in the container, the local volumes and the directories in which the first replica keeps data."""
     found = {}
     for mount in mounts_of(spec):
         keeps_data = is_local_volume(mount) or (mount.type == "bind" and holds_data(mount.source))
         if keeps_data and not mount.read_only:
             with contextlib.suppress(InvalidArgument):  # the manager refuses such a template
-                known = templates.names(service_name=spec.name, labels=spec.labels, slot=1)
+                known = templates.make_context(service_name=spec.name, labels=spec.labels, slot=1)
                 found[mount.target] = templates.expand(mount.source, known, "volume")
     return found
 

@@ -20,7 +20,7 @@ def possible_nodes(service: StackService, nodes: Sequence[NodeView]) -> list[Nod
     if location is not None and (location.shared or replicas_of(service.spec, None) <= 1):
         return [node for node in nodes if node.id == location.node_id]
     try:
-        return [node for node in nodes if constraints.meets(_as_stored(node), service.spec.task_template)]
+        return [node for node in nodes if constraints.meets_placement(_as_stored(node), service.spec.task_template)]
     except InvalidArgument:  # the manager refuses such a constraint
         return []
 

@@ -9,19 +9,19 @@ from typing import Final
 SUBJECTS_MAX: Final = 5
 
 
-def grouped(notes: Iterable[str]) -> list[str]:
+def group_notes(notes: Iterable[str]) -> list[str]:
     """Each note is `SUBJECT: TEXT`. The most frequent text comes first, and the rare ones are next to the plan."""
     subjects: dict[str, dict[str, None]] = {}
     for note in filter(None, notes):
         subject, _, text = note.partition(": ")
         subjects.setdefault(text or note, {})[subject if text else ""] = None
-    return [_line(list(names), text) for text, names in sorted(subjects.items(), key=lambda pair: -len(pair[1]))]
+    return [_format_line(list(names), text) for text, names in sorted(subjects.items(), key=lambda pair: -len(pair[1]))]
 
 
-def digest(note: str) -> str:
+def digest_note(note: str) -> str:
     return hashlib.sha256(note.encode(errors="replace")).hexdigest()[:16]
 
 
-def _line(names: list[str], text: str) -> str:
+def _format_line(names: list[str], text: str) -> str:
     more = f" and {len(names) - SUBJECTS_MAX} more" if len(names) > SUBJECTS_MAX else ""
     return f"{', '.join(names[:SUBJECTS_MAX])}{more}: {text}".removeprefix(": ")

@@ -28,7 +28,7 @@ from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
 from cli.swarm.deploy.translate import earlierdefaults, images, references
-from cli.swarm.deploy.translate.builds import built
+from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
 from cli.swarm.deploy.translate.mounts import NOT_ON_NODES
@@ -93,7 +93,7 @@ class FilePhases:
             flags.append("--no-cache")
         flags += [f"--build-arg={argument}" for argument in self._given.build_arg]
         entries = self._entries_to_build(stack)
-        return built(self._client, self._project, stack.name, entries, flags, dry_run=self._given.dry_run)
+        return build_images(self._client, self._project, stack.name, entries, flags, dry_run=self._given.dry_run)
 
     def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Changes:
         """Compares the specs with the swarm, and prints the plan."""
@@ -104,7 +104,9 @@ class FilePhases:
         self._planner.standing_notes += [
             f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._given.prune
         ]
-        removals = pruning.order(stack, current, orphans if self._given.prune else [], detach=self._given.detach)
+        removals = pruning.order_removals(
+            stack, current, orphans if self._given.prune else [], detach=self._given.detach
+        )
         self._planner.notes += removals.notes
         self._planner.notes += counts.inherit(stack, current, [*removals.first, *removals.last])
         self._planner.known_warnings = set(history.warnings) if current else set()
@@ -126,7 +128,9 @@ class FilePhases:
             self._planner.standing_notes += earlierdefaults.file_modes(service, before)
             earlierdefaults.selinux_options(service, before)
             with earlierdefaults.container_labels(service, before):
-                self._planner.standing_notes += earlierdefaults.volumes(lookups, service, before, last_specs)
+                self._planner.standing_notes += earlierdefaults.name_anonymous_volumes(
+                    lookups, service, before, last_specs
+                )
                 is_fresh = self._given.pull or self._given.no_cache or self._given.no_build or service.builds_afresh
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             self._warn_about_service(service, before)
@@ -165,7 +169,10 @@ def _fit_to_nodes(lookups: ImageLookups, stack: Stack, current: Mapping[str, Dep
     stack.this_node = this_node
     availability = {node.id: node.spec["Availability"] for node in nodes}
     hostnetworks.constrain_to_manager(client, stack, current, this_node, availability)
-    return [*notes, *differences.notes(stack, current, len(nodes), images.health_checks(lookups, stack, current))]
+    return [
+        *notes,
+        *differences.find_warnings(stack, current, len(nodes), images.health_checks(lookups, stack, current)),
+    ]
 
 
 def _check_references(
@@ -222,7 +229,7 @@ def _describe_workstation(
     mounts = (mount for spec in specs for mount in spec.task_template.container_spec.mounts)
     return Workstation(
         read=project.read,
-        variable=project.variable,
+        variable=project.get_variable,
         is_project_path=project.is_project_path,
         copy_of=copy_of,
         is_manager=is_manager,
@@ -257,7 +264,7 @@ def _translate_selected(
     stack.is_awaited = not given.detach
     stack.allows_unknown_labels = given.allow_unknown_labels
     stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
-    return selection.only(stack, chosen)
+    return selection.select_services(stack, chosen)
 
 
 def _with_path_advice(entries: Sequence[str], advice: str) -> str:

@@ -15,7 +15,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy.deployment import Deployment
-from cli.swarm.deploy.lock import history_of, locked
+from cli.swarm.deploy.lock import history_of, hold_lock
 from cli.swarm.deploy.options import add_arguments, manager_info
 from cli.swarm.deploy.plan import passwords
 from cli.swarm.deploy.plan.dataplan import parse
@@ -46,11 +46,11 @@ def main(words: Sequence[str]) -> str:
             raise InvalidArgument("name at most one revision")
         given.revision = numbers[0] if numbers else None
         manager_info(client, given)
-        with locked(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
+        with hold_lock(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
             history = history_of(client, given.name)
             target = target_of(given.name, history.revisions, given.revision)
-            output.say(
-                f"revision {target.number}: {target.result}, {output.moment(target.time)} {target.user}".rstrip()
+            output.print_line(
+                f"revision {target.number}: {target.result}, {output.format_time(target.time)} {target.user}".rstrip()
             )
             deployment = Deployment(client, given.name, lock, given)
             planner = deployment.planner
@@ -62,7 +62,9 @@ def main(words: Sequence[str]) -> str:
                 planner.notes += notes
             else:
                 planner.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
-            specs, notes = passwords.with_present_files(specs, history.present, _sources(client, given.name), recorded)
+            specs, notes = passwords.with_present_files(
+                specs, history.present, _fetch_secret_base_names(client, given.name), recorded
+            )
             planner.notes += notes
             if given.revision is None:
                 planner.notes += updated_by_hand(given.name, history, target)
@@ -73,7 +75,7 @@ def main(words: Sequence[str]) -> str:
             return deployment.carry_out(changes, RevisionBody(commit=target.commit))
 
 
-def _sources(client: Client, stack: str) -> dict[str, str]:
+def _fetch_secret_base_names(client: Client, stack: str) -> dict[str, str]:
     """For each version of the stack's secrets, its name without the version."""
     secrets = client.get("/secrets", list[SpecView], filters={"label": [f"{STACK_LABEL}={stack}", VERSION_OF]})
     return {secret.spec["Name"]: secret.spec["Labels"][VERSION_OF] for secret in secrets}

@@ -19,7 +19,7 @@ def with_dependencies(stack: Stack, names: Iterable[str]) -> set[str]:
     return chosen
 
 
-def only(stack: Stack, names: Collection[str]) -> Stack:
+def select_services(stack: Stack, names: Collection[str]) -> Stack:
     """With the networks, secrets and configs of these services."""
     after: dict[str, list[str]] = {}
     for service in stack.services:  # a dependency that is left out passes on its own

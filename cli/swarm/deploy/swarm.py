@@ -36,20 +36,20 @@ class Deployed(msgspec.Struct, frozen=True):
         return [self.spec]
 
 
-def deployed(view: ServiceView) -> Deployed:
-    previous = None if view.previous_spec is msgspec.UNSET else _decoded(view.previous_spec)
+def to_deployed(view: ServiceView) -> Deployed:
+    previous = None if view.previous_spec is msgspec.UNSET else _decode_spec(view.previous_spec)
     state = view.update_status.state if view.update_status else ""
     is_pinned = view.pinned_image is not msgspec.UNSET
-    return Deployed(view.id, view.version.index, _decoded(view.spec), state, previous, is_pinned)
+    return Deployed(view.id, view.version.index, _decode_spec(view.spec), state, previous, is_pinned)
 
 
-def _decoded(spec: object) -> ServiceSpec:
+def _decode_spec(spec: object) -> ServiceSpec:
     return lenient.decode(json.dumps(spec).encode(), ServiceSpec)
 
 
 def services_of(client: Client, stack: str) -> dict[str, Deployed]:
     """By name, without the one-off tasks of `shoal run`."""
-    found = map(deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
+    found = map(to_deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
     return {service.spec.name: service for service in found if ONE_OFF not in service.spec.labels}
 
 

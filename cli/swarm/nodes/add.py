@@ -39,7 +39,7 @@ Step = tuple[str, Callable[[], object]]
 def add(given: argparse.Namespace) -> str:
     with contextlib.ExitStack() as stack:
         client = None if _is_first(given) else stack.enter_context(connect(given, changes=True))
-        if client is not None and not _info(client).control_available:
+        if client is not None and not _fetch_swarm_info(client).control_available:
             raise NotInSwarm(f"{client.target.name} is not a swarm manager. To create a swarm, pass --new-swarm")
         addition = _Addition(stack.enter_context(Host(given.destination)), client, given)
         steps = list(addition.steps())
@@ -66,7 +66,7 @@ def _is_first(given: argparse.Namespace) -> bool:
         return bool(info.get("Swarm", {}).get("LocalNodeState", "inactive") == "inactive")
 
 
-def _info(client: Client) -> SwarmInfo:
+def _fetch_swarm_info(client: Client) -> SwarmInfo:
     return client.get("/info", SystemInfo).swarm
 
 
@@ -81,7 +81,7 @@ def _wireguard_of(client: Client) -> WireGuardStatus | None:
 def address_pools(wanted: Sequence[str], existing: SwarmView | None) -> list[str]:
     """Raises InvalidArgument. An existing swarm accepts its own pools, so that a command can be repeated."""
     try:
-        chosen = pools.chosen(wanted or [pools.CLOUD_POOL], 0, 0).pools
+        chosen = pools.parse_pool_settings(wanted or [pools.CLOUD_POOL], 0, 0).pools
     except InvalidArgument as error:
         raise InvalidArgument(f"invalid --default-addr-pool: {error.message}") from None
     if len(chosen) == 1 and IPv4Network(chosen[0]).prefixlen == pools.SUBNET_SIZE:
@@ -120,7 +120,7 @@ class _Addition:
         tunnel.check_choice(self._change, self._wireguard, is_new=client is None and self._encrypts)
         self._tunnel_port = self._wireguard.port or given.wireguard_port or PORT
         self._skew_s = abs(self.facts.time - time.time())
-        self._node_id = self._membership() if self.facts.has_socket else ""
+        self._node_id = self._fetch_node_id() if self.facts.has_socket else ""
         self._joined_paused = False
         self._offer: packages.Offer | None = None
         existing = self._manager.get("/swarm", SwarmView) if client is not None or self._node_id else None
@@ -154,9 +154,9 @@ class _Addition:
             return self.facts.ipv4 or self._host.ssh_address
         return self._host.ssh_address
 
-    def _membership(self) -> str:
+    def _fetch_node_id(self) -> str:
         """The host's node ID; empty if it is in no swarm."""
-        info = _info(self._host.daemon)
+        info = _fetch_swarm_info(self._host.daemon)
         if info.local_node_state == "inactive":
             return ""
         if self._client is None and info.control_available and (info.nodes == 1 or not self._given.new_swarm):
@@ -177,14 +177,14 @@ class _Addition:
                 f"{self._address} is public, and neither ufw nor firewalld is on. Overlay traffic is not "
                 "authenticated: run shoal wireguard on, or allow UDP port 4789 only between the nodes"
             )
-        advertised = _info(self._host.daemon).node_addr if self._promotes else self._given.advertise_addr
+        advertised = _fetch_swarm_info(self._host.daemon).node_addr if self._promotes else self._given.advertise_addr
         if advertised and facts.lacks_address(self.facts, advertised):
             yield (
                 f"{self._host.name} does not have its advertised address {advertised}. Unless that is forwarded to "
                 "it, as a cloud's public address is, the node cannot be a manager"
             )
         ports = [*WEB_PORTS, *self._swarm_ports()] if self._client is None else WEB_PORTS
-        if refusal := self._refusal(ports):
+        if refusal := self._describe_blocked_ports(ports):
             yield f"{self._host.name}: {refusal}"
 
     def _swarm_ports(self) -> list[str]:
@@ -192,7 +192,7 @@ class _Addition:
         ports = [f"{self._tunnel_port if self._encrypts else swarm.data_port(self._client)}/udp"]
         return [*ports, "2377/tcp"] if self.role == "manager" else ports
 
-    def _refusal(self, ports: Sequence[str]) -> str:
+    def _describe_blocked_ports(self, ports: Sequence[str]) -> str:
         """Empty unless the host's own iptables rules refuse some of these ports. Shoal does not know how the host
         saves its rules, so it leaves them to the user."""
         closed = facts.refused_ports(self.facts, ports)
@@ -214,7 +214,9 @@ class _Addition:
             raise Conflict(f"{host.name} already uses port 2377. If dockerd is in a swarm there, make it leave first")
         if self._client is None:
             contexts.check(self._given.name, host.url)
-            self._encrypts &= not self._node_id or _info(host.daemon).nodes == 1  # an existing swarm stays as it is
+            self._encrypts &= (
+                not self._node_id or _fetch_swarm_info(host.daemon).nodes == 1
+            )  # an existing swarm stays as it is
         if self._encrypts and not found.has_wireguard:
             advice = "Pass --no-wireguard" if self._client is None else "This swarm needs it"
             raise NotSupported(f"cannot add {host.name}: its kernel {found.kernel} has no WireGuard. {advice}")
@@ -228,11 +230,15 @@ class _Addition:
             checks_routes = self._wireguard.checks_routes or not self._wireguard.subnet
             tunnel.check_subnet(subnet, host.name, host.ssh_client, found, checks_routes=checks_routes)
         # A swarm of one needs none of these ports yet, and gets a warning instead.
-        if self._client is not None and not self._node_id and (refusal := self._refusal(self._swarm_ports())):
+        if (
+            self._client is not None
+            and not self._node_id
+            and (refusal := self._describe_blocked_ports(self._swarm_ports()))
+        ):
             raise Conflict(f"cannot add {host.name}, and nothing was changed: {refusal}")
-        if self._promotes and (refusal := self._refusal(["2377/tcp"])):
+        if self._promotes and (refusal := self._describe_blocked_ports(["2377/tcp"])):
             raise Conflict(f"cannot promote {host.name}, and nothing was changed: {refusal}")
-        yield from self._installation()
+        yield from self._installation_steps()
         if found.firewall:
             public = f"80, 443 and {self._tunnel_port}/udp"
             yield f"open ports {public} in {found.firewall}, and the swarm's ports for the other nodes", self._open
@@ -259,12 +265,12 @@ class _Addition:
             text = f"make the docker context {self._given.name} for it your current one"
             yield text, lambda: contexts.use(self._given.name, host.url)
         yield "try ports 80 and 443 from here", self._try_web_ports
-        yield "run shoal doctor", self._doctor
+        yield "run shoal doctor", self._run_doctor
 
-    def _installation(self) -> Iterator[Step]:
+    def _installation_steps(self) -> Iterator[Step]:
         host, found, file = self._host, self.facts, self._given.package
         if not found.has_socket and not found.package:
-            if reasons := list(facts.obstacles(found)):
+            if reasons := list(facts.find_obstacles(found)):
                 raise InvalidArgument(f"cannot add {host.name}, and nothing was changed: {'; '.join(reasons)}")
             package = packages.describe(file, host.name, found.architecture)
             yield f"install {package}, and HAProxy, busybox-static, rsync, bubblewrap, restic and wg", self._install
@@ -289,11 +295,11 @@ class _Addition:
     def _start(self) -> None:
         """The host may have kept the data of an earlier swarm."""
         self._host.run("systemctl enable --now shoald.socket shoald.service", what="start shoald")
-        self._node_id = self._membership()
+        self._node_id = self._fetch_node_id()
 
     def _open(self) -> None:
         peers, port = map(address_of, self._others), swarm.data_port(self._client)
-        script = firewall.script(self.facts.firewall, peers, port, wireguard_port=self._tunnel_port)
+        script = firewall.build_script(self.facts.firewall, peers, port, wireguard_port=self._tunnel_port)
         self._host.run(script, self._address, what="change the firewall")
 
     def _enter(self) -> None:
@@ -321,7 +327,7 @@ class _Addition:
                 if self.role == "manager":
                     hint += f". If the managers cannot reach {self._address}, pass --advertise-addr"
                 raise Unavailable(f"{self._host.name} failed to join: {error.message}. {hint}") from None
-        self._node_id = _info(self._host.daemon).node_id
+        self._node_id = _fetch_swarm_info(self._host.daemon).node_id
         if self._offer is not None:
             self._offer.keep_build(Manager(self._node_id, self._host.name))
 
@@ -329,7 +335,7 @@ class _Addition:
         promotion.promote(self._manager, self._node_id, self._host, self._given.timeout)
 
     def _record(self) -> None:
-        def missing() -> list[str]:
+        def list_missing() -> list[str]:
             node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
             if node.spec["Role"] != self.role:
                 swarm.update(self._manager, self._node_id, Role=self.role)
@@ -339,7 +345,7 @@ class _Addition:
         if self._joined_paused:  # for the next command, if this one is interrupted
             labels[RESTORE] = "active"
         swarm.update(self._manager, self._node_id, labels)
-        swarm.wait(missing, self._given.timeout)
+        swarm.wait(list_missing, self._given.timeout)
         node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
         # An earlier run may have ended between the join and this label. But so may a user have paused the node.
         if node.spec["Availability"] == "pause" and RESTORE not in labels_of(node):
@@ -359,7 +365,7 @@ class _Addition:
         elif _wireguard_of(self._manager) is None:
             output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
         else:
-            wireguard.switch(self._manager, self._change)
+            wireguard.apply_change(self._manager, self._change)
 
     def _without_tunnel(self, reason: str) -> ShoalError:
         """Undoes this command's join, unless the cause may be a node that had failed before."""
@@ -381,12 +387,12 @@ class _Addition:
     def _try_web_ports(self) -> None:
         """No fault: a node behind a load balancer or a jump host cannot be reached from here."""
         for port in firewall.WEB_PORTS:
-            output.say(f"  port {port} of {self._host.hostname}: {_port_state(self._host.hostname, port)}")
+            output.print_line(f"  port {port} of {self._host.hostname}: {_port_state(self._host.hostname, port)}")
 
-    def _doctor(self) -> None:
-        done = self._host.attempt(_DOCTOR)
+    def _run_doctor(self) -> None:
+        done = self._host.attempt_script(_DOCTOR)
         for line in (done.stdout or done.stderr).decode(errors="replace").splitlines():
             if not line.startswith("ok "):
-                output.say(f"  {line}")
+                output.print_line(f"  {line}")
         if done.returncode:
             raise Conflict(f"{self.facts.hostname} is in the swarm, but shoal doctor has found a fault")

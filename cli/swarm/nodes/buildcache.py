@@ -32,7 +32,7 @@ def managers_among(nodes: Iterable[NodeView]) -> list[Manager]:
     return [Manager(node.id, labels_of(node).get(SSH, "")) for node in nodes if is_manager(node)]
 
 
-def key(builder: Manager, platform: str, source: bytes) -> str:
+def compute_key(builder: Manager, platform: str, source: bytes) -> str:
     """`source`: a tar file. Its content counts, because its version does not tell uncommitted changes apart."""
     digest = hashlib.sha256(repr((*builder, platform)).encode())
     with tarfile.open(fileobj=io.BytesIO(source)) as tar:
@@ -46,9 +46,9 @@ def key(builder: Manager, platform: str, source: bytes) -> str:
 def load(key: str) -> bytes | None:
     """None also for a damaged file."""
     with suppress(OSError):
-        for path in _directory().glob(f"{key}-*.deb"):
+        for path in _cache_directory().glob(f"{key}-*.deb"):
             package = path.read_bytes()
-            if path == _path(key, package):
+            if path == _package_path(key, package):
                 return package
     return None
 
@@ -56,17 +56,17 @@ def load(key: str) -> bytes | None:
 def store(key: str, package: bytes) -> None:
     """A failure only costs another build."""
     try:
-        _directory().mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_durably(_path(key, package), package)
-        for path in sorted(_directory().glob("*-*.deb"), key=os.path.getmtime)[:-KEPT_MAX]:
+        _cache_directory().mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(_package_path(key, package), package)
+        for path in sorted(_cache_directory().glob("*-*.deb"), key=os.path.getmtime)[:-KEPT_MAX]:
             path.unlink()
     except OSError as error:
-        output.warn(f"cannot keep the package in {_directory()} for further hosts: {error.strerror}")
+        output.warn(f"cannot keep the package in {_cache_directory()} for further hosts: {error.strerror}")
 
 
-def _directory() -> Path:
+def _cache_directory() -> Path:
     return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "shoal", "packages")
 
 
-def _path(key: str, package: bytes) -> Path:
-    return _directory() / f"{key}-{hashlib.sha256(package).hexdigest()[:32]}.deb"
+def _package_path(key: str, package: bytes) -> Path:
+    return _cache_directory() / f"{key}-{hashlib.sha256(package).hexdigest()[:32]}.deb"

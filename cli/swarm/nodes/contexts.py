@@ -30,10 +30,10 @@ def check(name: str, url: str) -> None:
 def use(name: str, url: str) -> None:
     """Creates it if necessary, and checks it with a new login, which has the user's new groups."""
     if not _host_of(name):
-        _docker("create", "--docker", f"host={url}", "--description", "Shoal swarm", "--", name)
+        _run_docker_context("create", "--docker", f"host={url}", "--description", "Shoal swarm", "--", name)
     with Client(resolve(context=name)) as client:
         client.get("/swarm", SwarmView)
-    _docker("use", "--", name)
+    _run_docker_context("use", "--", name)
     for variable in ("DOCKER_HOST", "DOCKER_CONTEXT"):
         if os.environ.get(variable):
             output.warn(f"{variable} is set, and overrides the context {name}")
@@ -46,7 +46,7 @@ def _host_of(name: str) -> str:
         return ""
 
 
-def _docker(*words: str) -> None:
+def _run_docker_context(*words: str) -> None:
     try:
         run_program(["docker", "context", *words], timeout_s=DOCKER_S)
     except ProgramError as error:

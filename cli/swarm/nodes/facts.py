@@ -83,14 +83,14 @@ def parse(output: str) -> Facts:
     return msgspec.convert({key: value for key, _, value in pairs if value}, Facts, strict=False)
 
 
-def obstacles(facts: Facts) -> Iterator[str]:
+def find_obstacles(facts: Facts) -> Iterator[str]:
     """Why the package cannot be installed."""
     if not facts.has_apt:
         yield f"{facts.system or 'its system'} has no apt. Install Shoal by hand, and repeat this command"
         return
-    if facts.release and _numbers(facts.release) < OLDEST.get(facts.system, ()):
+    if facts.release and _parse_version(facts.release) < OLDEST.get(facts.system, ()):
         yield f"{facts.system} {facts.release} is too old: Shoal needs Debian 12, Ubuntu 24.04, or later"
-    if _numbers(facts.kernel) < OLDEST_KERNEL:
+    if _parse_version(facts.kernel) < OLDEST_KERNEL:
         yield f"the kernel {facts.kernel} is too old: Shoal needs 5.15 or later"
     if facts.architecture not in ARCHITECTURES:
         yield f"the architecture is {facts.architecture}, but Shoal needs amd64 or arm64"
@@ -118,5 +118,5 @@ def lacks_address(facts: Facts, address: str) -> bool:
         return False
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(r"[0-9]+", version)[:2])

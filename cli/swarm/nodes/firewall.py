@@ -22,7 +22,9 @@ zone=$(firewall-cmd --get-zone-of-interface="$link" 2>/dev/null) || zone=$(firew
 """
 
 
-def script(kind: str, peers: Iterable[str], data_port: int, *, remove: bool = False, wireguard_port: int = 0) -> str:
+def build_script(
+    kind: str, peers: Iterable[str], data_port: int, *, remove: bool = False, wireguard_port: int = 0
+) -> str:
     """Its argument is the host's own address. Raises ValueError for an invalid address.
 
     Args:

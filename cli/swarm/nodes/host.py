@@ -47,7 +47,7 @@ while data := daemon.recv(65536):
 """In place of `docker system dial-stdio`: a worker needs no docker CLI, and every node has Python."""
 
 
-def destination(text: str) -> str:
+def parse_destination(text: str) -> str:
     """`[USER@]HOST[:PORT]`. It may come from a node's label. Raises InvalidArgument."""
     text = text.removeprefix("ssh://")
     if not (found := _DESTINATION.fullmatch(text)) or int((found[3] or ":22")[1:]) not in range(1, 1 << 16):
@@ -70,7 +70,7 @@ class Host:
     """A context manager. Entering it logs in, and raises Unavailable or Forbidden."""
 
     def __init__(self, address: str) -> None:
-        self.name = destination(address)
+        self.name = parse_destination(address)
         self.url = f"ssh://{self.name}{SOCKET}"
         self.hostname = urlsplit(self.url).hostname or ""
         self.user = ""
@@ -119,12 +119,12 @@ class Host:
 
     def run(self, script: str, *arguments: str, what: str, stdin: bytes = b"") -> str:
         """The output of a shell script. `what` continues "failed to". Raises Unavailable or Upstream."""
-        done = self.attempt(script, *arguments, stdin=stdin)
+        done = self.attempt_script(script, *arguments, stdin=stdin)
         if done.returncode:
             raise Upstream(f"failed to {what} on {self.name}: {_last_lines(done)}")
         return done.stdout.decode(errors="replace")
 
-    def attempt(self, script: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    def attempt_script(self, script: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         """Raises Unavailable if ssh fails."""
         return self._call(["sh", "-c", _PRELUDE + script, "sh", *arguments], stdin)
 

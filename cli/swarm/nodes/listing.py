@@ -20,7 +20,7 @@ def list_nodes(given: argparse.Namespace) -> str:
     cells = [
         (
             node.shown_name,
-            _role(node),
+            _describe_role(node),
             node.status.state,
             str(node.spec["Availability"]),
             node.status.addr or "",
@@ -29,10 +29,10 @@ def list_nodes(given: argparse.Namespace) -> str:
         )
         for node in found
     ]
-    return output.table([("NODE", "ROLE", "STATE", "AVAILABILITY", "ADDRESS", "VERSION", "TASKS"), *cells])
+    return output.format_table([("NODE", "ROLE", "STATE", "AVAILABILITY", "ADDRESS", "VERSION", "TASKS"), *cells])
 
 
-def _role(node: NodeView) -> str:
+def _describe_role(node: NodeView) -> str:
     status = node.manager_status
     if not status:
         return "worker"

@@ -203,23 +203,23 @@ class Offer:
         if self._file is not None:
             self._upload(self._file.path.read_bytes())
         elif not self._in_apt:
-            self._provide(managers, builder)
+            self._provide_package(managers, builder)
         options = ["--reinstall"] if self.has_changes else []
         self._host.run(_INSTALL, *options, "shoal" if self._in_apt else _FILE, what=f"install Shoal (see {LOG})")
 
     def keep_build(self, builder: Manager) -> None:
         if builder.node_id and self._built is not None:
-            buildcache.store(buildcache.key(builder, self._platform, self._source), self._built)
+            buildcache.store(buildcache.compute_key(builder, self._platform, self._source), self._built)
 
-    def _provide(self, managers: Sequence[Manager], builder: Manager | None) -> None:
+    def _provide_package(self, managers: Sequence[Manager], builder: Manager | None) -> None:
         """Put a package of the client's own source on the host."""
-        from daemon.source import archive, is_complete
+        from daemon.source import build_archive, is_complete
 
         if not is_complete():
             raise InvalidArgument("this installation of shoal lacks parts of its source: pass --package FILE")
-        self._source, self._platform = archive(), self._host.run(_PLATFORM, what="check the host")
+        self._source, self._platform = build_archive(), self._host.run(_PLATFORM, what="check the host")
         for manager in managers:
-            if package := buildcache.load(buildcache.key(manager, self._platform, self._source)):
+            if package := buildcache.load(buildcache.compute_key(manager, self._platform, self._source)):
                 output.note(f"  copying the package that {manager.ssh} has built")
                 self._upload(package)
                 return
@@ -257,7 +257,7 @@ class Offer:
 
 
 def _download(host: Host) -> bytes | None:
-    done = host.attempt(f"cat {_FILE}")
+    done = host.attempt_script(f"cat {_FILE}")
     return done.stdout if done.returncode == 0 else None
 
 

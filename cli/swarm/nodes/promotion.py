@@ -29,13 +29,13 @@ def is_complete(node: NodeView) -> bool:
 def promote(client: Client, node_id: str, host: Host, timeout_s: int) -> None:
     """Returns once the node has the swarm's state. Raises Conflict after making it a worker again."""
 
-    def missing() -> list[str]:
+    def list_missing() -> list[str]:
         return [] if host.daemon.get("/info", SystemInfo).swarm.cluster else ["the swarm's state to reach the node"]
 
     address = host.daemon.get("/info", SystemInfo).swarm.node_addr
     swarm.update(client, node_id, Role="manager")
     try:
-        swarm.wait(missing, min(timeout_s, STATE_S))
+        swarm.wait(list_missing, min(timeout_s, STATE_S))
     except Conflict as error:
         node = client.get(f"/nodes/{node_id}", NodeView)
         if is_complete(node):  # only this client has lost its connection to the host

@@ -47,7 +47,8 @@ def check(nodes: Sequence[NodeView], leaving: Sequence[NodeView], *, removes: bo
             source, target = others[paths[0][0]], others[paths[0][1]]
             raise Conflict(
                 f"the swarm would lose its quorum without {name_of(node)}: {name_of(source)} cannot reach "
-                f"{name_of(target)} at {_address(target)}. Allow that TCP port between all managers, in the firewalls "
+                f"{name_of(target)} at {_address_of(target)}. Allow that TCP port between all "
+                "managers, in the firewalls "
                 "of the hosts and of your provider"
             )
 
@@ -70,7 +71,7 @@ def _blocked_paths(managers: Sequence[NodeView]) -> list[Path]:
         if SSH not in labels_of(source):
             output.warn(f"{untried}: it has no label {SSH}")
             continue
-        targets = {_address(target): target.id for target in managers if target.id != source.id}
+        targets = {_address_of(target): target.id for target in managers if target.id != source.id}
         try:
             with Host(labels_of(source)[SSH]) as host:
                 failed = host.run('exec python3 -I -c "$@"', PROGRAM, *targets, what="try the other managers")
@@ -81,6 +82,6 @@ def _blocked_paths(managers: Sequence[NodeView]) -> list[Path]:
     return blocked
 
 
-def _address(manager: NodeView) -> str:
+def _address_of(manager: NodeView) -> str:
     assert isinstance(manager.manager_status, ManagerStatusView)
     return manager.manager_status.addr

@@ -15,7 +15,11 @@ def check_no_skip(nodes: Iterable[NodeView], node_id: str, version: str) -> None
     """Raises Conflict. The release that the node itself has does not count, because stored data always opens."""
     oldest = _oldest_peer(version)
     others = (node for node in nodes if node.id != node_id and node.status.state == "ready")
-    too_old = [node for node in others if () < _series(node.description.engine.engine_version) < _series(oldest)]
+    too_old = [
+        node
+        for node in others
+        if () < _parse_release_series(node.description.engine.engine_version) < _parse_release_series(oldest)
+    ]
     if too_old:
         names = ", ".join(sorted(map(name_of, too_old)))
         raise Conflict(
@@ -27,14 +31,14 @@ def check_no_skip(nodes: Iterable[NodeView], node_id: str, version: str) -> None
 def check_plan(nodes: Iterable[NodeView], order: Iterable[NodeView], version: str) -> None:
     """Raises Conflict. The first node that changes its release decides: if it may, no old node is left."""
     for node in order:
-        if _series(node.description.engine.engine_version) != _series(version):
+        if _parse_release_series(node.description.engine.engine_version) != _parse_release_series(version):
             check_no_skip(nodes, node.id, version)
             return
 
 
 def _oldest_peer(version: str) -> str:
     """Returns the oldest release that can share a swarm with `version`, or "" if every release can."""
-    series = _series(version)
+    series = _parse_release_series(version)
     if series < (0, 5):  # these releases work with all earlier ones
         return ""
     major, minor = series
@@ -42,7 +46,7 @@ def _oldest_peer(version: str) -> str:
     return f"{major}.{minor - 1}.0" if minor else OLDEST_RELEASE
 
 
-def _series(version: str) -> tuple[int, ...]:
+def _parse_release_series(version: str) -> tuple[int, ...]:
     """(0, 3) for 0.3.1+9fca8cd5; empty if the text is no version."""
     match = re.match(r"(\d+)\.(\d+)", version)
     return tuple(map(int, match.groups())) if match else ()

@@ -14,7 +14,7 @@ from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
 from cli.swarm.common.connection import connect
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
@@ -23,7 +23,7 @@ from cli.swarm.nodes.state import State, address_of, is_healthy, is_manager, lab
 def remove(given: argparse.Namespace) -> str:
     with contextlib.ExitStack() as stack:
         client = stack.enter_context(connect(given, changes=True))
-        state = retried(lambda: swarm.read(client))
+        state = call_with_retries(lambda: swarm.read(client))
         node = state.node(given.node)
         name, is_up = name_of(node), node.status.state == "ready"
         _check(state, node, client.get("/info", SystemInfo).swarm.node_id, force=given.force)
@@ -67,7 +67,7 @@ def _take_out(client: Client, node: NodeView, host: Host | None, guarded: list[N
 
 def demote(client: Client, node_id: str, host: Host | None, timeout_s: int) -> None:
     swarm.update(client, node_id, Role="worker")
-    swarm.wait(lambda: _not_demoted(client, node_id, host), timeout_s)
+    swarm.wait(lambda: _pending_demotion_steps(client, node_id, host), timeout_s)
 
 
 def _leave(host: Host) -> list[str]:
@@ -120,7 +120,7 @@ def _drain(client: Client, before: State, node: NodeView, given: argparse.Namesp
     output.note(f"{name_of(node)}: draining")
     swarm.update(client, node.id, Availability="drain")
     try:
-        swarm.wait(lambda: _not_drained(swarm.read(client), before, node, force=given.force), given.timeout)
+        swarm.wait(lambda: _pending_drain_steps(swarm.read(client), before, node, force=given.force), given.timeout)
     except Conflict as error:
         swarm.update(client, node.id, Availability=(availability := node.spec["Availability"]))
         advice = "" if given.force else " --force does not wait for services."
@@ -177,15 +177,15 @@ def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str
     yield f"remove {name} from the swarm"
 
 
-def _not_drained(now: State, before: State, node: NodeView, *, force: bool) -> Iterator[str]:
+def _pending_drain_steps(now: State, before: State, node: NodeView, *, force: bool) -> Iterator[str]:
     if count := sum(task.node_id == node.id for task in now.tasks):
         yield f"{count} tasks to leave"
     yield from (f"the volumes of {service} to move" for service in now.data_on(node, "move"))
     if not force:
         # A member gets another node only after the removal.
-        yield from now.regressions(before, before.find_replaceable_members(node))
+        yield from now.find_regressions(before, before.find_replaceable_members(node))
 
 
-def _not_demoted(client: Client, node_id: str, host: Host | None) -> list[str]:
+def _pending_demotion_steps(client: Client, node_id: str, host: Host | None) -> list[str]:
     on_host = host is not None and host.daemon.get("/info", SystemInfo).swarm.control_available
     return ["the demotion"] if on_host or is_manager(client.get(f"/nodes/{node_id}", NodeView)) else []

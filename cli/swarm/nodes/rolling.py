@@ -15,7 +15,7 @@ from api.types.system import SystemInfo
 from cli import output
 from cli.rebootcheck import NEEDS_REBOOT
 from cli.swarm.common.connection import connect
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import facts, packages, quorum, swarm
 from cli.swarm.nodes.buildcache import Manager, managers_among
 from cli.swarm.nodes.host import SOCKET, Host
@@ -30,7 +30,7 @@ def upgrade(given: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
         if given.dry_run:  # a real run checks each host's offer, which may come from its apt sources
             planned = given.package.version if given.package else packages.own_version()
-            check_plan(state.nodes, state.in_order(given.nodes), planned)
+            check_plan(state.nodes, state.order_workers_first(given.nodes), planned)
         version = node.description.engine.engine_version
         package = packages.describe(given.package, name_of(node), node.description.platform.architecture)
         return f"upgrade {name_of(node)} from {version} to {package}"
@@ -48,7 +48,7 @@ def reboot(given: argparse.Namespace) -> str:
         # A drain starts replicated tasks elsewhere, unless they have volumes here.
         stopped = [
             service.name
-            for service in state.only_on(node)
+            for service in state.services_only_on(node)
             if not drain or service.volumes or service.mode != "replicated"
         ]
         if stopped:
@@ -70,8 +70,8 @@ def _roll(
     given: argparse.Namespace, plan: Callable[[State, NodeView], str], act: Callable[[_Turn], bool], done: str
 ) -> str:
     with connect(given, changes=True) as client:
-        state = retried(lambda: swarm.read(client))
-        nodes = state.in_order(given.nodes)
+        state = call_with_retries(lambda: swarm.read(client))
+        nodes = state.order_workers_first(given.nodes)
         for node in nodes:
             ssh_of(node)
             state.check_quorum(node)
@@ -85,8 +85,8 @@ def _roll(
             return "dry run: nothing was changed"
         left, count = [member.id for member in nodes], 0
         while left:
-            state = retried(lambda: swarm.read(client))  # the leader may have changed
-            node = state.in_order(left)[0]
+            state = call_with_retries(lambda: swarm.read(client))  # the leader may have changed
+            node = state.order_workers_first(left)[0]
             left.remove(node.id)
             try:
                 state.check_quorum(node)
@@ -109,42 +109,46 @@ class _Turn:
         self._unlock_key = ""
         if is_manager(node):
             self._unlock_key = client.get("/swarm/unlockkey", dict[str, str]).get("UnlockKey", "")
-        if self._info().swarm.node_id != node.id:
+        if self._fetch_info().swarm.node_id != node.id:
             raise Conflict(f"{host.name} is not this node. Correct its address: shoal node add USER@HOST")
 
     def upgrade(self, asked: set[Manager]) -> bool:
-        if not (installed := self._package()):
+        if not (installed := self._read_installed_package()):
             raise InvalidArgument(
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
             )
         offer = packages.Offer(self._host, self._given.package)
         version = offer.version
-        if version == installed and not offer.has_changes and is_build_of(version, self._info().shoal_version):
-            output.say(f"{self._name}: already has {version}")
+        if version == installed and not offer.has_changes and is_build_of(version, self._fetch_info().shoal_version):
+            output.print_line(f"{self._name}: already has {version}")
             return False
-        if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
+        if self._host.attempt_script('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
             raise InvalidArgument(
                 f"{version} is older than its {installed}. See docs/guides/upgrading.md for downgrades"
             )
         check_no_skip(self._before.nodes, self._node.id, version)
         output.note(f"{self._name}: installing {version}")
-        offer.install(managers_among(self._before.nodes), builder=self._builder(asked))
+        offer.install(managers_among(self._before.nodes), builder=self._choose_builder(asked))
         if version == installed and not offer.has_changes:
             self._host.run("systemctl restart shoald.service", what="restart shoald")
         self._await_health()
-        running = self._info().shoal_version
-        if self._package() != version or not is_build_of(version, running):
+        running = self._fetch_info().shoal_version
+        if self._read_installed_package() != version or not is_build_of(version, running):
             raise Conflict(f"it does not run {version} after the installation")
-        output.say(f"{self._name}: runs {running}")
+        output.print_line(f"{self._name}: runs {running}")
         return True
 
-    def _builder(self, asked: set[Manager]) -> Manager | None:
+    def _choose_builder(self, asked: set[Manager]) -> Manager | None:
         """Workers are upgraded first, but get the build of a manager that this command will upgrade too. Each manager
         is asked once, so that a build that fails there is not repeated for every worker."""
         if is_manager(self._node):
             return Manager(self._node.id, self._host.name)
         platform = self._node.description.platform
-        alike = [node for node in self._before.in_order(self._given.nodes) if node.description.platform == platform]
+        alike = [
+            node
+            for node in self._before.order_workers_first(self._given.nodes)
+            if node.description.platform == platform
+        ]
         for manager in managers_among(alike):
             if manager not in asked:
                 asked.add(manager)
@@ -153,7 +157,7 @@ class _Turn:
 
     def reboot(self) -> bool:
         interrupted = labels_of(self._node).get(RESTORE)
-        required = not self._given.if_required or self._host.attempt(NEEDS_REBOOT).returncode == 0
+        required = not self._given.if_required or self._host.attempt_script(NEEDS_REBOOT).returncode == 0
         availability = interrupted or self._node.spec["Availability"]
         if required:
             self._await_majority()
@@ -169,7 +173,7 @@ class _Turn:
         if required or interrupted:
             swarm.update(self._client, self._node.id, {RESTORE: ""}, Availability=availability)
             self._await_health()
-        output.say(f"{self._name}: {'is back' if required else 'needs no reboot'}")
+        output.print_line(f"{self._name}: {'is back' if required else 'needs no reboot'}")
         return required
 
     def _await_majority(self) -> None:
@@ -187,14 +191,18 @@ class _Turn:
             return
         output.note(f"{self._name}: draining")
         swarm.update(self._client, self._node.id, {RESTORE: availability}, Availability="drain")
-        swarm.wait(lambda: [f"{len(left)} tasks to leave"] if (left := self._tasks()) else [], self._given.timeout)
+        swarm.wait(
+            lambda: [f"{len(left)} tasks to leave"] if (left := self._fetch_task_ids()) else [], self._given.timeout
+        )
 
     def _missing_reboot(self) -> list[str]:
-        return [] if self._host.attempt(f"test ! -e {_MARKER}").returncode == 0 else [f"{self._name} to shut down"]
+        return (
+            [] if self._host.attempt_script(f"test ! -e {_MARKER}").returncode == 0 else [f"{self._name} to shut down"]
+        )
 
     def _await_node(self) -> None:
-        def missing() -> Iterator[str]:
-            info = self._info().swarm
+        def list_missing() -> Iterator[str]:
+            info = self._fetch_info().swarm
             if info.local_node_state == "locked" and self._unlock_key:
                 self._host.daemon.request("POST", "/swarm/unlock", {"UnlockKey": self._unlock_key})
             if info.local_node_state != "active" or info.control_available != is_manager(self._node):
@@ -202,32 +210,32 @@ class _Turn:
             elif is_manager(self._node):
                 self._host.daemon.get("/nodes", list[NodeView])  # fails until it has caught up with a leader
 
-        swarm.wait(missing, self._given.timeout)
+        swarm.wait(list_missing, self._given.timeout)
 
     def _await_health(self) -> None:
         """The managers' view can be older than the restart, so the node's own containers have to confirm it."""
 
-        def missing() -> Iterator[str]:
-            yield from swarm.read(self._client).regressions(self._before)
+        def list_missing() -> Iterator[str]:
+            yield from swarm.read(self._client).find_regressions(self._before)
             listed = self._host.daemon.get("/containers/json", list[dict[str, Any]], local=True)
             ready = {
                 container["Labels"].get(TASK_ID_LABEL)
                 for container in listed
                 if "health: starting" not in container["Status"]
             }
-            if absent := self._tasks() - ready:
+            if absent := self._fetch_task_ids() - ready:
                 yield f"{len(absent)} tasks of {self._name}"
 
         self._await_node()
-        swarm.wait(missing, self._given.timeout)
+        swarm.wait(list_missing, self._given.timeout)
 
-    def _tasks(self) -> set[str]:
+    def _fetch_task_ids(self) -> set[str]:
         return {task.id for task in swarm.read(self._client).tasks if task.node_id == self._node.id}
 
-    def _info(self) -> SystemInfo:
+    def _fetch_info(self) -> SystemInfo:
         return self._host.daemon.get("/info", SystemInfo)
 
-    def _package(self) -> str:
+    def _read_installed_package(self) -> str:
         return facts.parse(self._host.run(facts.SCRIPT, SOCKET, "", what="check the host")).package
 
 

@@ -12,7 +12,7 @@ from api.types.labels import SSH
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import ManagerStatusView, NodeView, TaskView
-from cli.parser import suggestion
+from cli.parser import suggest_similar
 
 FIREWALL: Final = "shoal.ssh.firewall"
 REPLICATED: Final = "replicated"
@@ -73,12 +73,12 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         if not found and len(name) >= SHORT_ID:  # a mistyped host name must not select a node
             found = [node for node in self.nodes if node.id.startswith(name)]
         if not found:
-            raise NotFound(f"node {name} not found{suggestion(name, map(name_of, self.nodes))}")
+            raise NotFound(f"node {name} not found{suggest_similar(name, map(name_of, self.nodes))}")
         if found[1:]:
             raise InvalidArgument(f"{len(found)} nodes are named {name}: use the ID that docker node ls shows")
         return found[0]
 
-    def in_order(self, names: Sequence[str]) -> list[NodeView]:
+    def order_workers_first(self, names: Sequence[str]) -> list[NodeView]:
         """These nodes, or all: the workers first, and the leader last."""
         chosen = {node.id: node for node in (map(self.node, names) if names else self.nodes)}
         return sorted(chosen.values(), key=lambda node: (is_leader(node), is_manager(node), name_of(node)))
@@ -123,18 +123,20 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
             if len(set(service.volumes.serving_nodes) - {node.id}) >= max(service.volumes.min_serving, 1)
         ]
 
-    def only_on(self, node: NodeView) -> list[ServiceReport]:
+    def services_only_on(self, node: NodeView) -> list[ServiceReport]:
         """The services that stop serving with the node."""
         return [
-            service for service in self._long_running() if {task.node_id for task in self._of(service)} == {node.id}
+            service
+            for service in self._long_running()
+            if {task.node_id for task in self._tasks_of(service)} == {node.id}
         ]
 
     def drain_warnings(self, node: NodeView) -> Iterator[str]:
         """For the services without volumes that have all their tasks on the node."""
-        for service in self.only_on(node):
+        for service in self.services_only_on(node):
             if service.mode != "replicated" or service.volumes is not None:
                 continue
-            if any((task.spec.get("Placement") or {}).get("Constraints") for task in self._of(service)):
+            if any((task.spec.get("Placement") or {}).get("Constraints") for task in self._tasks_of(service)):
                 yield f"{service.name} will be down unless another node meets its constraints"
             elif service.id not in self.start_first:
                 yield f"{service.name} will be down while it moves, because its update order is not start-first"
@@ -146,19 +148,23 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
             service.name
             for service in self._long_running()
             if service.name not in protected and service.mode == "replicated"
-            if any(task.node_id == node.id and any(map(_has_data, _mounts(task))) for task in self._of(service))
+            if any(
+                task.node_id == node.id and any(map(_has_data, _mounts_of(task))) for task in self._tasks_of(service)
+            )
         ]
 
     def needs_drain(self, node: NodeView) -> bool:
         """Before a reboot: whether a drain keeps a service serving, and neither moves a volume nor leaves one."""
         others = [other for other in self.nodes if other.id != node.id and other.spec["Availability"] == "active"]
         movable = [
-            service for service in self.only_on(node) if service.mode == "replicated" and service.volumes is None
+            service
+            for service in self.services_only_on(node)
+            if service.mode == "replicated" and service.volumes is None
         ]
         leaves_data = self.data_on(node, "move") or self.unprotected_data_on(node)
         return bool(movable) and any(map(is_healthy, others)) and not leaves_data
 
-    def regressions(self, before: State, ignored: Collection[str] = ()) -> Iterator[str]:
+    def find_regressions(self, before: State, ignored: Collection[str] = ()) -> Iterator[str]:
         """What was healthy before, and is not now. `ignored`: names of services."""
         healthy = {other.id for other in before.nodes if is_healthy(other)}
         yield from (f"node {name_of(other)}" for other in self.nodes if other.id in healthy and not is_healthy(other))
@@ -173,11 +179,11 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     def _long_running(self) -> list[ServiceReport]:
         return [service for service in self.services if service.schedule is None and "job" not in service.mode]
 
-    def _of(self, service: ServiceReport) -> list[TaskView]:
+    def _tasks_of(self, service: ServiceReport) -> list[TaskView]:
         return [task for task in self.tasks if task.service_id == service.id]
 
 
-def _mounts(task: TaskView) -> list[dict[str, Any]]:
+def _mounts_of(task: TaskView) -> list[dict[str, Any]]:
     return task.spec.get("ContainerSpec", {}).get("Mounts") or []
 
 

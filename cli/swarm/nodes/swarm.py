@@ -15,7 +15,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
 from cli import output, prompt
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import firewall
 from cli.swarm.nodes.host import Host
 from cli.swarm.nodes.state import FIREWALL, State, address_of, labels_of, name_of
@@ -77,7 +77,7 @@ def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
 def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
     """Prints the plan. False for a dry run. Raises Cancelled or InvalidArgument without consent."""
     for line in ("Plan:", *(f"  {step}" for step in plan)):
-        output.say(line)
+        output.print_line(line)
     if given.dry_run or given.yes:
         return not given.dry_run
     if not sys.stdin.isatty():
@@ -88,7 +88,7 @@ def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
 
 
 def data_port(client: Client | None) -> int:
-    return (client and retried(lambda: client.get("/swarm", SwarmView)).data_path_port) or pools.PORT
+    return (client and call_with_retries(lambda: client.get("/swarm", SwarmView)).data_path_port) or pools.PORT
 
 
 def with_firewalls(nodes: Iterable[NodeView]) -> list[NodeView]:
@@ -103,7 +103,7 @@ def change_firewalls(nodes: Iterable[NodeView], peer: str, port: int, *, remove:
         labels = labels_of(node)
         try:
             with Host(labels[SSH]) as host:
-                script = firewall.script(labels[FIREWALL], [peer], port, remove=remove)
+                script = firewall.build_script(labels[FIREWALL], [peer], port, remove=remove)
                 host.run(script, address_of(node), what="change the firewall")
         except Unavailable as error:
             if node.status.state == "ready" and not remove:

@@ -78,7 +78,7 @@ def find_fault(manager: Client, node_id: str, timeout_s: int) -> str:
     """Waits for the node's checks of the other nodes, and for the manager's check of it. Empty if they pass."""
     fault = ""
 
-    def missing() -> list[str]:
+    def list_missing() -> list[str]:
         nonlocal fault
         status = wireguard.status_of(manager)
         node = next((node for node in status.nodes if node.node_id == node_id), None)
@@ -88,18 +88,18 @@ def find_fault(manager: Client, node_id: str, timeout_s: int) -> str:
         if node is None or node.state != "ready":
             return ["WireGuard"]
         # The node's own checks also pass behind a firewall that accepts only responses.
-        responds = _responds(manager, node_id, node.address)
+        responds = _is_reachable(manager, node_id, node.address)
         if responds is None:
             return ["its response through WireGuard"]
         if not responds:
             fault = f"it does not respond to the manager: {firewall_hint(status.port)}"
         return []
 
-    swarm.wait(missing, timeout_s)
+    swarm.wait(list_missing, timeout_s)
     return fault
 
 
-def _responds(manager: Client, node_id: str, address: str) -> bool | None:
+def _is_reachable(manager: Client, node_id: str, address: str) -> bool | None:
     """None while the manager's check has no result. True if it makes none: of itself, without a link, or in an earlier
     release."""
     if manager.get("/info", SystemInfo).swarm.node_id == node_id:

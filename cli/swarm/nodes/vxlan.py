@@ -64,7 +64,9 @@ def check(host: Host, nodes: Sequence[NodeView], port: int) -> None:
     node = max(candidates, key=is_manager)
     try:
         with Host(labels_of(node)[SSH]) as other:
-            has_arrived, has_returned = _exchange(host, other, _data_path_address(other) or address_of(node), port)
+            has_arrived, has_returned = _exchange_probes(
+                host, other, _data_path_address(other) or address_of(node), port
+            )
     except ShoalError as error:
         output.warn(f"{untried}: {error.message}")
         return
@@ -87,7 +89,7 @@ def _data_path_address(host: Host) -> str:
     return found[1] if found else ""
 
 
-def _exchange(host: Host, other: Host, address: str, port: int) -> tuple[bool, bool]:
+def _exchange_probes(host: Host, other: Host, address: str, port: int) -> tuple[bool, bool]:
     """Whether `other`, which has `address`, has received a request, and whether `host` has received the response."""
     token = secrets.token_hex(8)
 

@@ -23,12 +23,12 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.apply.progress import reason
+from cli.swarm.deploy.apply.progress import describe_task_reason
 from cli.swarm.deploy.model import IMAGE_ID
-from cli.swarm.deploy.swarm import Deployed, deployed
+from cli.swarm.deploy.swarm import Deployed, to_deployed
 from cli.swarm.deploy.translate.lookups import local_image
 from cli.swarm.oneoff import leftovers, livedata
-from cli.swarm.oneoff.spec import Overrides, one_off
+from cli.swarm.oneoff.spec import Overrides, make_one_off_spec
 
 FAILED: Final = 125
 """The exit status if the command could not be run, as for `docker run`."""
@@ -73,7 +73,7 @@ def run_and_exit(run: Callable[[Client, argparse.Namespace], int], given: argpar
         with terminal.exiting_on_signals(), connect(given, changes=True) as client:
             status = run(client, given)
     except ShoalError as error:
-        output.error(error.message)
+        output.print_error(error.message)
         status = FAILED
     except BrokenPipeError:
         status = 128 + signal.SIGPIPE
@@ -84,37 +84,37 @@ def _run(client: Client, given: argparse.Namespace) -> int:
     if given.entrypoint == "" and not given.command:
         raise InvalidArgument("an empty --entrypoint needs a command")
     view = client.get(service_path(project.full_name(client, given.service)), ServiceView)
-    service = deployed(view)
+    service = to_deployed(view)
     container = service.spec.task_template.container_spec
     build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")
     named = local_image(client, container.image) if build else None
     protection = livedata.Protection()
     if not given.write:
-        protection = livedata.protection(client, service, given.command, given.entrypoint)
+        protection = livedata.plan_protection(client, service, given.command, given.entrypoint)
     output.warn(protection.warning)
     overrides = Overrides(
         read_only=list(protection.read_only),
         image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
         args=given.command,
         entrypoint=given.entrypoint,
-        env=[variable(assignment) for assignment in given.env],
+        env=[parse_variable(assignment) for assignment in given.env],
         user=given.user,
         workdir=given.workdir,
         tty=terminal.has_terminal() and not given.no_tty,
     )
-    spec = one_off(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
+    spec = make_one_off_spec(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
     headers = auth_header(container.image) if given.with_registry_auth else {}
     leftovers.remove_abandoned(client, time.time_ns())
     try:
         identifier = client.post("/services/create", ServiceCreated, spec, headers, localImage=bool(build)).id
-        task = _prepared(client, identifier)
+        task = _wait_until_prepared(client, identifier)
         _attach(client, task.id, tty=overrides.tty)
-        return _status(client, task.id)
+        return _wait_for_exit_status(client, task.id)
     finally:
         _remove(client, spec.name)
 
 
-def variable(text: str) -> str:
+def parse_variable(text: str) -> str:
     if "=" not in text and text not in os.environ:
         raise InvalidArgument(f"cannot pass on the variable {text}: it is not set. Use --env {text}=VALUE")
     return text if "=" in text else f"{text}={os.environ[text]}"
@@ -132,7 +132,7 @@ def _node_of(client: Client, service: Deployed) -> str:
     return next((task.node_id for task in reversed(running) if task.node_id and task.node_id in active), "")
 
 
-def _prepared(client: Client, service_id: str) -> TaskView:
+def _wait_until_prepared(client: Client, service_id: str) -> TaskView:
     """The task, once it has a container. That waits for our connection."""
     poll = Poll(UNSCHEDULABLE_S)
     while True:
@@ -140,7 +140,7 @@ def _prepared(client: Client, service_id: str) -> TaskView:
             status = task.status
             stuck = status.state == "pending" and status.err and poll.expired
             if stuck or status.state in _ENDED:
-                raise InvalidArgument(f"cannot start the task: {reason(task)}")
+                raise InvalidArgument(f"cannot start the task: {describe_task_reason(task)}")
             if status.container_status:
                 return task
         poll.pause(min(POLL_S + poll.elapsed_s / 20, 1))
@@ -158,7 +158,7 @@ def _attach(client: Client, task_id: str, *, tty: bool) -> None:
         terminal.pump(stream, terminal=tty, resize=resize)
 
 
-def _status(client: Client, task_id: str) -> int:
+def _wait_for_exit_status(client: Client, task_id: str) -> int:
     poll = Poll(STATUS_S, POLL_S)
     while not poll.expired:
         with contextlib.suppress(Unavailable):
@@ -168,7 +168,7 @@ def _status(client: Client, task_id: str) -> int:
             if status.state == "complete" or status.err == non_zero_exit(code):
                 return code
             if status.state in _ENDED:
-                output.error(f"the task did not finish: {reason(task)}")
+                output.print_error(f"the task did not finish: {describe_task_reason(task)}")
                 return code if code > 0 else FAILED
         poll.pause()
     raise Unavailable(f"lost the connection to task {task_id}. It is being stopped, and may not have finished")

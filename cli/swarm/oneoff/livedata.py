@@ -23,7 +23,7 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.model import written
+from cli.swarm.deploy.model import written_sources_by_path
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 _SERVERS: Final = frozenset(
@@ -56,10 +56,10 @@ class Protection(NamedTuple):
     warning: str = ""
 
 
-def protection(client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None) -> Protection:
+def plan_protection(client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None) -> Protection:
     spec = service.spec
     # Only a service that keeps running and writes data can get a second writer.
-    if not written(spec) or spec.mode.is_job or SCHEDULE in spec.labels:
+    if not written_sources_by_path(spec) or spec.mode.is_job or SCHEDULE in spec.labels:
         return Protection()
     active = [task for task in tasks_of(client, service.id) if task.status.state in ("starting", "running")]
     if not active:
@@ -75,10 +75,12 @@ def protection_beside(
 ) -> Protection:
     """For a service that runs with the arguments `own`. Scripts rely on commands that write, so only one that is sure
     to start a second database server loses that right."""
-    paths = sorted(written(spec))
+    paths = sorted(written_sources_by_path(spec))
     given = [entrypoint, *command] if entrypoint else list(command)
     # The command is the one that the service runs already.
-    repeats = (entrypoint is None and not command) or (bool(own) and _program(given) == _program(own))
+    repeats = (entrypoint is None and not command) or (
+        bool(own) and _strip_program_directory(given) == _strip_program_directory(own)
+    )
     runs_server = starts_server([*spec.task_template.container_spec.command, *own]) or starts_server(own)
     runs_server = runs_server or repository_of(spec.task_template) in _IMAGES
     is_database = runs_server or _has_labels_of_database(spec)
@@ -111,7 +113,7 @@ def starts_server(command: Sequence[str]) -> bool:
     """Whether the command starts a known database server, itself or through other programs."""
     if not command:
         return False
-    name, *arguments = _program(command)
+    name, *arguments = _strip_program_directory(command)
     if name in _SERVERS:
         return True
     if name in _CONTROLLERS:
@@ -145,6 +147,6 @@ def _commands_of(script: str) -> list[list[str]]:
     return commands
 
 
-def _program(command: Sequence[str]) -> list[str]:
+def _strip_program_directory(command: Sequence[str]) -> list[str]:
     """The command without the directory of its program."""
     return [posixpath.basename(command[0]), *command[1:]] if command else []

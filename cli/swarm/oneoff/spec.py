@@ -37,7 +37,7 @@ class Overrides(msgspec.Struct, frozen=True, kw_only=True):
     """The paths in the container whose mounts become read-only."""
 
 
-def one_off(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: str) -> ServiceSpec:
+def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, node_id: str) -> ServiceSpec:
     """It has no ports, aliases or labels by which requests would reach it, and is never restarted.
 
     `node_id`: where the service has its volumes and its image; empty for any node that fits.

@@ -20,10 +20,10 @@ from api.types.site import (
     SiteSource,
 )
 from cli import output
-from cli.progress import waiting
+from cli.progress import show_elapsed_time
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
-from cli.swarm.common.times import age
+from cli.swarm.common.retry import call_with_retries
+from cli.swarm.common.times import format_age
 from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site import protection
 from cli.swarm.site.files import content_of, create_key
@@ -32,35 +32,36 @@ POLL_S: Final = 0.3
 
 
 def report_of(client: Client) -> SiteReport:
-    return retried(lambda: client.get("/swarm/site", SiteReport))
+    return call_with_retries(lambda: client.get("/swarm/site", SiteReport))
 
 
 def warn_about(report: SiteReport) -> None:
-    output.warn(*(f"{what}. Hint: {hint}" for what, hint in protection.warnings(report)))
+    output.warn(*(f"{what}. Hint: {hint}" for what, hint in protection.find_warnings(report)))
 
 
-def status(client: Client, given: argparse.Namespace) -> str:
+def show_status(client: Client, given: argparse.Namespace) -> str:
     report, now = report_of(client), time.time_ns()
     if given.json:
         return output.as_json(report)
     warn_about(report)
     if not report.repository:
         return f"the site has no backup; {output.program} site set turns it on"
-    checked = f"{age(report.checked, now)} ago" if report.checked else "none"
+    checked = f"{format_age(report.checked, now)} ago" if report.checked else "none"
     rows = [
         ("Repository:", report.repository),
-        ("Last backup:", f"{report.snapshot}, {age(report.time, now)} old" if report.time else "none"),
+        ("Last backup:", f"{report.snapshot}, {format_age(report.time, now)} old" if report.time else "none"),
         ("Last check:", f"{checked}; the checks read the whole repository in {CHECK_WEEKS} weeks"),
     ]
     if report.unchecked:
         names = ", ".join(report.unchecked)
         rows.append(("Not checked:", f"the own repositories of {names}; add the label shoal.backup.check=@weekly"))
-    if failure := _failure(report):
+    if failure := _describe_failure(report):
         rows.append(("Problem:", failure))
     if not report.missing_data:
-        return output.table(rows)
+        return output.format_table(rows)
     missing = [(row.name, ", ".join(row.services), ", ".join(row.paths), row.state) for row in report.missing_data]
-    return f"{output.table(rows)}\n\n{output.table([('NOT RESTORED', 'SERVICE', 'PATH', 'REASON'), *missing])}"
+    missing_table = output.format_table([("NOT RESTORED", "SERVICE", "PATH", "REASON"), *missing])
+    return f"{output.format_table(rows)}\n\n{missing_table}"
 
 
 def configure(client: Client, given: argparse.Namespace) -> str:
@@ -78,7 +79,7 @@ def configure(client: Client, given: argparse.Namespace) -> str:
             output.note(f"a new key is in {given.key_file}")
         body.key = content_of(given.key_file, "--key-file")
         _confirm_key(given)
-    with waiting("opening the repository"), client.timeout(None):
+    with show_elapsed_time("opening the repository"), client.timeout(None):
         client.request("POST", "/swarm/site", body)
     return _await_backup(client, given.timeout)
 
@@ -110,10 +111,10 @@ def back_up(client: Client, given: argparse.Namespace) -> str:
 def _await_backup(client: Client, timeout_s: float) -> str:
     """The managers end a run whose node has gone, and a new leader repeats an unfinished one."""
     poll, lock = Poll(timeout_s, POLL_S), ""
-    with waiting("backing up the site"):
+    with show_elapsed_time("backing up the site"):
         while (report := report_of(client)).pending:
             if report.waiting not in ("", lock):
-                output.note(output.printable(f"the backup waits: {report.waiting}"))
+                output.note(output.make_printable(f"the backup waits: {report.waiting}"))
             lock = report.waiting
             if poll.expired:
                 reason = f"It waits: {lock}" if lock else f"It may wait for backups in {output.program} volume ls"
@@ -124,13 +125,13 @@ def _await_backup(client: Client, timeout_s: float) -> str:
             poll.pause()
     if not report.repository:
         raise Cancelled("the backup was turned off meanwhile")
-    if failure := _failure(report):
+    if failure := _describe_failure(report):
         raise Upstream(failure)
     warn_about(report)
-    return output.printable(f"made snapshot {report.snapshot} of the site in {report.repository}")
+    return output.make_printable(f"made snapshot {report.snapshot} of the site in {report.repository}")
 
 
-def _failure(report: SiteReport) -> str:
+def _describe_failure(report: SiteReport) -> str:
     if report.replaced_by:
         return f"swarm {report.replaced_by} has taken the site over, so this one makes no backups"
     if report.error:
@@ -142,7 +143,7 @@ def _failure(report: SiteReport) -> str:
     return ""
 
 
-def snapshots(client: Client, given: argparse.Namespace) -> str:
+def list_snapshots(client: Client, given: argparse.Namespace) -> str:
     source = SiteSource(
         repository=given.repository,
         credentials=content_of(given.credentials, "--credentials"),
@@ -155,25 +156,25 @@ def snapshots(client: Client, given: argparse.Namespace) -> str:
     rows = [("SNAPSHOT", "TIME", "SWARM", "TERM", "RESTORED FROM", "SERVICES")]
     for snapshot in found:
         services = "" if snapshot.services is None else str(snapshot.services)
-        moment = output.moment(snapshot.time)
+        moment = output.format_time(snapshot.time)
         rows.append((snapshot.id, moment, snapshot.swarm, str(snapshot.term), snapshot.restored_from, services))
-    return output.table(rows)
+    return output.format_table(rows)
 
 
 def forget(client: Client, given: argparse.Namespace) -> str:
-    with waiting("reading the repository"), client.timeout(None):
+    with show_elapsed_time("reading the repository"), client.timeout(None):
         plan = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm, dry_run=True))
     step = (
         f"remove for good the snapshots of swarm {given.swarm}: {plan.states} of the state, {plan.volumes} of volumes"
     )
     kept = [f"keep snapshot {snapshot}, which has {', '.join(names)}" for snapshot, names in plan.kept.items()]
-    if not confirm(map(output.printable, [step, *kept]), given):
+    if not confirm(map(output.make_printable, [step, *kept]), given):
         return "dry run: nothing was changed"
-    with waiting("removing the snapshots"), client.timeout(None):
+    with show_elapsed_time("removing the snapshots"), client.timeout(None):
         removed = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm))
     if removed.kept:
         output.note(
             "the kept snapshots may be the only backups of their data. If you do not need it, run with the site's "
-            f"repository and credentials: restic forget --prune {output.printable(' '.join(removed.kept))}"
+            f"repository and credentials: restic forget --prune {output.make_printable(' '.join(removed.kept))}"
         )
     return f"removed {removed.states + removed.volumes} snapshots"

@@ -25,7 +25,7 @@ Run = Callable[[Client, argparse.Namespace], str]
 def _parser() -> Parser:
     parser = Parser("site", "Back up the whole site to one repository, and restore it on new hosts.", ["", "backup"])
     parser.add_target()
-    parser.set_defaults(run=backup.status, json=False)
+    parser.set_defaults(run=backup.show_status, json=False)
     commands = parser.add_subparsers(metavar="COMMAND")
 
     def command(name: str, run: Run, purpose: str, *examples: str) -> Parser:
@@ -35,7 +35,7 @@ def _parser() -> Parser:
         made.add_target(nested=True)
         return made
 
-    status = command("status", backup.status, "show the last backup, and the data that has none (default)", "")
+    status = command("status", backup.show_status, "show the last backup, and the data that has none (default)", "")
     setting = command(
         "set",
         backup.configure,
@@ -55,7 +55,7 @@ def _parser() -> Parser:
     for awaiting in (setting, backing_up):
         limit = f"how long to wait for the backup (default {BACKUP_TIMEOUT_S})"
         awaiting.add_argument("--timeout", type=int, default=BACKUP_TIMEOUT_S, metavar="SECONDS", help=limit)
-    listing = command("snapshots", backup.snapshots, "list the site backups in a repository", "", _SOURCE)
+    listing = command("snapshots", backup.list_snapshots, "list the site backups in a repository", "", _SOURCE)
     _add_source(listing, required=False)
     listing.add_argument("--key-file", type=Path, metavar="FILE", help="list only the backups that this key opens")
     forgetting = command("forget", backup.forget, "remove the snapshots of a swarm that is no longer the site", "SWARM")
@@ -104,6 +104,6 @@ def main(words: Sequence[str]) -> str:
     given = _parser().parse(words)
     if getattr(given, "timeout", TIMEOUT_S) <= 0:
         raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
-    with connect(given, changes=given.run not in (backup.status, backup.snapshots)) as client:
+    with connect(given, changes=given.run not in (backup.show_status, backup.list_snapshots)) as client:
         text: str = given.run(client, given)
     return text

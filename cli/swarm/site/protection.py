@@ -6,15 +6,15 @@ from collections.abc import Iterator
 
 from api.types.labels import DISPOSABLE
 from api.types.site import NO_BACKUP, SCHEDULED, MissingData, SiteReport
-from cli.swarm.common.times import age
+from cli.swarm.common.times import format_age
 
 
 def last_backup(report: SiteReport, now: int) -> str:
     """Empty if there is none."""
-    return f"the last backup of the site is {age(report.time, now)} old" if report.time else ""
+    return f"the last backup of the site is {format_age(report.time, now)} old" if report.time else ""
 
 
-def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
+def find_warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
     """Each with its hint. A failed or overdue backup, or a replacement, is among the managers' problems instead."""
     if report.rehearsal:
         yield (

@@ -13,10 +13,10 @@ from api.types.servicestatus import ServiceReport
 from api.types.site import DECLARED_DISPOSABLE, NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBody, SiteRestoreView
 from api.types.swarm_views import TaskView
 from cli import output
-from cli.progress import waiting
+from cli.progress import show_elapsed_time
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
-from cli.swarm.common.times import age
+from cli.swarm.common.retry import call_with_retries
+from cli.swarm.common.times import format_age
 from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site.backup import report_of
 from cli.swarm.site.files import content_of
@@ -45,33 +45,33 @@ def restore(client: Client, given: argparse.Namespace) -> str:
         credentials=content_of(given.credentials, "--credentials"),
         key=content_of(given.key_file, "--key-file"),
         snapshot=given.snapshot,
-        nodes=_nodes(given.node),
+        nodes=_parse_node_pairs(given.node),
         allow_empty_volumes=given.allow_empty_volumes,
         dry_run=True,
     )
-    with waiting("reading the repository"), client.timeout(None):
+    with show_elapsed_time("reading the repository"), client.timeout(None):
         plan = client.post("/swarm/site/restore", SiteRestoreView, body)
     if not confirm(list(_plan_lines(plan, given, time.time_ns())), given):
         return "dry run: nothing was changed"
     body.snapshot = plan.snapshot.id  # the one that the user has confirmed, even if there is a newer one by now
     body.dry_run = False
     try:
-        with waiting("restoring the state, the builds and the volumes"), client.timeout(None):
+        with show_elapsed_time("restoring the state, the builds and the volumes"), client.timeout(None):
             result = client.post("/swarm/site/restore", SiteRestoreView, body)
         for row in result.data:
             if row.snapshot and row.state == PRESENT:
-                output.say(f"restored {row.name} on {row.node}")
+                output.print_line(f"restored {row.name} on {row.node}")
         if given.take_over:
             with client.timeout(None):
                 client.request("POST", "/swarm/site/take-over")
         is_rehearsal = report_of(client).rehearsal
         names = [name for name in result.starting if not (is_rehearsal and name in result.suspended)]
-        with waiting("starting the services"):
+        with show_elapsed_time("starting the services"):
             failures = result.blocked | _await_services(client, names, given.timeout)
     except KeyboardInterrupt:
         output.warn("interrupted: run the same command again to finish the restore")
         raise
-    output.say(_REHEARSAL if is_rehearsal else _TAKEN_OVER)
+    output.print_line(_REHEARSAL if is_rehearsal else _TAKEN_OVER)
     if failures:
         lines = [f"{name}: {reason}" for name, reason in sorted(failures.items())]
         raise Conflict("\n  ".join(["these services do not run. Remove the causes, and repeat the command:", *lines]))
@@ -90,7 +90,7 @@ def take_over(client: Client, given: argparse.Namespace) -> str:
     return _TAKEN_OVER
 
 
-def _nodes(pairs: Sequence[str]) -> dict[str, str]:
+def _parse_node_pairs(pairs: Sequence[str]) -> dict[str, str]:
     nodes = {}
     for pair in pairs:
         old, _, new = pair.partition("=")
@@ -102,7 +102,7 @@ def _nodes(pairs: Sequence[str]) -> dict[str, str]:
 
 def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> Iterator[str]:
     snapshot = plan.snapshot
-    taken = f"{age(snapshot.time, now)} old ({output.moment(snapshot.time)})"
+    taken = f"{format_age(snapshot.time, now)} old ({output.format_time(snapshot.time)})"
     yield f"restore the state from snapshot {snapshot.id}, {taken}"
     yield f"services: {', '.join(plan.services) or 'none'}"
     yield f"builds from the same snapshot: {plan.builds}. Other images come from their registries"
@@ -126,7 +126,7 @@ def _data_line(row: DataPlan, now: int, *, allow_empty: bool) -> str:
     kind = "directory" if row.name.startswith("/") else "volume"
     name = f"{kind} {row.name} of {', '.join(row.services)}"
     if row.state == RESTORE:
-        return f"restore {name} on {row.node} from snapshot {row.snapshot}, {age(row.time, now)} old"
+        return f"restore {name} on {row.node} from snapshot {row.snapshot}, {format_age(row.time, now)} old"
     if row.state == PRESENT:
         return f"use {name} as it is on {row.node}"
     if row.state == DECLARED_DISPOSABLE or (row.state == NO_BACKUP and allow_empty):
@@ -139,7 +139,7 @@ def _await_services(client: Client, names: Sequence[str], timeout_s: float) -> d
     poll, steady_since = Poll(timeout_s, POLL_S), 0.0
     known: set[str] = set()
     while True:
-        reports = retried(lambda: client.get("/swarm/status", list[ServiceReport]))
+        reports = call_with_retries(lambda: client.get("/swarm/status", list[ServiceReport]))
         awaited = [report for report in reports if report.name in names]
         late = [report for report in awaited if report.running_tasks < report.desired_tasks or _keeps_failing(report)]
         # A database without a health check may start, and then exit because of the restored data.
@@ -148,12 +148,12 @@ def _await_services(client: Client, names: Sequence[str], timeout_s: float) -> d
             known, steady_since = running, poll.elapsed_s
         is_steady = poll.elapsed_s - steady_since >= STEADY_S
         if (is_steady and all(map(_keeps_failing, late))) or poll.expired:
-            return {report.name: _reason(report) for report in late}
+            return {report.name: _explain_service(report) for report in late}
         poll.pause()
 
 
 def _running_tasks(client: Client, service_ids: set[str]) -> set[str]:
-    tasks = retried(lambda: client.get("/tasks", list[TaskView], filters={"desired-state": ["running"]}))
+    tasks = call_with_retries(lambda: client.get("/tasks", list[TaskView], filters={"desired-state": ["running"]}))
     return {task.id for task in tasks if task.service_id in service_ids and task.status.state == "running"}
 
 
@@ -161,7 +161,7 @@ def _keeps_failing(report: ServiceReport) -> bool:
     return any(problem.key.startswith("crash-loop/") for problem in report.problems)
 
 
-def _reason(report: ServiceReport) -> str:
+def _explain_service(report: ServiceReport) -> str:
     reasons = [f"{problem.what}: {problem.why}" for problem in report.problems if problem.key.startswith("crash-loop/")]
     reasons += [task.reason for task in report.waiting]
     reason = reasons[0] if reasons else "its tasks have not started"

@@ -15,7 +15,7 @@ from cli.parser import SERVICE, STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.common.services import services_named
-from cli.swarm.common.times import age
+from cli.swarm.common.times import format_age
 
 ERROR_MAX = 100
 """Characters in the table; `--json` has all of them."""
@@ -39,7 +39,7 @@ class TaskRow(Api, kw_only=True):
     error: str
 
 
-def stacks(words: Sequence[str]) -> str:
+def list_stacks(words: Sequence[str]) -> str:
     parser = Parser("ls", "List the stacks, with their tasks and addresses.", ["", "--json"])
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per stack")
     parser.add_target()
@@ -67,10 +67,10 @@ def stacks(words: Sequence[str]) -> str:
         (row.name, str(row.services), f"{row.running_tasks}/{row.desired_tasks}", " ".join(row.urls))
         for row in rows.values()
     ]
-    return output.table([("STACK", "SERVICES", "TASKS", "URL"), *cells])
+    return output.format_table([("STACK", "SERVICES", "TASKS", "URL"), *cells])
 
 
-def tasks(words: Sequence[str]) -> str:
+def list_tasks(words: Sequence[str]) -> str:
     parser = Parser("ps", "List the tasks of a stack or service, on all nodes.", ["", "shop", "shop_web --all"])
     parser.add_argument(
         "name",
@@ -88,15 +88,17 @@ def tasks(words: Sequence[str]) -> str:
         services = client.get("/services", list[ServiceView]) if is_swarm else services_named(client, name)
         found = client.get("/tasks", list[TaskView], filters={} if is_swarm else {"service": [s.id for s in services]})
         nodes = client.get("/nodes", list[NodeView])
-    rows = task_rows(services, found if given.all else _present(found), nodes)
+    rows = task_rows(services, found if given.all else _select_current_tasks(found), nodes)
     if given.json:
         return output.as_json(rows)
     now = time.time_ns()
-    cells = [(row.name, row.node, row.state, f"{age(row.since, now)} ago", _shortened(row.error)) for row in rows]
-    return output.table([("TASK", "NODE", "STATE", "SINCE", "ERROR"), *cells])
+    cells = [
+        (row.name, row.node, row.state, f"{format_age(row.since, now)} ago", _shorten_error(row.error)) for row in rows
+    ]
+    return output.format_table([("TASK", "NODE", "STATE", "SINCE", "ERROR"), *cells])
 
 
-def _present(found: Sequence[TaskView]) -> list[TaskView]:
+def _select_current_tasks(found: Sequence[TaskView]) -> list[TaskView]:
     """Those that run or should run. A replica that has neither shows its last task, which says why."""
     by_replica: dict[tuple[object, object], list[TaskView]] = {}
     for task in sorted(found, key=lambda task: parse_time(task.created_at)):
@@ -132,5 +134,5 @@ def task_rows(services: Sequence[ServiceView], found: Sequence[TaskView], nodes:
     ]
 
 
-def _shortened(error: str) -> str:
+def _shorten_error(error: str) -> str:
     return error if len(error) <= ERROR_MAX else error[: ERROR_MAX - 3] + "..."

@@ -20,8 +20,8 @@ from base.text import human_size
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
-from cli.swarm.common.retry import retried
-from cli.swarm.deploy.lock import Lock, history_of, locked, stack_path
+from cli.swarm.common.retry import call_with_retries
+from cli.swarm.deploy.lock import Lock, history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import mounts_of
 from cli.swarm.nodes.swarm import confirm, wait
 
@@ -34,7 +34,7 @@ class _Object(NamedTuple):
     id: str
 
 
-def stack(words: Sequence[str]) -> str:
+def remove_stack(words: Sequence[str]) -> str:
     parser = Parser(
         "rm",
         "Remove the services, networks, secrets and configs of a stack. Its volumes stay, unless you pass --volumes. "
@@ -50,14 +50,14 @@ def stack(words: Sequence[str]) -> str:
     given = parser.parse(words)
     with (
         connect(given, changes=not given.dry_run) as client,
-        locked(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock,
+        hold_lock(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock,
     ):
         return _remove_stack(client, lock, given)
 
 
 def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     name = given.name
-    objects = list(_objects(client, name))
+    objects = list(_list_objects(client, name))
     listing = client.get("/swarm/volumes", SwarmVolumes, size=int(given.volumes))
     services = {found.name for found in objects if found.kind == "service"}
     own, kept = volumes_of_stack(listing.volumes, name, services, _external_volumes(client, name))
@@ -67,7 +67,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
         raise NotFound(f"stack {name} not found: {hint}")
     _require_confirmed(client, name)
     _check_removable(client, name, services)
-    plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
+    plan = [f"remove {found.kind} {found.name}" for found in objects] + [_describe_deletion(row) for row in volumes]
     if given.volumes:
         plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
         plan += _other_copies(own, listing.volumes)
@@ -84,7 +84,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     if given.volumes:
         # Otherwise the next deployment would look for the data that the history names.
         lock.release()  # the managers clear no history during a deployment
-        retried(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
+        call_with_retries(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
     elif own:
         return f"removed {name}. Its volumes stay: {output.program} rm {name} --volumes removes them"
     return f"removed {name}"
@@ -93,7 +93,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
 def _require_confirmed(client: Client, stack: str) -> None:
     """A user of the web UI has agreed to the removal of the services in its dialog, and of no later ones."""
     if (confirmed := os.environ.get(confirmedplan.VARIABLE)) is not None:
-        confirmedplan.require(confirmed, sorted(retried(lambda: _service_names(client, stack))), stack)
+        confirmedplan.require(confirmed, sorted(call_with_retries(lambda: _service_names(client, stack))), stack)
 
 
 def _remove_all(
@@ -106,18 +106,22 @@ def _remove_all(
             left.append(_remove_object(client, found))
         except (ShoalError, KeyboardInterrupt) as error:
             rest = [f"{other.kind} {other.name}" for other in objects[position:]]
-            raise _stopped(stack, error, [*filter(None, left), *rest, *map(_volume_name, volumes)]) from None
+            raise _incomplete_removal_error(
+                stack, error, [*filter(None, left), *rest, *map(_volume_name, volumes)]
+            ) from None
     for position, row in enumerate(volumes):
         try:
             wait(partial(_remove_when_unused, client, row), timeout_s)
         except ShoalError as error:
             left.append(f"{_volume_name(row)}: {error.message}")
         except KeyboardInterrupt as error:
-            raise _stopped(stack, error, [*filter(None, left), *map(_volume_name, volumes[position:])]) from None
+            raise _incomplete_removal_error(
+                stack, error, [*filter(None, left), *map(_volume_name, volumes[position:])]
+            ) from None
     return list(filter(None, left))
 
 
-def _stopped(stack: str, error: BaseException, left: Sequence[str]) -> ShoalError:
+def _incomplete_removal_error(stack: str, error: BaseException, left: Sequence[str]) -> ShoalError:
     heading = f"The removal of {stack} is not complete. Run the command again to remove:"
     if isinstance(error, ShoalError):
         return Conflict("\n  ".join([f"{error.message}\n{heading}", *left]))
@@ -137,9 +141,9 @@ def _service_names(client: Client, stack: str) -> set[str]:
 def _check_removable(client: Client, stack: str, services: set[str]) -> None:
     """A stack's certificate may not remove a service beyond its grants, and must not leave half of the stack."""
     changes = [PlannedChange(kind="services", verb="remove", ref=name) for name in sorted(services)]
-    results = retried(lambda: client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=changes)))
+    results = call_with_retries(lambda: client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=changes)))
     # A service of `shoal run` may have gone meanwhile.
-    present = retried(lambda: _service_names(client, stack))
+    present = call_with_retries(lambda: _service_names(client, stack))
     if errors := [result.error for result in results if result.error and result.name in present]:
         raise Conflict("\n  ".join(["nothing was removed:", *errors]))
 
@@ -176,7 +180,7 @@ def volumes_of_stack(
     """Those that go with the stack, and those of its volumes that stay, each with the reason. Pure."""
     own, kept = [], []
     for row in rows:
-        users = _users(row)
+        users = _services_using(row)
         if row.driver == "bind" or (row.stack != name and users.isdisjoint(services)):
             continue
         if row.name in external:
@@ -194,7 +198,7 @@ def volumes_of_stack(
     return own, kept
 
 
-def _users(row: SwarmVolume) -> set[str]:
+def _services_using(row: SwarmVolume) -> set[str]:
     return {*map(_service_of, row.slots), *row.named_by}
 
 
@@ -204,7 +208,7 @@ def _service_of(slot: str) -> str:
     return name if number.isdigit() else slot
 
 
-def _objects(client: Client, name: str) -> Iterator[_Object]:
+def _list_objects(client: Client, name: str) -> Iterator[_Object]:
     """In the order of their removal: services use all the others."""
     filters = {"label": [f"{STACK_LABEL}={name}"]}
     for kind in ("service", "secret", "config"):
@@ -217,7 +221,7 @@ def _objects(client: Client, name: str) -> Iterator[_Object]:
 def _remove_object(client: Client, found: _Object) -> str:
     """Why it stays; empty if it is gone. A service of another stack may use it."""
     try:
-        retried(lambda: client.request("DELETE", f"/{found.kind}s/{segment(found.id)}"))
+        call_with_retries(lambda: client.request("DELETE", f"/{found.kind}s/{segment(found.id)}"))
     except NotFound:
         return ""
     except (Conflict, Forbidden, InvalidArgument) as error:
@@ -243,12 +247,12 @@ def _remove_volume(client: Client, row: SwarmVolume) -> None:
         client.request("POST", "/swarm/volumes/remove", RemovalBody(name=row.name, node=row.node_id))
 
 
-def _deletion(row: SwarmVolume) -> str:
+def _describe_deletion(row: SwarmVolume) -> str:
     size = f" ({human_size(row.size)})" if row.size >= 0 else ""
     return f"delete volume {row.name} on {row.node} and all its data{size}"
 
 
-def volumes(client: Client, given: argparse.Namespace) -> str:
+def remove_volumes(client: Client, given: argparse.Namespace) -> str:
     listing = client.get("/swarm/volumes", SwarmVolumes, size=1)
     output.warn(*listing.warnings)
     rows = [row for row in listing.volumes if row.name in given.names and row.driver != "bind"]
@@ -258,12 +262,12 @@ def volumes(client: Client, given: argparse.Namespace) -> str:
             where = f" on node {given.node}" if given.node else ""
             raise NotFound(f"volume {name} not found{where}: {output.program} volume ls lists the volumes")
     for row in rows:
-        if _users(row):
+        if _services_using(row):
             raise Conflict(
-                f"nothing was removed: {min(_users(row))} uses volume {row.name} on {row.node}. Remove that "
+                f"nothing was removed: {min(_services_using(row))} uses volume {row.name} on {row.node}. Remove that "
                 "service first, or choose another copy with --node"
             )
-    if not confirm(map(_deletion, rows), given):
+    if not confirm(map(_describe_deletion, rows), given):
         return "dry run: nothing was removed"
     for row in rows:
         _remove_volume(client, row)

@@ -24,9 +24,9 @@ from cli.progress import Progress as Display
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import service_named, services_named, tasks_of
-from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, judge, same_template
+from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, is_same_template, judge
 from cli.swarm.deploy.apply.rollout import UNSCHEDULABLE_S
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.plan import dataplan
@@ -93,8 +93,8 @@ def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], given
         return
     lines = ["nothing was scaled:", *(f"  {refusal.text}" for refusal in plan.refusals)]
     if risks := [refusal for refusal in plan.refusals if refusal.code is not RefusalCode.SECOND_WRITER]:
-        lines.append(dataplan.advice(risks))
-    raise InvalidArgument("\n".join(map(output.printable, lines)))
+        lines.append(dataplan.format_advice(risks))
+    raise InvalidArgument("\n".join(map(output.make_printable, lines)))
 
 
 def restart(words: Sequence[str]) -> str:
@@ -148,11 +148,11 @@ def _promote_restart(client: Client, before: ServiceView, sent: _Sent) -> None:
     if CANARY not in (sent.spec.get("Labels") or {}):
         return
     path = service_path(sent.id)
-    stored = retried(lambda: client.get(path, ServiceView)).spec["TaskTemplate"]
+    stored = call_with_retries(lambda: client.get(path, ServiceView)).spec["TaskTemplate"]
     only_restarted = before.spec["TaskTemplate"] | {"ForceUpdate": sent.spec["TaskTemplate"]["ForceUpdate"]}
-    if same_template(only_restarted, stored):
+    if is_same_template(only_restarted, stored):
         with contextlib.suppress(Conflict):  # an earlier attempt has promoted it
-            retried(lambda: client.request("POST", f"{path}/promote"))
+            call_with_retries(lambda: client.request("POST", f"{path}/promote"))
 
 
 def _add_arguments(parser: Parser) -> None:
@@ -189,7 +189,7 @@ def _with_force_update(number: int) -> Callable[[Spec], Spec]:
 def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, replaces_tasks: bool) -> _Sent:
     """The spec is read together with its version, so that a concurrent deployment is not undone."""
     path = service_path(service_id)
-    old_tasks = frozenset(task.id for task in retried(lambda: tasks_of(client, service_id)))
+    old_tasks = frozenset(task.id for task in call_with_retries(lambda: tasks_of(client, service_id)))
 
     def send() -> _Sent:
         view = client.get(path, ServiceView)
@@ -202,10 +202,10 @@ def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, 
     poll = Poll()
     for _ in range(TRIES - 1):
         try:
-            return retried(send)
+            return call_with_retries(send)
         except OutOfSequence:
             poll.pause()
-    return retried(send)
+    return call_with_retries(send)
 
 
 def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace, verb: str) -> str:
@@ -219,7 +219,7 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
         while True:
             waiting, failed = [], []
             for name, update in sent.items():
-                state, watch_s = retried(partial(_observe, client, update))
+                state, watch_s = call_with_retries(partial(_observe, client, update))
                 now = poll.elapsed_s
                 poll.extend(watch_s)
                 if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
@@ -238,24 +238,26 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
             poll.pause()
     if failed or waiting:
         what = f"not {verb}" if failed else f"not {verb} after {given.timeout} s; that continues in the background"
-        raise InvalidArgument("\n".join([f"{what}:", *(_reason(name, states[name]) for name in (*failed, *waiting))]))
+        raise InvalidArgument(
+            "\n".join([f"{what}:", *(_format_reason(name, states[name]) for name in (*failed, *waiting))])
+        )
     return f"{verb} {', '.join(sent)}"
 
 
 def _observe(client: Client, update: _Sent) -> tuple[Progress, int]:
     """Also returns `extra_watch_s`."""
     (report,) = client.get("/swarm/status", list[ServiceReport], service=update.id)
-    return _progress(client, update, report), extra_watch_s(report)
+    return _judge_progress(client, update, report), extra_watch_s(report)
 
 
-def _progress(client: Client, update: _Sent, report: ServiceReport) -> Progress:
+def _judge_progress(client: Client, update: _Sent, report: ServiceReport) -> Progress:
     tasks = tasks_of(client, update.id)
     stored = client.get(service_path(update.id), ServiceView).spec
     # A count holds whatever tasks a deployment brings meanwhile. A restart is over once another spec has replaced it.
     template = update.spec["TaskTemplate"] if update.replaces_tasks else stored["TaskTemplate"]
     state = judge(report, tasks, template, update.old_tasks, sent=update.replaces_tasks)
     if update.replaces_tasks:
-        is_superseded = not same_template(template, stored["TaskTemplate"]) and state.phase is not Phase.ROLLING_BACK
+        is_superseded = not is_same_template(template, stored["TaskTemplate"]) and state.phase is not Phase.ROLLING_BACK
     else:
         is_superseded = stored["Mode"] != update.spec["Mode"]
     if is_superseded and state.phase is not Phase.FAILED:
@@ -271,7 +273,7 @@ def _monitor_s(update: _Sent) -> float:
     return int(config.get("Monitor") or MONITOR_NS) / NS
 
 
-def _reason(name: str, state: Progress) -> str:
+def _format_reason(name: str, state: Progress) -> str:
     error = state.task.status.err if state.task is not None else ""
     reason = f" ({error})" if error and error not in state.text else ""
     return f"  {name}: {state.text}{reason}. See {output.program} logs {name}"

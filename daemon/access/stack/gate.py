@@ -32,7 +32,7 @@ from manager.access.stack.references import new_name
 from manager.access.stack.specs import is_unchanged, specs_of_tasks
 from manager.access.stack.volumes import needs_of_mounts
 from manager.controlapi.lookup import find_service
-from manager.forward import scoping
+from manager.forward import use_scoper
 from manager.images.pins import with_pin
 from manager.manager import Manager
 from worker.distribution.local import parsed
@@ -63,14 +63,14 @@ class ScopeGate:
         self._manager, self._index, self._registries = manager, index, registries
         self._images: dict[bytes, ScopedImages] = {}
 
-    def _owner(self, client: str) -> Ownership:
+    def _ownership_of(self, client: str) -> Ownership:
         return Ownership.of_client(self._manager().store.view(), client)
 
     def images(self, client: str) -> ScopedImages:
         """By certificate, because a revoked client's name may return with another holder or stack."""
         key = client_of(self._manager().store.view(), client).certificate_pem
         if key not in self._images:
-            self._images[key] = ScopedImages(partial(self._owner, client), self._index, self._registries)
+            self._images[key] = ScopedImages(partial(self._ownership_of, client), self._index, self._registries)
         return self._images[key]
 
     async def serve(self, request: web.Request, route: Route, client: str, work: Work) -> web.StreamResponse:
@@ -78,22 +78,22 @@ class ScopeGate:
         name = f"{route.method} {route.path}"
         if name not in RULES:
             raise owner.scope.refusal(_describe(request, route))
-        with scoping(partial(self._scoped, client)):
-            return await RULES[name](Call(request, name, work, owner, self.images(client), self._volumes))
+        with use_scoper(partial(self._scope_operation, client)):
+            return await RULES[name](Call(request, name, work, owner, self.images(client), self._list_volumes))
 
-    async def _scoped(self, client: str, operation: ops.Operation) -> ops.Scoped:
+    async def _scope_operation(self, client: str, operation: ops.Operation) -> ops.Scoped:
         """The leader's transaction knows neither this manager's images nor the nodes' volumes."""
         specs: list[ServiceSpec] = []
         login = None
         if isinstance(operation, ops.BeginRevision):
-            owner = self._owner(client)
+            owner = self._ownership_of(client)
             specs = [self._with_true_key(owner, _without_needless_pin(owner, spec)) for spec in operation.services]
             operation = msgspec.structs.replace(operation, services=specs)
         elif isinstance(operation, ops.UpdateService) and operation.roll_back:
-            service = find_service(self._owner(client).view, operation.ref)
+            service = find_service(self._ownership_of(client).view, operation.ref)
             specs = [canary.promoted_spec(service) or service.previous_spec or service.spec]
         elif isinstance(operation, ops.CreateService | ops.UpdateService):
-            owner, spec = self._owner(client), operation.spec
+            owner, spec = self._ownership_of(client), operation.spec
             if ONE_OFF_LABEL in spec.labels and spec.task_template.container_spec.wait_for_attach:
                 # `shoal run` would be refused only when it attaches, after it has created this service.
                 raise owner.scope.refusal(_COMMANDS)
@@ -105,13 +105,13 @@ class ScopeGate:
             )
             specs, login = [operation.spec], decode_auth(operation.auth)
         elif isinstance(operation, ops.RemoveService):
-            owner = self._owner(client)
+            owner = self._ownership_of(client)
             service = find_service(owner.view, operation.ref)
             owner.require_stack(stack_of(service.spec.labels))
             needs = await self._volume_needs(owner, ServiceSpec(), service)
             owner.scope.require(f"the removal of service {service.spec.name}", needs)
         for spec in specs:
-            owner = self._owner(client)
+            owner = self._ownership_of(client)
             present = owner.view.service_named(spec.name)
             if present is not None:  # first, because the comparison would confirm a guess of another stack's spec
                 owner.require_stack(stack_of(present.spec.labels))
@@ -134,8 +134,8 @@ class ScopeGate:
         labels = {name: value for name, value in spec.labels.items() if name != BUILD_KEY}
         return msgspec.structs.replace(spec, labels=labels)
 
-    async def _volumes(self) -> list[SwarmVolume]:
-        return (await (await self._volume_api()).volumes("", sizes=False)).volumes
+    async def _list_volumes(self) -> list[SwarmVolume]:
+        return (await (await self._volume_api()).list_volumes("", sizes=False)).volumes
 
     async def _volume_needs(self, owner: Ownership, spec: ServiceSpec, before: Service | None = None) -> list[Need]:
         """Also for the tasks of `before`, in which new labels can run commands."""
@@ -143,7 +143,7 @@ class ScopeGate:
         mounts = [mount for user in specs for mount in mounts_of(user) if mount.source and mount.type != "bind"]
         if not mounts:
             return []
-        return list(needs_of_mounts(owner, mounts, await self._volumes()))
+        return list(needs_of_mounts(owner, mounts, await self._list_volumes()))
 
     async def needs(self, stacks: str) -> StackNeeds:
         """What the running stacks have beyond a scope without grants."""
@@ -154,7 +154,7 @@ class ScopeGate:
             *owner.view.all(Service),
             *owner.view.all(SwarmNetwork),
         ]
-        objects += [*owner.view.dependencies("secret"), *owner.view.dependencies("config")]
+        objects += [*owner.view.list_dependencies("secret"), *owner.view.list_dependencies("config")]
         for stored in objects:
             if not owner.owns(stored.spec.labels):
                 continue

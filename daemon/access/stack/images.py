@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from api.rules.grants import Need, Scope, never, registry_needs
+from api.rules.grants import Need, Scope, registry_needs, ungrantable_need
 from api.types.auth import AuthConfig
 from api.types.objects import Service
 from api.types.swarm import BUILD_REPOSITORY, ServiceSpec
@@ -60,7 +60,7 @@ class ScopedImages:
     def naming_needs(self, name: Reference) -> list[Need]:
         """Services and builds of others would get whatever the name stands for."""
         if name.digest:  # nodes never look a digest up again
-            return [never("a digest as the name of a build")]
+            return [ungrantable_need("a digest as the name of a build")]
         owner = self._owner()
         services = [service for service in owner.view.all(Service) if owner.owns(service.spec.labels)]
         specs = [spec for service in services for spec in specs_of_tasks(owner, service)]

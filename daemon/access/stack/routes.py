@@ -12,9 +12,9 @@ from aiohttp import web
 from api.errors import Internal, NotFound
 from api.rules.grants import Need, registry_needs
 from api.server.access.readers import Work
-from api.server.access.redact import redacted
+from api.server.access.redact import redact_json
 from api.server.access.routes import READERS, Json
-from api.server.http import read_json, reply, text
+from api.server.http import query_text, read_json, reply
 from api.server.requestkeys import WHOLE
 from api.types.access import GrantCheck
 from api.types.auth import AuthConfig
@@ -52,42 +52,44 @@ class Call(NamedTuple):
 Rule = Callable[[Call], Awaitable[web.StreamResponse]]
 
 
-async def public(call: Call) -> web.StreamResponse:
+async def allow_always(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
-async def by_leader(call: Call) -> web.StreamResponse:
+async def leave_to_leader(call: Call) -> web.StreamResponse:
     """The handler acts only through operations, which `manager.access.stack` checks."""
     return await call.work()
 
 
-async def by_builder(call: Call) -> web.StreamResponse:
+async def leave_to_builder(call: Call) -> web.StreamResponse:
     """The client has a BuildKit of its own, which applies `worker.engine.builder.scope`."""
     return await call.work()
 
 
-async def _views(call: Call) -> tuple[Any, Any]:
+async def _fetch_full_and_masked(call: Call) -> tuple[Any, Any]:
     """The response for an administrator, and that for a reader."""
     call.request[WHOLE] = True
     response, rule = await call.work(), READERS[call.route]
     if not (isinstance(rule, Json) and isinstance(response, web.Response) and isinstance(response.body, bytes)):
         raise Internal("the response cannot be filtered")
-    return msgspec.json.decode(response.body), msgspec.json.decode(redacted(rule.kind, response.body))
+    return msgspec.json.decode(response.body), msgspec.json.decode(redact_json(rule.kind, response.body))
 
 
 async def as_reader(call: Call) -> web.StreamResponse:
-    return reply(call.request, (await _views(call))[1])
+    return reply(call.request, (await _fetch_full_and_masked(call))[1])
 
 
 def _own_in_full(labels_of: Callable[[Ownership, Any], Mapping[str, str]]) -> Rule:
     """Objects of other stacks stay in lists, as readers see them, because a deployment looks for other writers."""
 
     async def rule(call: Call) -> web.StreamResponse:
-        def shown(full: Any, masked: Any) -> Any:
+        def choose_view(full: Any, masked: Any) -> Any:
             return full if call.owner.owns(labels_of(call.owner, full)) else masked
 
-        full, masked = await _views(call)
-        return reply(call.request, list(map(shown, full, masked)) if isinstance(full, list) else shown(full, masked))
+        full, masked = await _fetch_full_and_masked(call)
+        return reply(
+            call.request, list(map(choose_view, full, masked)) if isinstance(full, list) else choose_view(full, masked)
+        )
 
     return rule
 
@@ -105,13 +107,13 @@ def _name_of(owner: Ownership, ref: str) -> str:
 
 async def _compose_containers(call: Call) -> web.StreamResponse:
     """A deployment looks for the data that Compose has left."""
-    _, rows = await _views(call)
+    _, rows = await _fetch_full_and_masked(call)
     covers = call.owner.scope.covers
     return reply(call.request, [row for row in rows if covers((row["Labels"] or {}).get(PROJECT_LABEL, ""))])
 
 
 async def _own_stack(call: Call) -> web.StreamResponse:
-    call.owner.require_stack(call.request.match_info.get("name") or text(call.request, "stack"))
+    call.owner.require_stack(call.request.match_info.get("name") or query_text(call.request, "stack"))
     return await call.work()
 
 
@@ -150,7 +152,7 @@ async def _own_container(call: Call) -> web.StreamResponse:
 async def _own_logs(call: Call) -> web.StreamResponse:
     """Each parameter selects logs by itself. Removed services have only a name."""
     owner, request = call.owner, call.request
-    services, stack, task = (text(request, name) for name in ("services", "stack", "task"))
+    services, stack, task = (query_text(request, name) for name in ("services", "stack", "task"))
     if stack or not (services or task):
         owner.require_stack(stack)
     if task:
@@ -210,7 +212,7 @@ async def _remove_volume(call: Call) -> web.StreamResponse:
 async def _own_image(call: Call) -> web.StreamResponse:
     """Any other one is absent, so that a deployment asks its registry. Its layers' digests must stay unknown: a
     manifest that lists them gets the layers without a download."""
-    name = call.request.match_info.get("name") or text(call.request, "image")
+    name = call.request.match_info.get("name") or query_text(call.request, "image")
     if not call.images.may_use(call.images.index.get(name)):
         raise no_such_image(name)
     return await call.work()
@@ -228,7 +230,7 @@ async def _remove_image(call: Call) -> web.StreamResponse:
 
 async def _push(call: Call) -> web.StreamResponse:
     """Without a tag, the handler would push all of the repository's."""
-    tag, scope = text(call.request, "tag"), call.owner.scope
+    tag, scope = query_text(call.request, "tag"), call.owner.scope
     if not tag:
         raise scope.refusal("a push of all tags")
     name = combine(call.request.match_info["name"], tag)
@@ -257,9 +259,9 @@ async def _ask_registry(call: Call) -> web.StreamResponse:
 _BY_SPEC: Final = _own_in_full(lambda owner, row: row["Spec"].get("Labels") or {})
 _BY_SERVICE: Final = _own_in_full(lambda owner, row: _service_labels(owner, row.get("ServiceID") or row["ID"]))
 RULES: Final[dict[str, Rule]] = {
-    "GET /_ping": public,
-    "GET /swarm/listeners": public,
-    "POST /swarm/missing-images": public,
+    "GET /_ping": allow_always,
+    "GET /swarm/listeners": allow_always,
+    "POST /swarm/missing-images": allow_always,
     "GET /info": as_reader,
     "GET /networks": as_reader,
     "GET /networks/{name}": as_reader,
@@ -295,22 +297,22 @@ RULES: Final[dict[str, Rule]] = {
     "POST /swarm/volumes/remove": _remove_volume,
     "POST /networks/create": _create_network,
     "DELETE /networks/{name}": _remove_network,
-    "DELETE /configs/{id}": by_leader,
-    "DELETE /secrets/{id}": by_leader,
-    "DELETE /services/{id}": by_leader,
-    "DELETE /swarm/stacks/{name}/lock": by_leader,
-    "DELETE /swarm/stacks/{name}/revisions": by_leader,
-    "POST /configs/create": by_leader,
-    "POST /configs/{id}/update": by_leader,
-    "POST /secrets/create": by_leader,
-    "POST /secrets/{id}/update": by_leader,
-    "POST /services/create": by_leader,
-    "POST /services/{id}/promote": by_leader,
+    "DELETE /configs/{id}": leave_to_leader,
+    "DELETE /secrets/{id}": leave_to_leader,
+    "DELETE /services/{id}": leave_to_leader,
+    "DELETE /swarm/stacks/{name}/lock": leave_to_leader,
+    "DELETE /swarm/stacks/{name}/revisions": leave_to_leader,
+    "POST /configs/create": leave_to_leader,
+    "POST /configs/{id}/update": leave_to_leader,
+    "POST /secrets/create": leave_to_leader,
+    "POST /secrets/{id}/update": leave_to_leader,
+    "POST /services/create": leave_to_leader,
+    "POST /services/{id}/promote": leave_to_leader,
     "POST /swarm/plan": _plan,
-    "POST /swarm/stacks/{name}/lock": by_leader,
-    "POST /swarm/stacks/{name}/result": by_leader,
-    "POST /swarm/stacks/{name}/revisions": by_leader,
-    "POST /swarm/volumes/locations": by_leader,
+    "POST /swarm/stacks/{name}/lock": leave_to_leader,
+    "POST /swarm/stacks/{name}/result": leave_to_leader,
+    "POST /swarm/stacks/{name}/revisions": leave_to_leader,
+    "POST /swarm/volumes/locations": leave_to_leader,
     "GET /build/key": _own_image,
     "GET /images/{name:.+}/json": _own_image,
     "DELETE /images/{name:.+}": _remove_image,
@@ -318,6 +320,6 @@ RULES: Final[dict[str, Rule]] = {
     "GET /distribution/{name:.+}/volumes": _ask_registry,
     "POST /auth": _log_in,
     "POST /images/{name:.+}/push": _push,
-    "POST /grpc": by_builder,
-    "POST /session": by_builder,
+    "POST /grpc": leave_to_builder,
+    "POST /session": leave_to_builder,
 }

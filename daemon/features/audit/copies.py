@@ -10,7 +10,7 @@ from typing import Final
 from api.errors import ShoalError
 from api.types.audit import AUDIT_COPY_SERVICE, AuditBatch, AuditEntry
 from api.types.objects import Node
-from daemon.features.nodeservice import WAIT_S, Nodes, within
+from daemon.features.nodeservice import WAIT_S, Nodes, run_with_timeout
 
 BATCH: Final = 100
 """Entries in one message."""
@@ -56,7 +56,7 @@ class Copies:
         with suppress(ShoalError):
             while queue and node is not None:
                 sent = queue[:BATCH]
-                await within(2 * WAIT_S, _deliver(nodes, node, sent))
+                await run_with_timeout(2 * WAIT_S, _deliver(nodes, node, sent))
                 ids = {entry.id for entry in sent}
                 queue[:] = [entry for entry in queue if entry.id not in ids]
             del self._queues[node_id], self._retry_s[node_id]

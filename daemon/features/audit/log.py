@@ -29,8 +29,8 @@ from base.ids import hex_id
 from base.supervise import OnFailure, TaskOwner
 from daemon.features.audit import targets
 from daemon.features.audit.copies import BATCH, Copies
-from daemon.features.audit.store import DIRECTORY, AuditStore, newest
-from daemon.features.nodeservice import Nodes, NodeService, ask_all, within
+from daemon.features.audit.store import DIRECTORY, AuditStore, select_newest
+from daemon.features.nodeservice import Nodes, NodeService, ask_all, run_with_timeout
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ class AuditLog:
 
     def __init__(self, data_root: Path, containers: Containers) -> None:
         self._containers = containers
-        self._store = AuditStore(data_root / DIRECTORY, _lost)
+        self._store = AuditStore(data_root / DIRECTORY, _make_loss_entry)
         self._copies = Copies()
         self._service = NodeService("use the audit log")
         self._owner = TaskOwner("audit")
@@ -64,16 +64,16 @@ class AuditLog:
         await self._owner.close()
         await self._store.flush()
         with suppress(ShoalError):
-            await within(CLOSE_S, self._copies.send(self._service.nodes()))
+            await run_with_timeout(CLOSE_S, self._copies.send(self._service.nodes()))
 
     def find(self, kind: str, ref: str) -> Target:
-        found = targets.in_engine(self._containers, kind, ref)
+        found = targets.find_in_engine(self._containers, kind, ref)
         if found is None and (nodes := self._service.nodes()) is not None:
-            found = targets.in_swarm(nodes.view, kind, ref)
+            found = targets.find_in_swarm(nodes.view, kind, ref)
         return found or Target(ref)
 
     def record(self, entry: AuditEntry, node_id: str = "") -> None:
-        _stamp(entry)
+        _stamp_entry(entry)
         if entry.result == "denied":
             self._store.add("denied", entry)
             return
@@ -114,10 +114,10 @@ class AuditLog:
             """As each node responds, so that the entries of all nodes are never in memory together."""
             entries = await _read_node(nodes, node, query)
             # An entry that this node has is not replaced by another node's version.
-            report.entries = newest(chain(entries, report.entries), query.tail + 1)
+            report.entries = select_newest(chain(entries, report.entries), query.tail + 1)
 
         if nodes is not None:
-            report.missing = (await ask_all(nodes.others(), partial(merge_from, nodes), READ_S)).missing()
+            report.missing = (await ask_all(nodes.others(), partial(merge_from, nodes), READ_S)).missing_nodes()
         report.more = len(report.entries) > query.tail
         report.entries = report.entries[-query.tail :]
         return report
@@ -135,11 +135,11 @@ async def _read_node(nodes: Nodes, node: Node, query: AuditQuery) -> list[AuditE
     return entries
 
 
-def _stamp(entry: AuditEntry) -> AuditEntry:
+def _stamp_entry(entry: AuditEntry) -> AuditEntry:
     entry.id, entry.time, entry.node = hex_id()[:16], timestamp(time.time_ns()), socket.gethostname()
     return entry
 
 
-def _lost(count: int) -> AuditEntry:
+def _make_loss_entry(count: int) -> AuditEntry:
     summary = [f"{count} entries were dropped, because the log could not be written"]
-    return _stamp(AuditEntry(id="", time="", node="", action="audit.drop", summary=summary, result="failed"))
+    return _stamp_entry(AuditEntry(id="", time="", node="", action="audit.drop", summary=summary, result="failed"))

@@ -27,17 +27,17 @@ PAUSE_S: Final = 0.1
 RETRY_S: Final = 2.0
 
 
-def newest(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
+def select_newest(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
     """Each once, the oldest first. Pure."""
     latest: dict[str, AuditEntry] = {}
     for entry in entries:
         latest[entry.id] = entry
         if len(latest) > 2 * count + 1000:
-            latest = {entry.id: entry for entry in _last(latest.values(), count)}
-    return _last(latest.values(), count)
+            latest = {entry.id: entry for entry in _take_last(latest.values(), count)}
+    return _take_last(latest.values(), count)
 
 
-def _last(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
+def _take_last(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
     return sorted(entries, key=lambda entry: (entry.time, entry.id))[-count:]
 
 
@@ -106,6 +106,6 @@ class AuditStore:
         queued = list(chain(*self._queues.values()))
         entries = chain(queued, *(rotated.entries() for rotated in self._logs.values()))
         try:
-            return await asyncio.to_thread(newest, filter(query.selects, entries), query.tail + 1)
+            return await asyncio.to_thread(select_newest, filter(query.selects, entries), query.tail + 1)
         except OSError as error:
             raise Internal(f"cannot read its audit log: {error.strerror}") from None

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _SHORT_ID = 12
 
 
-def in_engine(containers: Containers, kind: str, ref: str) -> Target | None:
+def find_in_engine(containers: Containers, kind: str, ref: str) -> Target | None:
     """The object of an exec is its container."""
     if kind in ("container", "exec"):
         with suppress(ShoalError):
@@ -29,18 +29,18 @@ def in_engine(containers: Containers, kind: str, ref: str) -> Target | None:
     return None
 
 
-def in_swarm(view: View, kind: str, ref: str) -> Target | None:
+def find_in_swarm(view: View, kind: str, ref: str) -> Target | None:
     """Resolves `ref` as the control API does."""
     from manager.controlapi import lookup, networks, secrets  # late: a worker does not load the manager
 
     with suppress(ShoalError):
         match kind:
             case "service":
-                return _named(lookup.find_service(view, ref))
+                return _to_target(lookup.find_service(view, ref))
             case "network":
-                return _named(networks.find_network(view, ref))
+                return _to_target(networks.find_network(view, ref))
             case "secret" | "config":
-                return _named(secrets.find(view, "secret" if kind == "secret" else "config", ref))
+                return _to_target(secrets.find(view, "secret" if kind == "secret" else "config", ref))
             case "node":
                 node = lookup.find_node(view, ref)
                 return Target(node.shown_name, node.id)
@@ -54,5 +54,5 @@ def in_swarm(view: View, kind: str, ref: str) -> Target | None:
     return None
 
 
-def _named(found: Service | SwarmNetwork | Secret | Config) -> Target:
+def _to_target(found: Service | SwarmNetwork | Secret | Config) -> Target:
     return Target(found.spec.name, found.id, stack=found.spec.labels.get(STACK_LABEL, ""))

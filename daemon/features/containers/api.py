@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, NotFound
 from api.server.access.notes import notes_of
 from api.server.authorization import AuthzMiddleware
-from api.server.http import Route, flag
+from api.server.http import Route, query_flag
 from api.types.exec import ExecResponse
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE, LOOKUP_SERVICE, ContainerLookup
@@ -51,7 +51,7 @@ class SwarmWideApi:
             await server.close()
 
     def routes(self, local: Iterable[Route]) -> list[Route]:
-        handlers = {LIST: self._list, **dict.fromkeys(FORWARDED, self._route)}
+        handlers = {LIST: self._list, **dict.fromkeys(FORWARDED, self._route_request)}
         return [
             replace(route, handler=partial(handler, route))
             if (handler := handlers.get((route.method, route.path)))
@@ -61,13 +61,13 @@ class SwarmWideApi:
 
     async def _list(self, route: Route, request: web.Request) -> web.StreamResponse:
         nodes = self._service.nodes()
-        if nodes is None or flag(request, "local"):
+        if nodes is None or query_flag(request, "local"):
             return await route.handler(request)
         return await list_all(request, route.handler, ContainerSearch(nodes, self._logged))
 
-    async def _route(self, route: Route, request: web.Request) -> web.StreamResponse:
+    async def _route_request(self, route: Route, request: web.Request) -> web.StreamResponse:
         nodes = self._service.nodes()
-        node = await self._owner(route, request, nodes) if nodes is not None else None
+        node = await self._find_owning_node(route, request, nodes) if nodes is not None else None
         if nodes is None or node is None:
             return await route.handler(request)
         notes_of(request).node_id = node.id
@@ -76,7 +76,7 @@ class SwarmWideApi:
             self._remember_exec(response, node)
         return response
 
-    async def _owner(self, route: Route, request: web.Request, nodes: Nodes) -> Node | None:
+    async def _find_owning_node(self, route: Route, request: web.Request, nodes: Nodes) -> Node | None:
         """The other node that the request is for; None for this one. A name or whole ID wins over a prefix, and this
         node over the others."""
         is_exec = (route.method, route.path) in OF_EXECS

@@ -12,7 +12,7 @@ from aiohttp import web
 from api.client.exchange import Exchange
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.server.hijack import RawStream
-from api.server.http import MULTIPLEXED, Route, hijack, is_admin, sent
+from api.server.http import MULTIPLEXED, Route, hijack, is_admin, read_cached_body
 from api.server.requestkeys import HEADERS, IDENTITY, STREAMING
 from api.server.routers.container import PATH_STAT
 from api.types.access import CLIENT_HEADER, ROLE_HEADER
@@ -37,7 +37,7 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
     headers |= role_headers(request)
     if endpoint in HIJACKING:
         headers |= {"Connection": "Upgrade", "Upgrade": "tcp"}
-    body = None if endpoint == UPLOAD else await sent(request)
+    body = None if endpoint == UPLOAD else await read_cached_body(request)
     try:
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from api.client.exchange import Exchange
 from api.errors import InvalidArgument, Unavailable
-from api.server.http import Handler, filters, flag, integer, text
+from api.server.http import Handler, query_filters, query_flag, query_integer, query_text
 from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
@@ -32,8 +32,8 @@ class _Required(msgspec.Struct, rename="pascal"):
 
 
 async def list_all(request: web.Request, local: Handler, search: ContainerSearch) -> web.StreamResponse:
-    wanted = filters(request)
-    if any(text(request, name) or wanted.get(name) for name in ("since", "before")):
+    wanted = query_filters(request)
+    if any(query_text(request, name) or wanted.get(name) for name in ("since", "before")):
         raise InvalidArgument(
             "the filters since and before cannot be applied to the containers of all nodes: ask one node's own socket"
         )
@@ -49,24 +49,24 @@ async def list_all(request: web.Request, local: Handler, search: ContainerSearch
             body = await exchange.body()
         if exchange.status != 200:
             raise Unavailable(f"it responded with {exchange.status}: {body[:300].decode(errors='replace').strip()}")
-        return _rows(body, node.shown_name)
+        return _parse_rows(body, node.shown_name)
 
-    rows = _rows(own.body, nodes.own_name)
-    for _, some in await search.ask_others(ask, SIZES_S if flag(request, "size") else WAIT_S):
+    rows = _parse_rows(own.body, nodes.own_name)
+    for _, some in await search.ask_others(ask, SIZES_S if query_flag(request, "size") else WAIT_S):
         rows += some
     if not wanted:
         tasks = [task for node_id in search.failures for task in nodes.view.tasks_on_node(node_id)]
         rows += [_last_known(task, nodes) for task in tasks if _should_run(task)]
     rows.sort(key=lambda row: -row["Created"])
-    limit = integer(request, "limit", 0) or 0
+    limit = query_integer(request, "limit", 0) or 0
     body = msgspec.json.encode(rows[:limit] if limit > 0 else rows) + b"\n"
     response = web.Response(body=body, content_type="application/json")
     for failure in search.failures.values():
-        response.headers.add("Warning", f"199 shoald {_quoted(failure)}")
+        response.headers.add("Warning", f"199 shoald {_quote_for_header(failure)}")
     return response
 
 
-def _rows(body: bytes, node: str) -> list[Row]:
+def _parse_rows(body: bytes, node: str) -> list[Row]:
     try:
         msgspec.json.decode(body, type=list[_Required])
         rows = msgspec.json.decode(body, type=list[Row])
@@ -99,5 +99,5 @@ def _last_known(task: Task, nodes: Nodes) -> Row:
     }
 
 
-def _quoted(message: str) -> str:
+def _quote_for_header(message: str) -> str:
     return '"' + "".join(each if " " <= each <= "~" and each not in '"\\' else "?" for each in message[:300]) + '"'

@@ -64,18 +64,21 @@ class ContainerServer:
         reader, writer = await asyncio.open_unix_connection(sock=near, limit=READ_BYTES)
         with closing(writer):
             await asyncio.get_running_loop().connect_accepted_socket(self._app.protocol_factory(), far)
-            async with alongside(_responses(reader, stream)) as down, alongside(_requests(stream, writer)) as up:
+            async with (
+                alongside(_relay_responses(reader, stream)) as down,
+                alongside(_relay_requests(stream, writer)) as up,
+            ):
                 await asyncio.wait((down, up), return_when=asyncio.FIRST_COMPLETED)
 
 
-async def _responses(reader: asyncio.StreamReader, stream: PeerStream) -> None:
+async def _relay_responses(reader: asyncio.StreamReader, stream: PeerStream) -> None:
     with suppress(ConnectionError):
         while data := await reader.read(READ_BYTES):
             await stream.write(data)
     await stream.end()
 
 
-async def _requests(stream: PeerStream, writer: asyncio.StreamWriter) -> None:
+async def _relay_requests(stream: PeerStream, writer: asyncio.StreamWriter) -> None:
     """Until the manager closes the connection. Input that the engine no longer takes is dropped, so that its response
     still gets through."""
     with suppress(ShoalError):

@@ -26,7 +26,7 @@ class SwarmListeners:
         """A `daemon.swarm.node.MemberService`."""
 
         async def handle(stream: PeerStream) -> None:
-            await stream.send(await self._own())
+            await stream.send(await self._list_own_listeners())
 
         await self._service.serve(member, {LISTENERS_SERVICE: handle})
 
@@ -36,14 +36,14 @@ class SwarmListeners:
 
         async def ask(node: Node) -> NodeListeners:
             if node.id == nodes.own_id:
-                return await self._own()
+                return await self._list_own_listeners()
             async with nodes.connect(node, LISTENERS_SERVICE) as stream:
                 return await stream.receive(NodeListeners)
 
         responses = await ask_all(nodes.view.all(Node), ask)
         return [NodeListeners(node=node.shown_name, listeners=found.listeners) for node, found in responses.results]
 
-    async def _own(self) -> NodeListeners:
+    async def _list_own_listeners(self) -> NodeListeners:
         listeners = await self._engine.networks.host_listeners()
         for container in await self._engine.containers.list(filters={}):
             if TASK_ID_LABEL not in container.labels:

@@ -54,11 +54,11 @@ async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
         return []
     address = swarm.info().node_addr
     ports = publishing.choose_ports_to_try(service.spec.labels, service.endpoint.ports)
-    accepted = await asyncio.gather(*(_accepts(address, port) for port in ports))
+    accepted = await asyncio.gather(*(_accepts_connections(address, port) for port in ports))
     return [port for port, accepts in zip(ports, accepted, strict=True) if not accepts]
 
 
-async def _accepts(address: str, port: int) -> bool:
+async def _accepts_connections(address: str, port: int) -> bool:
     try:
         async with asyncio.timeout(CONNECT_S):
             _, writer = await asyncio.open_connection(address, port)
@@ -77,14 +77,14 @@ async def _request(address: str, response: UrlResponse) -> None:
     else:
         try:
             async with asyncio.timeout(RESPONSE_S):
-                response.status = await _status(address, response.url)
+                response.status = await _fetch_status(address, response.url)
         except TimeoutError:
             response.error = f"no response within {RESPONSE_S:g} s"
         except (OSError, ValueError) as error:
             response.error = f"no response from the proxy at {address}: {error}"
 
 
-async def _status(address: str, url: str) -> int:
+async def _fetch_status(address: str, url: str) -> int:
     """The labels' checks allow no character in a host name or a path that could end a line."""
     parts, context = urlsplit(url), None
     if parts.scheme == "https":

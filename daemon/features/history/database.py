@@ -138,7 +138,9 @@ class Database:
 
     def end_problems(self) -> None:
         """Those that an earlier run of the manager has left open."""
-        self.write(replace(entry, ongoing=False) for entry in self._entries("SELECT data FROM entries WHERE ongoing"))
+        self.write(
+            replace(entry, ongoing=False) for entry in self._query_entries("SELECT data FROM entries WHERE ongoing")
+        )
 
     def trim(self, now_ns: int) -> None:
         """Deletes what is beyond the limits. Counts of tasks include those that were thinned out."""
@@ -176,9 +178,9 @@ class Database:
         ]
         used = {text: value for text, value in conditions if value}
         statement = f"SELECT data FROM entries WHERE {' AND '.join(used) or 1} ORDER BY time DESC LIMIT ?"
-        return self._entries(statement, *used.values(), query.limit + 1)
+        return self._query_entries(statement, *used.values(), query.limit + 1)
 
-    def services(self, service: str) -> list[ServiceRecord]:
+    def list_services(self, service: str) -> list[ServiceRecord]:
         """Those with the latest entries. `service`: a name or ID, or empty for all."""
         rows = self._db.execute(_SERVICES, (service, SERVICES_MAX)).fetchall()
         return [
@@ -188,7 +190,7 @@ class Database:
                 last_ns=last_ns,
                 failures=failures,
                 exits=exits,
-                first_failure=next(iter(self._entries(_FIRST_FAILURE, service_id)), None) if failures else None,
+                first_failure=next(iter(self._query_entries(_FIRST_FAILURE, service_id)), None) if failures else None,
                 last_failure_ns=last_failure_ns,
             )
             for service_id, name, last_ns, failures, exits, last_failure_ns in rows
@@ -216,7 +218,7 @@ class Database:
             found[time] = Usage(measured_s, *totals) if subject == query.service_id else Usage(measured_s)
         return found
 
-    def _entries(self, statement: str, *values: object) -> list[TimelineEntry]:
+    def _query_entries(self, statement: str, *values: object) -> list[TimelineEntry]:
         found = []
         for (data,) in self._db.execute(statement, values).fetchall():
             with suppress(msgspec.DecodeError):

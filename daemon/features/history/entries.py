@@ -22,7 +22,7 @@ from daemon.features.history import features
 from manager import canary
 from manager.cron import schedule as cron
 from manager.events import KINDS, attributes_of
-from manager.orchestrator.restart import lost_with_node
+from manager.orchestrator.restart import was_lost_with_node
 from manager.spec import updatestatus
 from manager.store.memory import Change
 from manager.store.view import View
@@ -90,7 +90,7 @@ def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
         exit_code=status.exit_code,
     )
     planned = node is not None and 0 <= node.away_until - entry.time_ns < _AWAY_MAX_NS
-    if planned and (status.exit_code in _SIGNALS or lost_with_node(task)):  # a reboot is no failure of the service
+    if planned and (status.exit_code in _SIGNALS or was_lost_with_node(task)):  # a reboot is no failure of the service
         entry = replace(entry, kind=EVENT, action="stop", text=f"had a task stopped with node {where}", severity="")
     yield entry
 
@@ -109,7 +109,7 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
         time_ns, version = new.meta.created_at, ""
         events = [("create", "joined", "", "")] if new.description is not None else []  # it has no name before
     elif old is None:
-        image = f"image {_image(new.spec, digest=False)}" if isinstance(new, Service) else ""
+        image = f"image {_format_image(new.spec, digest=False)}" if isinstance(new, Service) else ""
         time_ns, version, events = new.meta.created_at, "", [("create", "created", image, "")]
     elif new is None:
         time_ns, version, events = now_ns, "", [("remove", "removed", "", "")]
@@ -136,7 +136,7 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
 def _of_service(old: Service, new: Service) -> Iterator[_Event]:
     before, after = (side.update_status.state if side.update_status else "" for side in (old, new))
     message = new.update_status.message if new.update_status else ""
-    changes = ", ".join(_differences(old.spec, new.spec))
+    changes = ", ".join(_list_differences(old.spec, new.spec))
     if after == updatestatus.ROLLING_BACK and old.spec != new.spec and old.update_status != new.update_status:
         manual = message.startswith("manually")
         if manual:
@@ -147,7 +147,12 @@ def _of_service(old: Service, new: Service) -> Iterator[_Event]:
     elif old.spec != new.spec and replace(old.spec, mode=new.spec.mode) == new.spec and old.spec.mode.replicated:
         if not cron.is_labelled(new.spec.labels):
             step = new.last_scaling if new.last_scaling != old.last_scaling else None
-            yield "scale", f"scaled from {_replicas(old)} to {_replicas(new)}", step.reason if step else "", ""
+            yield (
+                "scale",
+                f"scaled from {_replica_count_of(old)} to {_replica_count_of(new)}",
+                step.reason if step else "",
+                "",
+            )
     elif changes and not (cron.is_labelled(new.spec.labels) and changes in ("ForceUpdate", "ForceUpdate, Mode")):
         is_canary = canary.promoted_spec(new) is not None and old.spec.task_template != new.spec.task_template
         yield "update", "canary deployed" if is_canary else "updated", f"changed {changes}", ""
@@ -179,22 +184,26 @@ def _of_node(old: Node, new: Node) -> Iterator[_Event]:
         yield "update", "labels changed", "", ""
 
 
-def _replicas(service: Service) -> int:
+def _replica_count_of(service: Service) -> int:
     mode = service.spec.mode.replicated
     return 1 if mode is None or mode.replicas is None else mode.replicas
 
 
-def _image(spec: ServiceSpec, *, digest: bool) -> str:
+def _format_image(spec: ServiceSpec, *, digest: bool) -> str:
     name, _, digits = spec.task_template.container_spec.image.partition("@sha256:")
     return f"{name}@{digits[:12]}" if digest and digits else name
 
 
-def _differences(old: ServiceSpec, new: ServiceSpec) -> list[str]:
+def _list_differences(old: ServiceSpec, new: ServiceSpec) -> list[str]:
     names = sorted(set(_changed_fields(old, new)))
-    digest = _image(old, digest=False) == _image(new, digest=False)
-    image = [f"image from {_image(old, digest=digest)} to {_image(new, digest=digest)}"] if "Image" in names else []
+    digest = _format_image(old, digest=False) == _format_image(new, digest=False)
+    image = (
+        [f"image from {_format_image(old, digest=digest)} to {_format_image(new, digest=digest)}"]
+        if "Image" in names
+        else []
+    )
     if not image and "PinnedImage" in names:
-        image = [f"the build of image {_image(new, digest=False)}"]
+        image = [f"the build of image {_format_image(new, digest=False)}"]
     return [*image, *(name for name in names if name != "Image" and not (image and name in _BUILD))]
 
 

@@ -30,7 +30,7 @@ def of_change(view: View, change: Change, now_ns: int) -> Iterator[TimelineEntry
 
 def of_delivery(receiver: str, old: Mailbox, new: Mailbox) -> Iterator[TimelineEntry]:
     if new.delivered_at != old.delivered_at:
-        yield _alert(
+        yield _make_alert_entry(
             f"{receiver}/{new.delivered_at}", new.delivered_at, "sent", f"Sent to {receiver}", new.delivered_title
         )
 
@@ -41,16 +41,16 @@ def _of_silences(old: AlertSettings, new: AlertSettings, now_ns: int) -> Iterato
     for silence in new.silences:
         if silence not in old.silences:
             text = f"Silenced {silence.target} until {rfc3339nano(silence.until - silence.until % NS)}"
-            yield _alert(f"{silence.target}/{silence.until}", time_ns, "silence", text)
+            yield _make_alert_entry(f"{silence.target}/{silence.until}", time_ns, "silence", text)
     targets = {silence.target for silence in new.silences}
     for silence in old.silences:
         if silence.target not in targets and silence.until > time_ns:
-            yield _alert(
+            yield _make_alert_entry(
                 f"{silence.target}/{silence.until}", time_ns, "unsilence", f"Ended the silence of {silence.target}"
             )
 
 
-def _alert(key: str, time_ns: int, action: str, text: str, reason: str = "") -> TimelineEntry:
+def _make_alert_entry(key: str, time_ns: int, action: str, text: str, reason: str = "") -> TimelineEntry:
     return TimelineEntry(key=f"{action}/{key}", time_ns=time_ns, kind=ALERT, action=action, text=text, reason=reason)
 
 

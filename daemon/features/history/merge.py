@@ -27,24 +27,26 @@ SAME_PROBLEM_NS: Final = 60 * NS
 """Two entries of one problem with a shorter gap between them are shown as one."""
 
 
-def timeline(pages: Sequence[HistoryPage], limit: int, present: Container[str], missing: list[MissingNode]) -> Timeline:
+def merge_timelines(
+    pages: Sequence[HistoryPage], limit: int, present: Container[str], missing: list[MissingNode]
+) -> Timeline:
     """Each page has up to `limit` + 1 entries. `present`: the IDs of the services that exist."""
-    entries = merged(entry for page in pages for entry in page.entries)
+    entries = merge_entries(entry for page in pages for entry in page.entries)
     records: dict[str, list[ServiceRecord]] = {}
     for page in pages:
         for record in page.services:
             records.setdefault(record.id, []).append(record)
     newest_first = sorted(records.values(), key=lambda same: -max(record.last_ns for record in same))
-    services = [_service(same, removed=same[0].id not in present) for same in newest_first]
+    services = [_merge_service_records(same, removed=same[0].id not in present) for same in newest_first]
     return Timeline(
-        entries=[_view(entry) for entry in entries[:limit]],
+        entries=[_to_view(entry) for entry in entries[:limit]],
         more=len(entries) > limit or any(len(page.entries) > limit for page in pages),
         services=[service for service in services if service.removed or service.failures or service.exits],
         missing=missing,
     )
 
 
-def merged(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
+def merge_entries(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
     """Each entry once, the newest first. A manager that catches up records a removal late, so the earliest counts."""
     others: dict[str, TimelineEntry] = {}
     problems: dict[str, list[TimelineEntry]] = {}
@@ -64,7 +66,7 @@ def merged(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
     return sorted(found, key=lambda entry: (entry.time_ns, entry.key), reverse=True)
 
 
-def _service(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:
+def _merge_service_records(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:
     """A manager that was down has missed some tasks, so the highest count is the best."""
     first = min(
         (record.first_failure for record in same if record.first_failure), key=lambda e: e.time_ns, default=None
@@ -77,12 +79,12 @@ def _service(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:
         last_entry=rfc3339nano(max(record.last_ns for record in same)),
         failures=max(record.failures for record in same),
         exits=max(record.exits for record in same),
-        first_failure=_view(first) if first else None,
+        first_failure=_to_view(first) if first else None,
         last_failure=rfc3339nano(last_failure_ns) if last_failure_ns else "",
     )
 
 
-def _view(entry: TimelineEntry) -> TimelineEntryView:
+def _to_view(entry: TimelineEntry) -> TimelineEntryView:
     return TimelineEntryView(
         time=rfc3339nano(entry.time_ns),
         kind=entry.kind,
@@ -101,7 +103,9 @@ def _view(entry: TimelineEntry) -> TimelineEntryView:
     )
 
 
-def rates(nodes: Sequence[Mapping[int, Usage]], query: RatesQuery, now_s: int, missing: list[MissingNode]) -> Rates:
+def compute_rates(
+    nodes: Sequence[Mapping[int, Usage]], query: RatesQuery, now_s: int, missing: list[MissingNode]
+) -> Rates:
     """The totals of all nodes are divided by the longest time that one of them has measured. So a task that has moved
     from a failed node does not count twice."""
     steps = [[node[start] for node in nodes if start in node] for start in range(query.start_s, now_s, query.step_s)]

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.history import PROBLEM, TimelineEntry
-from api.types.overview import FAULT, Problem, flattened
+from api.types.overview import FAULT, Problem, flatten_problems
 from base.clock import NS, parse_time
 from daemon.features.history.entries import TEXT_MAX
 
@@ -28,7 +28,7 @@ class ProblemTracker:
     def observe(self, problems: Iterable[Problem], now_ns: int) -> list[TimelineEntry]:
         """An entry has the problem's latest text, and its worst severity."""
         before, self._open, changed = self._open, {}, []
-        for problem in flattened(problems):
+        for problem in flatten_problems(problems):
             known, since = before.pop(problem.key, None), parse_time(problem.since)
             if known is None and now_ns - since < (BRIEF_FAULT_NS if problem.severity == FAULT else BRIEF_WARNING_NS):
                 continue

@@ -13,7 +13,7 @@ from base.clock import NS
 from daemon.features.history import entries, features
 from daemon.features.history.problems import ProblemTracker
 from daemon.features.history.store import HistoryStore
-from manager.events import KINDS, missed, objects_of
+from manager.events import KINDS, find_missed_changes, objects_of
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -36,7 +36,7 @@ async def record_timeline(member: SwarmMember, store: HistoryStore) -> None:
                 if member.manager is manager:  # otherwise the node was demoted meanwhile, which is no failure
                     raise
         await asyncio.sleep(PROMOTION_S)
-        await member.until_manager()
+        await member.wait_until_manager()
 
 
 async def _follow(member: SwarmMember, manager: Manager, store: HistoryStore) -> None:
@@ -57,7 +57,7 @@ async def _follow(member: SwarmMember, manager: Manager, store: HistoryStore) ->
             await asyncio.sleep(PAUSE_S)
             batch = await watch.next(PROBLEMS_S)
             view = manager.store.view()
-            changes = missed(known, objects_of(view), view.index) if batch.rescan else batch.changes
+            changes = find_missed_changes(known, objects_of(view), view.index) if batch.rescan else batch.changes
             for change in changes:
                 if change.new is None:
                     known.pop((change.table, change.id), None)

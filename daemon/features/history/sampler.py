@@ -12,13 +12,13 @@ from api.types.usage import CounterSample, RequestCounts
 from base.clock import NS, Clock
 from daemon.engine import Engine
 from daemon.features.history.store import HistoryStore
-from daemon.features.history.usage import SAMPLE_S, Reading, between
+from daemon.features.history.usage import SAMPLE_S, Reading, usage_between
 from worker.agent import hoststats
 
 TICK_NS: Final = NS // os.sysconf("SC_CLK_TCK")
 
 
-async def sample(engine: Engine, store: HistoryStore, clock: Clock, connected: Callable[[], bool]) -> None:
+async def sample_periodically(engine: Engine, store: HistoryStore, clock: Clock, connected: Callable[[], bool]) -> None:
     """Until cancelled. All nodes read their counters at the same times, the ends of the steps."""
     before: Reading | None = None
     was_connected = False
@@ -35,7 +35,7 @@ async def sample(engine: Engine, store: HistoryStore, clock: Clock, connected: C
         now = await asyncio.to_thread(_read, engine, clock, running, requests if known else None)
         if before is not None:
             middle_s = clock.now_ns() / NS - min(now.monotonic_s - before.monotonic_s, SAMPLE_S) / 2
-            store.add_sample(int(middle_s), between(before, now))
+            store.add_sample(int(middle_s), usage_between(before, now))
         before, was_connected = now, connected()
         wait_s = SAMPLE_S - clock.now_ns() / NS % SAMPLE_S
         await asyncio.sleep(wait_s if wait_s > 1 else wait_s + SAMPLE_S)

@@ -45,7 +45,9 @@ class SwarmHistory:
         store, owner = self._store, TaskOwner("history")
         tasks: dict[str, Work[None]] = {
             "write": store.run,
-            "rates": partial(sampler.sample, self._engine, store, self._clock, lambda: member.agent.connected),
+            "rates": partial(
+                sampler.sample_periodically, self._engine, store, self._clock, lambda: member.agent.connected
+            ),
             "timeline": partial(recorder.record_timeline, member, store),
         }
         self._engine.events.keep = partial(recorder.record_event, member.identity.node_id, store)
@@ -57,7 +59,7 @@ class SwarmHistory:
             self._engine.events.keep = None
             await owner.close()
 
-    async def timeline(self, query: TimelineQuery) -> Timeline:
+    async def fetch_timeline(self, query: TimelineQuery) -> Timeline:
         """From all managers, so that each fills the gaps of the others. `query.node_id` may be a host name."""
         nodes = self._service.require_nodes()
         if query.node_id and (node := _node_named(nodes, query.node_id)) is not None:
@@ -65,7 +67,7 @@ class SwarmHistory:
         managers = [node for node in nodes.view.all(Node) if node.manager_status is not None]
         pages, missing = await self._ask_all(nodes, managers, HistoryQuery(timeline=query))
         present = {service.id for service in self._service.require_nodes().view.all(Service)}
-        return merge.timeline(pages, query.limit, present, missing)
+        return merge.merge_timelines(pages, query.limit, present, missing)
 
     async def rates(self, *, service: str, node: str, since_ns: int) -> Rates:
         """Of a service on all nodes or on one, or of a whole node. Raises NotFound."""
@@ -78,12 +80,12 @@ class SwarmHistory:
         service_id = await self._service_id(nodes, service) if service else usage.NODE
         query = usage.query_of(service_id, since_ns // NS or now_s - DEFAULT_RATES_S, now_s)
         pages, missing = await self._ask_all(nodes, asked, HistoryQuery(rates=query))
-        return merge.rates([page.usages for page in pages], query, now_s, missing)
+        return merge.compute_rates([page.usages for page in pages], query, now_s, missing)
 
     async def _service_id(self, nodes: Nodes, ref: str) -> str:
         if (service := nodes.view.get(Service, ref) or nodes.view.service_named(ref)) is not None:
             return service.id
-        for removed in (await self.timeline(TimelineQuery(service=ref, limit=0))).services:
+        for removed in (await self.fetch_timeline(TimelineQuery(service=ref, limit=0))).services:
             return removed.id
         raise NotFound(f"service {ref} not found")
 
@@ -91,7 +93,7 @@ class SwarmHistory:
         self, nodes: Nodes, asked: Sequence[Node], query: HistoryQuery
     ) -> tuple[list[HistoryPage], list[MissingNode]]:
         responses = await ask_all(asked, lambda node: self._ask(nodes, node, query))
-        return [page for _, page in responses.results], responses.missing()
+        return [page for _, page in responses.results], responses.missing_nodes()
 
     async def _ask(self, nodes: Nodes, node: Node, query: HistoryQuery) -> HistoryPage:
         if node.id == nodes.own_id:

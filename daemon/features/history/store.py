@@ -115,7 +115,7 @@ class HistoryStore:
             timeline, rates = query.timeline, query.rates
             return HistoryPage(
                 entries=database.entries(timeline) if timeline else [],
-                services=database.services(timeline.service) if timeline else [],
+                services=database.list_services(timeline.service) if timeline else [],
                 usages=database.usages(rates) if rates else {},
             )
 

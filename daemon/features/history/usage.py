@@ -24,7 +24,7 @@ class Reading(NamedTuple):
     """By service ID. None: the proxy's counters are not known yet."""
 
 
-def between(before: Reading, now: Reading) -> dict[str, Usage]:
+def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
     """By service ID, and for `NODE`. Counters that are new or have fallen have started from zero."""
     seconds = now.monotonic_s - before.monotonic_s
     host_cpu_s = max(0, now.host.cpu_ns - before.host.cpu_ns) / 1e9

@@ -35,7 +35,7 @@ class DiskUsers:
             if time.monotonic() - layer.at < KILL_MEMORY_S:
                 user = shortages.user_of(layer.record)
                 cleared[user] = max(cleared.get(user, 0), layer.size)
-        return shortages.disk(self._users if pressure.tight else {}, cleared)
+        return shortages.check_disk(self._users if pressure.tight else {}, cleared)
 
     async def run(self) -> None:
         due = 0.0
@@ -53,7 +53,7 @@ class DiskUsers:
         layers = {summary.id: summary.size_rw or 0 for summary in usage.containers or ()}
         logs = self._engine.containers.log_files()
         log_sizes = await asyncio.to_thread(_log_sizes, [path for _, path in logs])
-        users = shortages.summed(
+        users = shortages.sum_by_user(
             (record, layers.get(record.id, 0) + size) for (record, _), size in zip(logs, log_sizes, strict=True)
         )
         for volume in usage.volumes or ():

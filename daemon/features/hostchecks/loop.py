@@ -64,7 +64,9 @@ class HostChecks:
         containers = self._engine.containers
         found = [
             *await asyncio.to_thread(self._of_kernel),
-            *await asyncio.to_thread(self._meter.findings, containers.running_records(), list(containers.host_kills)),
+            *await asyncio.to_thread(
+                self._meter.collect_findings, containers.running_records(), list(containers.host_kills)
+            ),
             *self._disk_users.findings(),
             *await self._of_other_disks(),
             *self._of_engine(),
@@ -72,12 +74,12 @@ class HostChecks:
         if member.manager is not None:
             found += rules.slow_disk(member.manager.raft.slow_write_s())
         if (clock := member.agent.clock) is not None:
-            found += rules.clock(clock.ahead_s, clock.round_trip_s)
+            found += rules.check_clock(clock.ahead_s, clock.round_trip_s)
         return found
 
     def _of_kernel(self) -> list[HostFinding]:
         found = [
-            *rules.network(
+            *rules.check_network(
                 forwarding=text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
                 connections=number("/proc/sys/net/netfilter/nf_conntrack_count"),
                 connections_max=number("/proc/sys/net/netfilter/nf_conntrack_max"),
@@ -86,7 +88,7 @@ class HostChecks:
             *rules.open_files(*openfiles.usage(os.getpid())),
         ]
         with suppress(OSError):
-            found += rules.inodes(str(self._data_root), _space(str(self._data_root)))
+            found += rules.check_inodes(str(self._data_root), _measure_space(str(self._data_root)))
         return found
 
     async def _of_other_disks(self) -> list[HostFinding]:
@@ -108,12 +110,14 @@ class HostChecks:
             if not pathcalls.in_progress(path):
                 with suppress(OSError, Unavailable):  # also TimeoutError
                     async with asyncio.timeout(DISK_S):
-                        found += rules.other_disk(mount_point, user, await pathcalls.run(path, partial(_space, path)))
+                        found += rules.other_disk(
+                            mount_point, user, await pathcalls.run(path, partial(_measure_space, path))
+                        )
         return found
 
     def _of_engine(self) -> Iterator[HostFinding]:
         yield from rules.restored_settings(self._engine.networks.restored_settings, time.monotonic())
-        yield from rules.stalled(pathcalls.stalled())
+        yield from rules.report_stalled_mounts(pathcalls.stalled())
         receivers = {
             (record.config.labels or {}).get(SERVICE_ID_LABEL, ""): (record.host_config.log_config.type, error)
             for record, error in self._engine.containers.unsent_logs()
@@ -129,7 +133,7 @@ class HostChecks:
                 yield rules.registry_login(service_id, digest, error)
 
 
-def _space(path: str) -> Space:
+def _measure_space(path: str) -> Space:
     found = os.statvfs(path)
     used = found.f_blocks - found.f_bfree
     return Space(used * found.f_frsize, (used + found.f_bavail) * found.f_frsize, found.f_files, found.f_favail)

@@ -33,38 +33,41 @@ class Meter:
         """By container, at the last reading, if the CPUs were contended then."""
         self._cpu_read_at = 0.0
 
-    def findings(self, records: Sequence[ContainerRecord], kills: Sequence[HostKill]) -> list[HostFinding]:
+    def collect_findings(self, records: Sequence[ContainerRecord], kills: Sequence[HostKill]) -> list[HostFinding]:
         """Blocks."""
         cgroups = [(record, self._cgroup_of(record.pid)) for record in records]
         running = [(record, find_groups(cgroup)) for record, cgroup in cgroups if cgroup]
-        return [*self._memory(running, kills), *self._pids(running), *self._cpu(running)]
+        return [*self._check_memory(running, kills), *self._check_pids(running), *self._check_cpu(running)]
 
-    def _shared(self, read: Callable[[Groups], usage.Usage]) -> list[usage.Usage]:
+    def _read_shared_usage(self, read: Callable[[Groups], usage.Usage]) -> list[usage.Usage]:
         return [read(find_groups(self._reserve.cgroup))] if self._reserve.cgroup else []
 
-    def _memory(self, running: Running, kills: Sequence[HostKill]) -> Iterator[HostFinding]:
+    def _check_memory(self, running: Running, kills: Sequence[HostKill]) -> Iterator[HostFinding]:
         recent = [kill for kill in kills if time.monotonic() - kill.at < KILL_MEMORY_S]
-        full = shortages.fullest([usage.host_memory(), *self._shared(usage.cgroup_memory)], shortages.MEMORY)
+        full = shortages.find_fullest(
+            [usage.host_memory(), *self._read_shared_usage(usage.cgroup_memory)], shortages.MEMORY
+        )
         if recent or full is not None:
-            users = shortages.summed((record, usage.cgroup_memory(groups).used) for record, groups in running)
+            users = shortages.sum_by_user((record, usage.cgroup_memory(groups).used) for record, groups in running)
             victims = [(shortages.user_of(kill.record), kill.peak_bytes) for kill in recent]
-            yield from shortages.memory(full, users, victims)
+            yield from shortages.check_memory(full, users, victims)
 
-    def _pids(self, running: Running) -> Iterator[HostFinding]:
+    def _check_pids(self, running: Running) -> Iterator[HostFinding]:
         host, task_limit = usage.host_pids(), self._reserve.task_pids_limit
-        full = shortages.fullest([host, *self._shared(usage.cgroup_pids)], shortages.PIDS)
+        full = shortages.find_fullest([host, *self._read_shared_usage(usage.cgroup_pids)], shortages.PIDS)
         if full is None and not 0 < shortages.PIDS * task_limit <= host.used:
             return
         counts = [(record, usage.cgroup_pids(groups)) for record, groups in running]
         at_limit = {
             shortages.user_of(record)
             for record, count in counts
-            if record.host_config.pids_limit == task_limit and shortages.fullest([count], shortages.PIDS) is not None
+            if record.host_config.pids_limit == task_limit
+            and shortages.find_fullest([count], shortages.PIDS) is not None
         }
-        users = shortages.summed((record, count.used) for record, count in counts)
-        yield from shortages.pids(full, users, sorted(at_limit))
+        users = shortages.sum_by_user((record, count.used) for record, count in counts)
+        yield from shortages.check_pids(full, users, sorted(at_limit))
 
-    def _cpu(self, running: Running) -> Iterator[HostFinding]:
+    def _check_cpu(self, running: Running) -> Iterator[HostFinding]:
         before, self._cpu_ns = self._cpu_ns, {}
         count = len(cpus.for_containers())
         if not shortages.is_contended(usage.host_threads()[0], count):
@@ -78,4 +81,4 @@ class Meter:
                 shares.append((record, (sample.cpu_ns - before.get(record.id, sample.cpu_ns)) / elapsed_ns))
         competing = [groups for record, groups in running if shortages.competes_for_cpus(record)]
         runnable = sum(map(usage.runnable_threads, competing))
-        yield from shortages.cpu(count, runnable, shortages.summed(shares))
+        yield from shortages.check_cpu(count, runnable, shortages.sum_by_user(shares))

@@ -30,7 +30,7 @@ class Space(NamedTuple):
     free_inodes: int
 
 
-def network(*, forwarding: bool, connections: int, connections_max: int) -> Iterator[HostFinding]:
+def check_network(*, forwarding: bool, connections: int, connections_max: int) -> Iterator[HostFinding]:
     if not forwarding:
         yield HostFinding(
             check="forwarding",
@@ -74,7 +74,7 @@ def open_files(count: int, limit: int) -> Iterator[HostFinding]:
         )
 
 
-def stalled(paths: Sequence[StalledPath]) -> Iterator[HostFinding]:
+def report_stalled_mounts(paths: Sequence[StalledPath]) -> Iterator[HostFinding]:
     for stall in paths:
         yield HostFinding(
             check="mount",
@@ -85,7 +85,7 @@ def stalled(paths: Sequence[StalledPath]) -> Iterator[HostFinding]:
         )
 
 
-def inodes(path: str, space: Space) -> Iterator[HostFinding]:
+def check_inodes(path: str, space: Space) -> Iterator[HostFinding]:
     """Of the data root, whose bytes are in every heartbeat."""
     if _lacks_inodes(space):
         what = f"only {space.free_inodes} of {space.inodes} inodes are free for {path}"
@@ -116,7 +116,7 @@ def slow_disk(waited_s: float) -> Iterator[HostFinding]:
         )
 
 
-def clock(ahead_s: float, round_trip_s: float) -> Iterator[HostFinding]:
+def check_clock(ahead_s: float, round_trip_s: float) -> Iterator[HostFinding]:
     if (certain_s := abs(ahead_s) - round_trip_s) > CLOCK_S:
         yield HostFinding(
             check="clock" if certain_s > CLOCK_BAD_S else "clock-drift",
@@ -149,10 +149,10 @@ def registry_login(service_id: str, login_digest: str, error: str) -> HostFindin
 def writable_mounts(mountinfo: str) -> dict[str, str]:
     """Devices by mount point; "" for a read-only mount."""
     rows = (line.split() for line in mountinfo.splitlines())
-    return {_unescaped(row[4]): row[2] if row[5].startswith("rw") else "" for row in rows}
+    return {_unescape_path(row[4]): row[2] if row[5].startswith("rw") else "" for row in rows}
 
 
-def _unescaped(path: str) -> str:
+def _unescape_path(path: str) -> str:
     return path.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 
 

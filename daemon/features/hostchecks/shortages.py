@@ -34,25 +34,25 @@ def user_of(record: ContainerRecord) -> str:
     return labels.get(SERVICE_NAME_LABEL, record.name) if record.is_task else PLAIN + record.name
 
 
-def summed(amounts: Iterable[tuple[ContainerRecord, float]]) -> dict[str, float]:
+def sum_by_user(amounts: Iterable[tuple[ContainerRecord, float]]) -> dict[str, float]:
     sums: dict[str, float] = {}
     for record, amount in amounts:
         sums[user_of(record)] = sums.get(user_of(record), 0) + amount
     return sums
 
 
-def largest(amounts: Amounts) -> list[tuple[str, float]]:
+def find_largest(amounts: Amounts) -> list[tuple[str, float]]:
     used = [(user, amount) for user, amount in amounts.items() if amount > 0]
     return sorted(used, key=lambda pair: -pair[1])[:NAMED]
 
 
-def fullest(usages: Iterable[Usage], share: float) -> Usage | None:
+def find_fullest(usages: Iterable[Usage], share: float) -> Usage | None:
     """The usage that is nearest to its limit, if it has reached this share of it."""
     full = [usage for usage in usages if usage.limit and usage.used >= share * usage.limit]
     return max(full, key=lambda usage: usage.used / usage.limit, default=None)
 
 
-def memory(full: Usage | None, users: Amounts, kills: Sequence[tuple[str, int]]) -> Iterator[HostFinding]:
+def check_memory(full: Usage | None, users: Amounts, kills: Sequence[tuple[str, int]]) -> Iterator[HostFinding]:
     """`kills`: the user and its peak usage, for each recent kill by the host."""
     if kills:
         victims = [user for user, _ in Counter(user for user, _ in kills).most_common(NAMED)]
@@ -67,19 +67,19 @@ def memory(full: Usage | None, users: Amounts, kills: Sequence[tuple[str, int]])
     for user, peak_bytes in kills:
         peaks[user] = max(peaks.get(user, 0), peak_bytes)
     hint = "give a service that grows --limit-memory, and one that must stay --reserve-memory; or add memory"
-    first = next((user for user, _ in largest(peaks)), "")
+    first = next((user for user, _ in find_largest(peaks)), "")
     if first.startswith(PLAIN):  # its score is that of a database, so the kernel may well spare it
         name = first.removeprefix(PLAIN)
         hint = f"docker stop {name}, or docker update --memory SIZE --memory-swap SIZE {name}; or add memory"
     yield HostFinding(
         check="memory",
         what=what,
-        why=_users(f"{user} ({human_size(amount)})" for user, amount in largest(peaks)),
+        why=_describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in find_largest(peaks)),
         hint=hint,
     )
 
 
-def pids(full: Usage | None, users: Amounts, at_limit: Sequence[str]) -> Iterator[HostFinding]:
+def check_pids(full: Usage | None, users: Amounts, at_limit: Sequence[str]) -> Iterator[HostFinding]:
     """`at_limit`: the users that have reached the default limit of a task."""
     if full is not None:
         what = f"{full.used} of {full.limit} process IDs are in use: containers cannot start processes"
@@ -90,12 +90,12 @@ def pids(full: Usage | None, users: Amounts, at_limit: Sequence[str]) -> Iterato
     yield HostFinding(
         check="pids",
         what=what,
-        why=_users(f"{user} ({amount:.0f})" for user, amount in largest(users)),
+        why=_describe_largest_users(f"{user} ({amount:.0f})" for user, amount in find_largest(users)),
         hint="look for a program that starts processes without end; --limit-pids sets a service's own limit",
     )
 
 
-def disk(users: Amounts, cleared: Amounts) -> Iterator[HostFinding]:
+def check_disk(users: Amounts, cleared: Amounts) -> Iterator[HostFinding]:
     """`users`: empty unless the disk is nearly full. `cleared`: what ended tasks have recently given back.
 
     While the disk is nearly full, the managers say so in their own words, and add only the reason from here."""
@@ -103,12 +103,12 @@ def disk(users: Amounts, cleared: Amounts) -> Iterator[HostFinding]:
         peaks = {user: max(users.get(user, 0), cleared.get(user, 0)) for user in {*users, *cleared}}
         what = "the disk is nearly full"
         if cleared:
-            names = ", ".join(user for user, _ in largest(cleared))
+            names = ", ".join(user for user, _ in find_largest(cleared))
             what = f"the disk ran full, and the files of ended tasks of {names} were removed"
         yield HostFinding(
             check="disk",
             what=what,
-            why=_users(f"{user} ({human_size(amount)})" for user, amount in largest(peaks)),
+            why=_describe_largest_users(f"{user} ({human_size(amount)})" for user, amount in find_largest(peaks)),
             hint="give what a service writes a volume or a limit, or enlarge the disk",
         )
 
@@ -123,24 +123,24 @@ def competes_for_cpus(record: ContainerRecord) -> bool:
     return user_of(record) != BUILDS and not record.host_config.nano_cpus and record.host_config.cpu_quota <= 0
 
 
-def cpu(cpus: int, runnable: int, users: Amounts) -> Iterator[HostFinding]:
+def check_cpu(cpus: int, runnable: int, users: Amounts) -> Iterator[HostFinding]:
     """Waiting threads decide, and not the time that they get, which a provider may cut.
 
     Args:
         runnable: the threads of competing containers that run or wait for a CPU.
         users: in CPUs.
     """
-    if not is_contended(runnable, cpus) or not largest(users):
+    if not is_contended(runnable, cpus) or not find_largest(users):
         return
     what = "all CPUs are in use, and containers wait for them"
     hint = "give the largest service --limit-cpu, or spread its tasks over more nodes"
     if (share := sum(users.values()) / cpus) < STARVED:
         what = f"containers wait for the CPUs, and get only {share:.0%} of them"
         hint = "top shows whether other programs of the host take the rest, or the provider does (st)"
-    why = _users(f"{user} ({amount / cpus:.0%})" for user, amount in largest(users))
+    why = _describe_largest_users(f"{user} ({amount / cpus:.0%})" for user, amount in find_largest(users))
     yield HostFinding(check="cpu", what=what, why=why, hint=hint)
 
 
-def _users(texts: Iterable[str]) -> str:
+def _describe_largest_users(texts: Iterable[str]) -> str:
     listed = ", ".join(texts)
     return f"the largest users are {listed}" if listed else ""

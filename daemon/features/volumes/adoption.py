@@ -9,7 +9,7 @@ from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumepeers import VolumeInfo
 
 
-def replacements(
+def choose_replacements(
     wanted: Sequence[str], copies: Sequence[str], present: Sequence[VolumeInfo], node: str
 ) -> dict[str, str]:
     """By the name of a service's volume, the copy that takes its place. Each other one must be on the node already."""

@@ -66,7 +66,7 @@ class VolumeApi:
         self._manager = manager
         self._node_id = member.identity.node_id if member is not None else ""
 
-    async def _view(self) -> View | None:
+    async def _store_view(self) -> View | None:
         """None on a host that is no manager."""
         try:
             manager = self._manager()
@@ -88,8 +88,8 @@ class VolumeApi:
 
     # --- the list -----------------------------------------------------------------------------------------------
 
-    async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes:
-        view = await (self._manager().current_view() if service else self._view())
+    async def list_volumes(self, service: str, *, sizes: bool) -> SwarmVolumes:
+        view = await (self._manager().current_view() if service else self._store_view())
         if view is None:
             here = (await self._node.answer(Query(sizes=sizes))).volumes
             node, node_id = socket.gethostname(), self._node_id
@@ -98,41 +98,43 @@ class VolumeApi:
         found = find_service(view, service) if service else None
         # Without sizes, the store alone knows enough about the volumes of one service.
         node_ids = [] if found is not None and not sizes else [node.id for node in view.all(Node)]
-        inventories, warnings = await self._inventories(view, node_ids, Query(sizes=sizes))
-        rows = listing.listed(view, inventories)
+        inventories, warnings = await self._fetch_inventories(view, node_ids, Query(sizes=sizes))
+        rows = listing.list_volumes(view, inventories)
         if found is not None:
             name = found.spec.name
             rows = [row for row in rows if any(name in (slot, slot.rpartition(".")[0]) for slot in row.slots)]
         return SwarmVolumes(volumes=rows, warnings=warnings)
 
-    async def directories(self, body: PathsBody) -> SwarmVolumes:
+    async def list_directories(self, body: PathsBody) -> SwarmVolumes:
         """A row for each node on which a path has data."""
         if not 0 < len(body.paths) <= PATHS_MAX or not all(path[:1] == "/" and "\0" not in path for path in body.paths):
             raise InvalidArgument(f"Paths: must be 1 to {PATHS_MAX} absolute paths")
         view = await self._manager().current_view()
-        found, warnings = await self._inventories(view, [node.id for node in view.all(Node)], Query(paths=body.paths))
+        found, warnings = await self._fetch_inventories(
+            view, [node.id for node in view.all(Node)], Query(paths=body.paths)
+        )
         return SwarmVolumes(volumes=survey.directory_rows(view, found), warnings=warnings)
 
     async def data_plan(self, stack: str, request: DataRequest) -> DataPlan:
         view = await self._manager().current_view()
-        return admit(view, await self._survey(view, stack, request), stack, request, self._node_id).plan
+        return admit(view, await self._survey_nodes(view, stack, request), stack, request, self._node_id).plan
 
-    async def _survey(self, view: View, stack: str, request: DataRequest) -> Survey:
-        names, subdirectories = survey.places(view, stack, request)
+    async def _survey_nodes(self, view: View, stack: str, request: DataRequest) -> Survey:
+        names, subdirectories = survey.places_to_survey(view, stack, request)
         if not names:
             return Survey()
         paths = [name for name in names if name.startswith("/") and "\0" not in name][:PATHS_MAX]
-        volumes, _ = await self._inventories(view, [node.id for node in view.all(Node)], Query())
-        directories = (await self._inventories(view, list(volumes), Query(paths=paths)))[0] if paths else None
+        volumes, _ = await self._fetch_inventories(view, [node.id for node in view.all(Node)], Query())
+        directories = (await self._fetch_inventories(view, list(volumes), Query(paths=paths)))[0] if paths else None
         result = survey.of_responses(view, volumes, directories)
         if not subdirectories:
             return result
-        filled, _ = await self._inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
+        filled, _ = await self._fetch_inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
         # A node that has responded only to the first request must not pass for one with empty subdirectories.
         result = result._replace(silent={*result.silent, *(volumes.keys() - filled.keys())})
         return survey.with_subdirectories(result, subdirectories, survey.directory_rows(view, filled))
 
-    async def _inventories(
+    async def _fetch_inventories(
         self, view: View, node_ids: Sequence[str], query: Query
     ) -> tuple[dict[str, list[VolumeInfo]], list[str]]:
         inventories, warnings, turns = {}, [], asyncio.Semaphore(LISTS_AT_ONCE)
@@ -174,7 +176,7 @@ class VolumeApi:
 
     # --- locations ----------------------------------------------------------------------------------------------
 
-    async def locations(self, stack: str) -> Locations:
+    async def list_locations(self, stack: str) -> Locations:
         manager = self._manager()
         view = await manager.current_view()
         found = [
@@ -187,14 +189,14 @@ class VolumeApi:
     async def record_locations(self, body: Locations) -> Locations:
         manager = self._manager()
         await manager.execute(ops.RecordLocations(request=body))
-        return await self.locations(body.stack)
+        return await self.list_locations(body.stack)
 
     # --- moves and failovers ------------------------------------------------------------------------------------
 
     async def move(self, body: TransferBody) -> TransferView:
         return await self._start(_request(TransferKind.MOVE, body), dry_run=body.dry_run)
 
-    async def failover(self, body: TransferBody) -> TransferView:
+    async def start_failover(self, body: TransferBody) -> TransferView:
         return await self._start(
             _request(TransferKind.FAILOVER, body), dry_run=body.dry_run, allow_empty=body.allow_empty_volumes
         )
@@ -207,7 +209,9 @@ class VolumeApi:
         service, node = find_service(view, body.service), find_node(view, body.node)
         slot = chosen_slot(service, service.slots or [1], body.slot)
         present = (await self._ask(view, node.id, Query())).volumes
-        restored = adoption.replacements(volume_names(service, slot), body.copies, present, view.node_name(node.id))
+        restored = adoption.choose_replacements(
+            volume_names(service, slot), body.copies, present, view.node_name(node.id)
+        )
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
         return await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
 
@@ -225,11 +229,11 @@ class VolumeApi:
         target = planned.transfer.target
         needed = directories_left_behind(view, planned, target)
         if needed and view.get(Node, target) is not None:
-            require_files(view, target, needed, await self._filled(view, needed))
+            require_files(view, target, needed, await self._find_filled_paths(view, needed))
 
-    async def _filled(self, view: View, paths: Collection[str]) -> dict[str, list[VolumeInfo]]:
+    async def _find_filled_paths(self, view: View, paths: Collection[str]) -> dict[str, list[VolumeInfo]]:
         node_ids = [node.id for node in view.all(Node) if is_ready(node)]
-        found, _ = await self._inventories(view, node_ids, Query(paths=sorted(paths)))
+        found, _ = await self._fetch_inventories(view, node_ids, Query(paths=sorted(paths)))
         return found
 
     async def _node_with_directories(self, view: View, body: BackupBody, chosen: str) -> str:
@@ -240,7 +244,7 @@ class VolumeApi:
         needed = directories_left_behind(view, sets[0], chosen)
         if not needed:
             return chosen
-        filled = await self._filled(view, needed)
+        filled = await self._find_filled_paths(view, needed)
         complete = [
             node_id for node_id in serving_nodes(view, sets[0])[0] if len(filled.get(node_id, ())) == len(needed)
         ]
@@ -264,26 +268,31 @@ class VolumeApi:
         for name in (_required_name(body), *body.volumes):
             check_name(name)
         settings.refuse_password(body.repository)
-        view = await self._view()
+        view = await self._store_view()
         order = BackupOrder(
             id=swarm_id(),
             name=body.name,
             volumes=sorted(set(body.volumes)),
-            repository=_repository(view, body),
+            repository=_resolve_repository(view, body),
             owner=MANUAL,
             keep=settings.parse_retention(body.keep),
             max_freeze_ns=duration_of({}, MAX_FREEZE),
             new_repository=body.new_repository,
         )
         result = await self._ask(view, self._chosen_node(view, body), Query(backup=order))
-        return [_shown(view, replace(snapshot, owner=MANUAL), result.notice) for snapshot in result.snapshots]
+        return [
+            _to_snapshot_view(view, replace(snapshot, owner=MANUAL), result.notice) for snapshot in result.snapshots
+        ]
 
     async def snapshots(self, body: BackupBody) -> list[SnapshotView]:
-        view = await self._view()
-        return [_shown(view, snapshot) for snapshot in await self._snapshots(view, self._chosen_node(view, body), body)]
+        view = await self._store_view()
+        return [
+            _to_snapshot_view(view, snapshot)
+            for snapshot in await self._list_snapshots(view, self._chosen_node(view, body), body)
+        ]
 
-    async def _snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
-        found = (await self._ask(view, node_id, Query(repository=_repository(view, body)))).snapshots
+    async def _list_snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
+        found = (await self._ask(view, node_id, Query(repository=_resolve_repository(view, body)))).snapshots
         names = snapshotchoice.backup_names(view, body.name)
         return [
             snapshot for snapshot in found if not body.name or snapshotchoice.slot_of(snapshot, body, names) is not None
@@ -312,16 +321,16 @@ class VolumeApi:
 
     async def restore(self, body: BackupBody) -> Restored:
         _required_name(body)
-        view = await self._view()
+        view = await self._store_view()
         service = view.service_named(body.name) if view is not None else None
         if view is not None and service is not None and is_replicated(service.spec.labels) and not body.slot:
-            snapshots = await self._snapshots(view, self._chosen_node(view, body), body)
+            snapshots = await self._list_snapshots(view, self._chosen_node(view, body), body)
             body = replace(body, slot=snapshotchoice.choose_member(view, snapshots, body))
         node_id = self._chosen_node(view, body)
         if view is not None and body.replace and not body.node:
             node_id = await self._node_with_directories(view, body, node_id)
         node = view.node_name(node_id) if view is not None else socket.gethostname()
-        snapshots = await self._snapshots(view, node_id, body)
+        snapshots = await self._list_snapshots(view, node_id, body)
         snapshot = snapshotchoice.choose(view, snapshots, body, node)
         names = _restored_names(snapshot, body)
         slot = snapshotchoice.slot_of(snapshot, body, snapshotchoice.backup_names(view, body.name))
@@ -341,9 +350,9 @@ class VolumeApi:
             # A refusal comes before the download.
             await self._start(request, dry_run=True, allow_empty=body.allow_empty_volumes)
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
-        result = await self._ask(view, node_id, Query(repository=_repository(view, body), restore=order))
+        result = await self._ask(view, node_id, Query(repository=_resolve_repository(view, body), restore=order))
         return Restored(
-            snapshot=_shown(view, snapshot),
+            snapshot=_to_snapshot_view(view, snapshot),
             node=node,
             volumes=[name if name in replaced else new for name, new in names.items()],
             set_aside=result.set_aside,
@@ -372,7 +381,7 @@ def _required_name(body: BackupBody) -> str:
     return body.name
 
 
-def _repository(view: View | None, body: BackupBody) -> Repository:
+def _resolve_repository(view: View | None, body: BackupBody) -> Repository:
     if not body.repository:
         service: Service | None = view.service_named(body.name) if view is not None else None
         if view is None or service is None or body.secret or body.credentials:
@@ -408,7 +417,7 @@ def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
             )
 
 
-def _shown(view: View | None, snapshot: Snapshot, warning: str = "") -> SnapshotView:
+def _to_snapshot_view(view: View | None, snapshot: Snapshot, warning: str = "") -> SnapshotView:
     owner = snapshot.owner
     if owner not in ("", MANUAL):
         owner = "this swarm" if owner == snapshotchoice.id_of_swarm(view) else f"swarm {owner[:12]}"

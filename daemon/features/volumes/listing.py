@@ -30,7 +30,7 @@ def time_text(ns: int) -> str:
     return rfc3339nano(ns) if ns else ""
 
 
-def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
+def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
     """`inventories`: of the nodes that answered. For the others, the volumes that the store knows are listed."""
     rows = {
         (node_id, volume.name): SwarmVolume(
@@ -61,7 +61,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
                 rows[volume_set.node_id, name] = row(volume_set.node_id, name)
     ranks: dict[tuple[str, str], tuple[bool, int]] = {}
     for service in view.all(Service):
-        places = list(_places(view, service))
+        places = list(_iter_slot_places(view, service))
         if not places:
             mounted = volume_names(service, 1)
             for (_, name), listed_row in rows.items():
@@ -76,7 +76,9 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
                     entry.driver, rows[node_id, entry.name] = "bind", entry
                 entry.slots = [*entry.slots, label]
                 if slot is not None and slot.backup is not None and slot.home == node_id:
-                    backup = _backup(slot.backup, _ahead(view, slot.backup), entry.name, present.get(entry.name, ""))
+                    backup = _backup_view(
+                        slot.backup, _find_slot_ahead(view, slot.backup), entry.name, present.get(entry.name, "")
+                    )
                     entry.backups = entry.backups | {label: backup}
                     # A slot that was scaled away keeps its last status, which says nothing about later backups.
                     rank = (not slot.removed_at, slot.backup.started_at)
@@ -85,17 +87,17 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
     for volume_set in view.all(VolumeSet):
         present = origins.of_set(volume_set)
         for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
-            entry.current, entry.owners = True, _names(volume_set)
-            entry.standby = _standby(view, volume_set, entry.name, present.get(entry.name, ""))
+            entry.current, entry.owners = True, _slot_names(volume_set)
+            entry.standby = _standby_view(view, volume_set, entry.name, present.get(entry.name, ""))
             entry.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
-            entry.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
+            entry.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _describe_failure(volume_set)
             if wrong := volume_set.missing.get(entry.name):
                 entry.status = f"the volume {wrong}"
         for other in volume_set.other_copies:
             kind = "earlier standby copy" if is_standby_copy_name(other.name) else "other data"
-            row(other.node_id, other.name).status = f"{kind} of {', '.join(_names(volume_set))}, not in use"
+            row(other.node_id, other.name).status = f"{kind} of {', '.join(_slot_names(volume_set))}, not in use"
         for old, name in old_copies(volume_set):
-            row(old.node_id, name).status = _old(old)
+            row(old.node_id, name).status = _describe_old_copy(old)
     return sorted(rows.values(), key=lambda entry: (not entry.slots, entry.name, entry.node))
 
 
@@ -107,7 +109,7 @@ def old_copies(volume_set: VolumeSet) -> Iterator[tuple[OldCopy, str]]:
                 yield old, old_copy_name(name, old.generation) if old.set_aside else name
 
 
-def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
+def _iter_slot_places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
     """Each slot's node, number and name."""
     if not service.spec.task_template.container_spec.mounts:
         return
@@ -118,28 +120,28 @@ def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
         yield node_id, number, f"{service.spec.name}.{number}" if number else service.spec.name
 
 
-def _failure(volume_set: VolumeSet) -> str:
+def _describe_failure(volume_set: VolumeSet) -> str:
     failed = [outcome for outcome in volume_set.outcomes[-1:] if outcome.error and volume_set.transfer is None]
     return f"the last {failed[0].kind.value} did not finish: {failed[0].error}" if failed else ""
 
 
-def _names(volume_set: VolumeSet) -> list[str]:
+def _slot_names(volume_set: VolumeSet) -> list[str]:
     return [f"{member.service}.{member.slot}" for member in volume_set.members]
 
 
-def _old(old: OldCopy) -> str:
+def _describe_old_copy(old: OldCopy) -> str:
     if old.kind is OldCopyKind.MOVED:
         return f"old copy, kept until {time_text(old.expires_at)[:16].replace('T', ' ')} UTC"
     return "old copy, kept until you remove it"
 
 
-def _progress(progress: Progress) -> CopyProgress | None:
+def _progress_view(progress: Progress) -> CopyProgress | None:
     if not progress.total_bytes:
         return None
     return CopyProgress(copied_bytes=progress.copied_bytes, total_bytes=progress.total_bytes)
 
 
-def _ahead(view: View, status: BackupStatus) -> str:
+def _find_slot_ahead(view: View, status: BackupStatus) -> str:
     """The slot whose run has the turn at the repository before this one."""
     if not status.copied_at:
         return ""
@@ -152,7 +154,7 @@ def _ahead(view: View, status: BackupStatus) -> str:
     return min(runs, default=(0, ""))[1]
 
 
-def _backup(status: BackupStatus, ahead: str, volume: str, origin: str) -> BackupView:
+def _backup_view(status: BackupStatus, ahead: str, volume: str, origin: str) -> BackupView:
     names = [] if is_bind_name(volume) and not status.origins else status.volumes  # 0.4.0 recorded no directories
     if not origins.has_data(names, status.origins, volume, origin):
         status = replace(status, snapshot="", taken_at=0, freeze_ns=0, notice="")  # that snapshot is of other data
@@ -163,7 +165,7 @@ def _backup(status: BackupStatus, ahead: str, volume: str, origin: str) -> Backu
         freeze_seconds=status.freeze_ns / NS,
         error=status.error,
         running=bool(status.run_id) and not status.checking,
-        progress=_progress(progress) if status.run_id else None,
+        progress=_progress_view(progress) if status.run_id else None,
         waiting=status.waiting or (f"{ahead} uses the repository" if ahead else ""),
         warning=status.notice,
         checking=status.checking,
@@ -173,7 +175,7 @@ def _backup(status: BackupStatus, ahead: str, volume: str, origin: str) -> Backu
     )
 
 
-def _standby(view: View, volume_set: VolumeSet, volume: str, origin: str) -> StandbyView | None:
+def _standby_view(view: View, volume_set: VolumeSet, volume: str, origin: str) -> StandbyView | None:
     standby = volume_set.standby
     if standby is None:
         return None
@@ -185,7 +187,7 @@ def _standby(view: View, volume_set: VolumeSet, volume: str, origin: str) -> Sta
         time=time_text(standby.taken_at),
         freeze_seconds=standby.freeze_ns / NS,
         error=standby.error,
-        progress=_progress(standby.progress),
+        progress=_progress_view(standby.progress),
     )
 
 
@@ -200,8 +202,8 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         source_has_left=view.get(Node, volume_set.node_id) is None,
         target=view.node_name(transfer.target),
         volumes=volume_set.volumes,
-        slots=_names(volume_set),
-        progress=_progress(transfer.progress),
+        slots=_slot_names(volume_set),
+        progress=_progress_view(transfer.progress),
         message=transfer.waiting,
         lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",
         old_copies=[old_copy_name(name, transfer.generation) for name in volume_set.volumes],

@@ -37,18 +37,18 @@ class SwarmVolumes:
     async def start_up(self) -> None:
         """Before the swarm starts: a task that a dead daemon left paused runs again."""
         if _has_entries(self._frozen):
-            await self._loaded().local.thaw_leftovers()
+            await self._ensure_loaded().local.thaw_leftovers()
         self.clean_up(in_swarm=is_member(self._config.data_root / "swarm"))
 
     def clean_up(self, *, in_swarm: bool) -> None:
         """Remove unused copies in the background, which may take long."""
         if _has_entries(self._engine.volumes.root / ".copies"):
-            self._owner.spawn(self._loaded().clean_up(in_swarm=in_swarm), name="clean-up")
+            self._owner.spawn(self._ensure_loaded().clean_up(in_swarm=in_swarm), name="clean-up")
 
     async def close(self) -> None:
         await self._owner.close()
 
-    def _loaded(self) -> NodeVolumes:
+    def _ensure_loaded(self) -> NodeVolumes:
         from worker.distribution.local import has_image_or_name
         from worker.volumes import programs
         from worker.volumes.local import LocalVolumes
@@ -68,7 +68,9 @@ class SwarmVolumes:
         from worker.volumes.agent import VolumeAgent
 
         self._member = member
-        agent = VolumeAgent(member.identity.node_id, self._loaded(), member.agent, member.peers, self._images.for_task)
+        agent = VolumeAgent(
+            member.identity.node_id, self._ensure_loaded(), member.agent, member.peers, self._images.for_task
+        )
         try:
             await agent.run()
         finally:
@@ -78,7 +80,7 @@ class SwarmVolumes:
         await asyncio.to_thread(importlib.import_module, "daemon.features.volumes.api")
         from daemon.features.volumes.api import VolumeApi
 
-        return VolumeApi(self._loaded(), self._member, self._manager)
+        return VolumeApi(self._ensure_loaded(), self._member, self._manager)
 
 
 def _has_entries(directory: Path) -> bool:

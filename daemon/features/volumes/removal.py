@@ -12,7 +12,7 @@ from manager.store.view import View
 def check_removal(view: View, node: Node, name: str) -> None:
     """Raises Conflict. The node itself refuses a volume that a container has, but only the managers
     know a service that is at scale 0 or between two tasks."""
-    for row in listing.listed(view, {node.id: [VolumeInfo(name=name)]}):
+    for row in listing.list_volumes(view, {node.id: [VolumeInfo(name=name)]}):
         if (row.node_id, row.name) != (node.id, name):
             continue
         if row.slots:

@@ -69,7 +69,7 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     Raises Conflict if the service would be restarted on other data that only has the same name.
     """
     swarm = _own_swarm(view, snapshots)
-    candidates = _candidates(snapshots, body, swarm, node, _of_removed_slots(view, body, snapshots))
+    candidates = _select_candidates(snapshots, body, swarm, node, _of_removed_slots(view, body, snapshots))
     newest = candidates[-1]
     service = view.service_named(body.name) if view is not None else None
     # Another swarm's volumes are never this one's, so its snapshots count by their names.
@@ -111,7 +111,7 @@ def _has_present_data(
     return all(origins.has_data(snapshot.volumes, snapshot.origins, name, present[name]) for name in common)
 
 
-def _candidates(
+def _select_candidates(
     snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str, of_removed_slots: Collection[Snapshot]
 ) -> list[Snapshot]:
     """Return those of this swarm, or of this host for manual backups, or else all. The newest is the last one."""

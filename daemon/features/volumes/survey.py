@@ -16,7 +16,7 @@ from manager.data.plan.state import Plan, Survey
 from manager.store.view import View
 
 
-def places(view: View, stack: str, request: DataRequest) -> tuple[list[str], list[str]]:
+def places_to_survey(view: View, stack: str, request: DataRequest) -> tuple[list[str], list[str]]:
     """Return the volumes and directories, and the subdirectories of volumes.
 
     Those of the deployment come first. The other services' directories may be the same under another name.
@@ -50,7 +50,7 @@ def of_responses(
     for volume_set in view.all(VolumeSet):
         outdated |= {(copy.node_id, copy.name) for copy in volume_set.other_copies}
         outdated |= {(old.node_id, name) for old, name in listing.old_copies(volume_set)}
-    rows = [row for row in listing.listed(view, volumes) if (row.node_id, row.name) not in outdated]
+    rows = [row for row in listing.list_volumes(view, volumes) if (row.node_id, row.name) not in outdated]
     responded = volumes.keys() & (volumes if directories is None else directories).keys()
     silent = [node.id for node in view.all(Node) if node.id not in responded]
     return Survey([*rows, *directory_rows(view, directories or {})], silent)

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import InvalidArgument
-from api.rules.grants import GRANT_MAX, Need, host_path, never, registry_needs
+from api.rules.grants import GRANT_MAX, Need, host_path, registry_needs, ungrantable_need
 from api.types import swarm
 from api.types.base import fields_of
 from api.types.mountsharing import is_anonymous
@@ -19,9 +19,9 @@ from api.types.secret import DependencySpec, SecretBody
 from manager.access.stack import labels, references, sizes
 from manager.access.stack.ownership import Ownership, may_coincide, mounts_of
 from manager.access.stack.tasks import added_capabilities
-from manager.access.stack.volumes import for_mount
+from manager.access.stack.volumes import needs_of_mount
 from manager.controlapi.ports import check_free
-from manager.controlapi.validate import attachments
+from manager.controlapi.validate import network_attachments_of
 from manager.cron.schedule import is_cronjob_image
 from manager.spec.logins import registry_of
 
@@ -65,17 +65,19 @@ def needs_of(owner: Ownership, value: object) -> Iterator[Need]:
             elif part and field.name in fields.rules:
                 yield from fields.rules[field.name](owner, value)
             elif part:
-                yield never(f"the field {field.encode_name}")
+                yield ungrantable_need(f"the field {field.encode_name}")
 
 
-def _options(kind: str, driver: swarm.Driver, free_drivers: Iterable[str], free: Iterable[str] = ()) -> Iterator[Need]:
+def _needs_of_options(
+    kind: str, driver: swarm.Driver, free_drivers: Iterable[str], free: Iterable[str] = ()
+) -> Iterator[Need]:
     """Grants are printed and audited, so they lack passwords."""
     if driver.name not in free_drivers:
         yield Need(f"{kind}:driver={driver.name}")
     for name in driver.options.keys() - free:
         option = f"{name}={driver.options[name]}"
         if len(option) > GRANT_MAX:
-            yield never("an option that is longer than a grant")
+            yield ungrantable_need("an option that is longer than a grant")
         else:
             yield Need(f"{kind}:" + _CREDENTIAL.sub(r"\1", option))
 
@@ -84,12 +86,14 @@ def _log_driver(owner: Ownership, task: swarm.TaskSpec) -> Iterator[Need]:
     """A tag's template can print the options of the node's default driver, which may have a collector's login."""
     driver = task.log_driver or swarm.Driver()
     is_local = bool(driver.name) and driver.name in _LOCAL_LOGS
-    return _options("log-option", driver, _LOCAL_LOGS, (*_LOCAL_LOG_OPTIONS, "tag") if is_local else _LOCAL_LOG_OPTIONS)
+    return _needs_of_options(
+        "log-option", driver, _LOCAL_LOGS, (*_LOCAL_LOG_OPTIONS, "tag") if is_local else _LOCAL_LOG_OPTIONS
+    )
 
 
 def _with_link_check(owner: Ownership, mount: swarm.Mount, need: Need) -> Iterator[Need]:
     """Whoever writes to a directory can replace a path below it with a link to anywhere on the host."""
-    yield from for_mount(owner, need, mount)
+    yield from needs_of_mount(owner, need, mount)
     for grant in owner.scope.grants:
         above = host_path(grant)
         if above and not grant.endswith(":ro") and host_path(need.text).startswith(f"{above}/"):
@@ -100,12 +104,12 @@ def _mount(owner: Ownership, mount: swarm.Mount) -> Iterator[Need]:
     if mount.type == "bind":
         # `..` after a link leads elsewhere than its text says, and a colon could pass for the grant's suffix.
         if ".." in mount.source.split("/") or ":" in mount.source:
-            yield never(f"the path {mount.source}")
+            yield ungrantable_need(f"the path {mount.source}")
         yield from _with_link_check(owner, mount, Need(f"bind:{posixpath.normpath(mount.source)}"))
     elif mount.type not in ("", "volume", "tmpfs"):
-        yield never(f"a mount of the type {mount.type}")
+        yield ungrantable_need(f"a mount of the type {mount.type}")
     elif mount.source and not owner.owns_volume(mount.source):
-        yield from for_mount(owner, Need(f"volume:{mount.source}"), mount)
+        yield from needs_of_mount(owner, Need(f"volume:{mount.source}"), mount)
     elif mount.source:
         # A node creates the volume with the options of the first service that needs it.
         for spec in owner.own_specs:
@@ -125,73 +129,77 @@ def _volume_options(owner: Ownership, mount: swarm.Mount) -> Iterator[Need]:
 def _driver_options(owner: Ownership, first: swarm.Mount, mount: swarm.Mount) -> Iterator[Need]:
     """`first` creates the volume. The grants name it, so that the options of two volumes cannot be combined."""
     options = first.volume_options or swarm.VolumeOptions()
-    for need in _options(f"volume-option:{first.source}", options.driver_config or swarm.Driver(), ("", "local")):
+    for need in _needs_of_options(
+        f"volume-option:{first.source}", options.driver_config or swarm.Driver(), ("", "local")
+    ):
         yield from _with_link_check(owner, mount, need)
 
 
-def _image(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
+def _needs_of_image(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
     """`specs.py` checks the rest."""
     yield from registry_needs(registry_of(container))
     if is_cronjob_image(container.image):  # the leader leaves these labels of all stacks to such a service
         yield Need("label:swarm.cronjob")
 
 
-def _capabilities(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
+def _needs_of_capabilities(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
     return (Need(f"capability:{name}") for name in added_capabilities(container) - _DEFAULT_CAPABILITIES)
 
 
-def _sysctls(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
+def _needs_of_sysctls(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
     return (Need(f"sysctl:{name}") for name in container.sysctls if not _OWN_SYSCTLS.fullmatch(name))
 
 
-def _variables(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
+def _needs_of_variables(owner: Ownership, container: swarm.ContainerSpec) -> Iterator[Need]:
     for name in container.secret_env.values():
-        yield from references.dependency(owner, "secret", name)
+        yield from references.needs_of_dependency(owner, "secret", name)
 
 
-def _secret(owner: Ownership, secret: swarm.SecretReference) -> Iterator[Need]:
-    return references.dependency(owner, "secret", secret.secret_name, secret.secret_id)
+def _needs_of_secret(owner: Ownership, secret: swarm.SecretReference) -> Iterator[Need]:
+    return references.needs_of_dependency(owner, "secret", secret.secret_name, secret.secret_id)
 
 
-def _config(owner: Ownership, config: swarm.ConfigReference) -> Iterator[Need]:
-    return references.dependency(owner, "config", config.config_name, config.config_id)
+def _needs_of_config(owner: Ownership, config: swarm.ConfigReference) -> Iterator[Need]:
+    return references.needs_of_dependency(owner, "config", config.config_name, config.config_id)
 
 
-def _ports(owner: Ownership, endpoint: swarm.EndpointSpec) -> Iterator[Need]:
+def _needs_of_ports(owner: Ownership, endpoint: swarm.EndpointSpec) -> Iterator[Need]:
     for port in endpoint.ports:
         grant = f"port:{port.published_port or 'auto'}/{port.protocol.lower() or 'tcp'}".removesuffix("/tcp")
         try:
             check_free(owner.other_services, swarm.ServiceSpec(endpoint_spec=swarm.EndpointSpec(ports=[port])), "")
         except InvalidArgument as error:  # a grant would not help
-            yield never(f"{grant}: {error.message}")
+            yield ungrantable_need(f"{grant}: {error.message}")
         else:
             yield Need(grant)
     yield from needs_of(owner, endpoint.ports)
 
 
-def _template(owner: Ownership, spec: swarm.ServiceSpec) -> Iterator[Need]:
+def _needs_of_template(owner: Ownership, spec: swarm.ServiceSpec) -> Iterator[Need]:
     """A container's host name is an alias on each of its networks."""
     container = msgspec.structs.replace(spec.task_template.container_spec, mounts=mounts_of(spec))
     yield from needs_of(owner, msgspec.structs.replace(spec.task_template, container_spec=container))
     yield from sizes.of_templates(spec.task_template.container_spec)
     if hostname := spec.task_template.container_spec.hostname:
-        for attachment in attachments(spec):
-            yield from references.aliases(owner, msgspec.structs.replace(attachment, aliases=[hostname]))
+        for attachment in network_attachments_of(spec):
+            yield from references.needs_of_aliases(owner, msgspec.structs.replace(attachment, aliases=[hostname]))
 
 
 def _older_networks(owner: Ownership, spec: swarm.ServiceSpec) -> Iterator[Need]:
     for network in spec.networks:
         if isinstance(network, str):
-            yield from references.network(owner, network)
+            yield from references.needs_of_network(owner, network)
         else:
             yield from needs_of(owner, network)
 
 
-def _labels(owner: Ownership, part: swarm.VolumeOptions | swarm.NetworkSpec | DependencySpec) -> Iterator[Need]:
+def _needs_of_labels(
+    owner: Ownership, part: swarm.VolumeOptions | swarm.NetworkSpec | DependencySpec
+) -> Iterator[Need]:
     return labels.of_object(owner, part.labels)
 
 
-def _grant(template: str, unless: Callable[[Any], bool] = lambda part: False) -> Rule:
+def _make_grant_rule(template: str, unless: Callable[[Any], bool] = lambda part: False) -> Rule:
     """`template`: the grant, in which `{0}` is the struct."""
 
     def rule(owner: Ownership, part: Any) -> Iterator[Need]:
@@ -201,38 +209,38 @@ def _grant(template: str, unless: Callable[[Any], bool] = lambda part: False) ->
     return rule
 
 
-def _refused(what: str) -> Rule:
-    return lambda owner, part: [never(what)]
+def _make_refusing_rule(what: str) -> Rule:
+    return lambda owner, part: [ungrantable_need(what)]
 
 
-def by_specs(owner: Ownership, part: object) -> list[Need]:
+def leave_to_spec_checks(owner: Ownership, part: object) -> list[Need]:
     """For names and images, which `specs.py` checks: they depend on more than the spec."""
     return []
 
 
-_DEPENDENCY: Final = Fields("data templating", name=by_specs, labels=_labels)
+_DEPENDENCY: Final = Fields("data templating", name=leave_to_spec_checks, labels=_needs_of_labels)
 FIELDS: Final[dict[type, Fields]] = {
     swarm.ServiceSpec: Fields(
         "mode update_config rollback_config endpoint_spec",
-        name=by_specs,
+        name=leave_to_spec_checks,
         labels=labels.of_service,
-        task_template=_template,
+        task_template=_needs_of_template,
         networks=_older_networks,
     ),
     swarm.TaskSpec: Fields(
         "container_spec resources restart_policy placement networks force_update",
         log_driver=_log_driver,
-        pinned_image=by_specs,
+        pinned_image=leave_to_spec_checks,
     ),
     swarm.ContainerSpec: Fields(
         "command args hostname env dir user groups tty open_stdin read_only mounts stop_signal stop_grace_period "
         "healthcheck hosts dns_config privileges init capability_drop ulimits secrets configs wait_for_attach",
-        image=_image,
+        image=_needs_of_image,
         labels=lambda owner, container: labels.of_container(owner, container.labels),
-        sysctls=_sysctls,
-        capability_add=_capabilities,
-        oom_score_adj=_grant("resource:oom-score", unless=lambda container: container.oom_score_adj > 0),
-        secret_env=_variables,
+        sysctls=_needs_of_sysctls,
+        capability_add=_needs_of_capabilities,
+        oom_score_adj=_make_grant_rule("resource:oom-score", unless=lambda container: container.oom_score_adj > 0),
+        secret_env=_needs_of_variables,
     ),
     swarm.Mount: Fields(
         "target read_only consistency bind_options tmpfs_options",
@@ -242,26 +250,41 @@ FIELDS: Final[dict[type, Fields]] = {
     ),
     swarm.BindOptions: Fields(
         "non_recursive create_mountpoint read_only_force_recursive",
-        propagation=_grant("security:propagation", unless=lambda bind: bind.propagation in ("private", "rprivate")),
-        read_only_non_recursive=_grant("security:writable-submounts"),
+        propagation=_make_grant_rule(
+            "security:propagation", unless=lambda bind: bind.propagation in ("private", "rprivate")
+        ),
+        read_only_non_recursive=_make_grant_rule("security:writable-submounts"),
     ),
-    swarm.VolumeOptions: Fields("no_copy subpath", labels=_labels, driver_config=_refused("a driver")),
+    swarm.VolumeOptions: Fields(
+        "no_copy subpath", labels=_needs_of_labels, driver_config=_make_refusing_rule("a driver")
+    ),
     swarm.TmpfsOptions: Fields("size_bytes mode options"),
     swarm.Privileges: Fields("seccomp app_armor no_new_privileges"),
     swarm.SeccompOptions: Fields(
         "",
-        mode=_grant("security:seccomp", unless=lambda seccomp: seccomp.mode == "default"),
-        profile=_grant("security:seccomp"),
+        mode=_make_grant_rule("security:seccomp", unless=lambda seccomp: seccomp.mode == "default"),
+        profile=_make_grant_rule("security:seccomp"),
     ),
-    swarm.AppArmorOptions: Fields("", mode=_grant("security:apparmor", unless=lambda armor: armor.mode == "default")),
-    swarm.Ulimit: Fields("soft hard", name=_grant("ulimit:{0.name}", unless=lambda limit: limit.name in _OWN_ULIMITS)),
-    swarm.SecretReference: Fields("file", secret_id=_secret, secret_name=_secret),
-    swarm.ConfigReference: Fields("file", config_id=_config, config_name=_config, runtime=_refused("a runtime config")),
+    swarm.AppArmorOptions: Fields(
+        "", mode=_make_grant_rule("security:apparmor", unless=lambda armor: armor.mode == "default")
+    ),
+    swarm.Ulimit: Fields(
+        "soft hard", name=_make_grant_rule("ulimit:{0.name}", unless=lambda limit: limit.name in _OWN_ULIMITS)
+    ),
+    swarm.SecretReference: Fields("file", secret_id=_needs_of_secret, secret_name=_needs_of_secret),
+    swarm.ConfigReference: Fields(
+        "file",
+        config_id=_needs_of_config,
+        config_name=_needs_of_config,
+        runtime=_make_refusing_rule("a runtime config"),
+    ),
     swarm.FileTarget: Fields("name uid gid mode"),
     swarm.HealthCheck: Fields("test interval timeout retries start_period start_interval"),
     swarm.DNSConfig: Fields("nameservers search options"),
     swarm.ResourceRequirements: Fields("limits reservations swap_bytes memory_swappiness"),
-    swarm.Resources: Fields("nano_cpus memory_bytes pids cpu memory", generic_resources=_grant("resource:generic")),
+    swarm.Resources: Fields(
+        "nano_cpus memory_bytes pids cpu memory", generic_resources=_make_grant_rule("resource:generic")
+    ),
     swarm.RestartPolicy: Fields("condition delay max_attempts window"),
     swarm.Placement: Fields("constraints preferences max_replicas platforms"),
     swarm.PlacementPreference: Fields("spread"),
@@ -269,31 +292,33 @@ FIELDS: Final[dict[type, Fields]] = {
     swarm.Platform: Fields("architecture os"),
     swarm.NetworkAttachmentConfig: Fields(
         "",
-        target=lambda owner, attachment: references.network(owner, attachment.target),
-        aliases=references.aliases,
-        driver_opts=lambda owner, link: _options("network-option", swarm.Driver(options=link.driver_opts), [""]),
+        target=lambda owner, attachment: references.needs_of_network(owner, attachment.target),
+        aliases=references.needs_of_aliases,
+        driver_opts=lambda owner, link: _needs_of_options(
+            "network-option", swarm.Driver(options=link.driver_opts), [""]
+        ),
     ),
     swarm.ServiceMode: Fields("replicated global_ replicated_job global_job"),
     swarm.ReplicatedService: Fields("replicas"),
     swarm.ReplicatedJob: Fields("max_concurrent total_completions"),
     swarm.UpdateConfig: Fields("parallelism delay failure_action monitor max_failure_ratio order"),
-    swarm.EndpointSpec: Fields("mode", ports=_ports),
+    swarm.EndpointSpec: Fields("mode", ports=_needs_of_ports),
     swarm.PortConfig: Fields("name protocol target_port published_port publish_mode"),
     swarm.NetworkSpec: Fields(
         "internal attachable ipam_options ipv6",
-        name=by_specs,
-        labels=_labels,
-        driver_configuration=lambda owner, network: _options(
+        name=leave_to_spec_checks,
+        labels=_needs_of_labels,
+        driver_configuration=lambda owner, network: _needs_of_options(
             "network-option", network.driver_configuration, ("", "overlay"), ("encrypted", OPTION_MTU)
         ),
-        ingress=_refused("the role of the ingress network"),
-        of_nodes=_grant("network-option:driver={0.driver_configuration.name}"),
-        config_from=_grant("network:{0.config_from}"),
+        ingress=_make_refusing_rule("the role of the ingress network"),
+        of_nodes=_make_grant_rule("network-option:driver={0.driver_configuration.name}"),
+        config_from=_make_grant_rule("network:{0.config_from}"),
     ),
     swarm.IPAMOptions: Fields(
-        "configs", driver=lambda owner, ipam: _options("network-option:ipam", ipam.driver, ("", "default"))
+        "configs", driver=lambda owner, ipam: _needs_of_options("network-option:ipam", ipam.driver, ("", "default"))
     ),
-    swarm.IPAMPool: Fields("range gateway auxiliary", subnet=_grant("network-option:subnet={0.subnet}")),
+    swarm.IPAMPool: Fields("range gateway auxiliary", subnet=_make_grant_rule("network-option:subnet={0.subnet}")),
     swarm.Driver: Fields("name options"),  # only as the template engine; the other drivers are below a rule
     DependencySpec: _DEPENDENCY,
     SecretBody: _DEPENDENCY,

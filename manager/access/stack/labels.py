@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from api.rules import httplabels, secretenv
-from api.rules.grants import Need, never
-from api.rules.references import VERSION_OF, Reference, in_labels
+from api.rules.grants import Need, ungrantable_need
+from api.rules.references import VERSION_OF, Reference, find_in_labels
 from api.types.labels import STACK_LABEL
 from api.types.swarm import ServiceSpec
 from manager.access.stack import references, sizes
@@ -46,34 +46,34 @@ def key_of(name: str) -> str:
 def of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
     labels, stack = spec.labels, stack_of(spec.labels)
     yield from of_object(owner, {name: value for name, value in labels.items() if key_of(name) not in FREE | NAMING})
-    yield from _hosts(owner, labels)
+    yield from _needs_of_hosts(owner, labels)
     yield from sizes.of_routes([labels, labels])  # as during an update
-    for named in in_labels(labels):
+    for named in find_in_labels(labels):
         if named.kind == "service":
-            yield from references.service(owner, named.name)
+            yield from references.needs_of_service(owner, named.name)
         elif named.kind == "config":
-            yield from references.dependency(owner, "config", named.name)
+            yield from references.needs_of_dependency(owner, "config", named.name)
         elif named.label.startswith(secretenv.PREFIX):
-            yield from _secret(owner, stack, named)
+            yield from _needs_of_secret(owner, stack, named)
         # Only Shoal reads these secrets, so the grant must not let a container have them. A DNS provider's settings
         # make the leader send requests, so even the stack's own need it.
-        elif named.before == httplabels.DNS or any(_secret(owner, stack, named)):
+        elif named.before == httplabels.DNS or any(_needs_of_secret(owner, stack, named)):
             yield Need(f"label:{named.label}={labels[named.label]}")
-    for name, _ in dependson.dependencies(labels):
+    for name, _ in dependson.parse_dependencies(labels):
         if found := owner.view.service_named(f"{stack}_{name}") or owner.view.service_named(name):
-            yield from references.service(owner, found.spec.name)
+            yield from references.needs_of_service(owner, found.spec.name)
 
 
-def _secret(owner: Ownership, stack: str, named: Reference) -> Iterator[Need]:
+def _needs_of_secret(owner: Ownership, stack: str, named: Reference) -> Iterator[Need]:
     """A short name stands for the stack's secret, and for the swarm's once that is gone, as in a later rollback. So it
     needs a grant even while the swarm has no such secret. `shoal deploy` sends full names."""
-    yield from references.dependency(owner, "secret", named.name)
+    yield from references.needs_of_dependency(owner, "secret", named.name)
     in_stack = f"{stack}_{named.name}"
     if not named.label.startswith(httplabels.PREFIX) and owner.view.dependency_named("secret", in_stack):
-        yield from references.dependency(owner, "secret", in_stack)
+        yield from references.needs_of_dependency(owner, "secret", in_stack)
 
 
-def _hosts(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
+def _needs_of_hosts(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     """A longer path would take requests from another stack's site, so a pattern does not cover its host name."""
     taken = owner.other_hosts
     for name, value in labels.items():
@@ -95,7 +95,7 @@ def of_container(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
 def of_object(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     for name, value in labels.items():
         if name in (STACK_LABEL, PROJECT_LABEL) and not owner.scope.covers(value):
-            yield never(f"the label of the stack {value}")
+            yield ungrantable_need(f"the label of the stack {value}")
         elif name == VERSION_OF:
             yield from references.new_name(owner, value)
         elif name.startswith((NAMESPACE, "io.shoal.", "k3d.", "com.docker.swarm.")):

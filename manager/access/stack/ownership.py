@@ -44,16 +44,16 @@ def mounts_of(spec: ServiceSpec) -> list[Mount]:
     """With the service's name in place of its placeholders. The client chooses it, so no grant may leave it open."""
     values = {"Service.Name": spec.name, "Task.Name": spec.name + ".{{.Task.Slot}}.{{.Task.ID}}"}
 
-    def named(text: str) -> str:
+    def fill_placeholders(text: str) -> str:
         return FIXED_PLACEHOLDER.sub(lambda found: values.get(found[1], found[0]), text)
 
     mounts = []
     for mount in spec.task_template.container_spec.mounts:
         options = mount.volume_options
         if options is not None and (driver := options.driver_config) is not None:
-            driver = replace(driver, options={key: named(value) for key, value in driver.options.items()})
+            driver = replace(driver, options={key: fill_placeholders(value) for key, value in driver.options.items()})
             options = replace(options, driver_config=driver)
-        mounts.append(replace(mount, source=named(mount.source), volume_options=options))
+        mounts.append(replace(mount, source=fill_placeholders(mount.source), volume_options=options))
     return mounts
 
 
@@ -156,9 +156,9 @@ class Ownership:
         if start != source and any(stack.startswith(start.lower()) for stack in self._other_stacks):
             return False
         # An administrator's backup job does not take a volume from the stack that mounts it.
-        if source in _volumes(self.own_specs):
+        if source in _volume_names_of(self.own_specs):
             return True
-        return not any(may_coincide(source, other) for other in _volumes(self.other_specs))
+        return not any(may_coincide(source, other) for other in _volume_names_of(self.other_specs))
 
 
 def _possible_stacks(name: str, separators: str) -> list[str]:
@@ -166,7 +166,7 @@ def _possible_stacks(name: str, separators: str) -> list[str]:
     return [name[:position] for position, character in enumerate(name[:256]) if character in separators]
 
 
-def _volumes(specs: Iterable[ServiceSpec]) -> set[str]:
+def _volume_names_of(specs: Iterable[ServiceSpec]) -> set[str]:
     return {mount.source for spec in specs for mount in mounts_of(spec) if mount.type == "volume"}
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from api.rules.grants import FIXED_PLACEHOLDER, Need, never
+from api.rules.grants import FIXED_PLACEHOLDER, Need, ungrantable_need
 from api.types.objects import Attachment, Service, SwarmNetwork
 from api.types.secret import Kind
 from api.types.swarm import NetworkAttachmentConfig, ServiceSpec
 from manager.access.stack.ownership import Ownership
-from manager.labels.follow import stem
+from manager.labels.follow import strip_version
 
 
 def new_name(owner: Ownership, name: str) -> Iterator[Need]:
@@ -19,33 +19,33 @@ def new_name(owner: Ownership, name: str) -> Iterator[Need]:
         yield Need("name:" + re.sub(r"-[0-9a-f]{12}$", "", name))
 
 
-def dependency(owner: Ownership, kind: Kind, name: str, identifier: str = "") -> Iterator[Need]:
+def needs_of_dependency(owner: Ownership, kind: Kind, name: str, identifier: str = "") -> Iterator[Need]:
     """Nodes use the ID, and a rollback looks the name up, so both count."""
     named = owner.view.dependency_named(kind, name)
     if named is None:
         yield from new_name(owner, name)
-    for found in (named, owner.view.dependency(kind, identifier)):
+    for found in (named, owner.view.get_dependency(kind, identifier)):
         if found is not None and not owner.owns(found.spec.labels):
             yield Need(f"{kind}:{found.spec.name}")
 
 
-def versions(owner: Ownership, kind: Kind, name: str) -> Iterator[Need]:
+def needs_of_versions(owner: Ownership, kind: Kind, name: str) -> Iterator[Need]:
     """For a new secret or config. With `shoal.follow`, its users get the next version of any name with its stem."""
     if owner.may_name(name):
-        yield from new_name(owner, stem(name))
-    for other in owner.view.dependencies(kind):
-        if stem(other.spec.name) == stem(name) and not owner.owns(other.spec.labels):
+        yield from new_name(owner, strip_version(name))
+    for other in owner.view.list_dependencies(kind):
+        if strip_version(other.spec.name) == strip_version(name) and not owner.owns(other.spec.labels):
             yield Need(f"{kind}:{other.spec.name}")
 
 
-def service(owner: Ownership, name: str) -> Iterator[Need]:
+def needs_of_service(owner: Ownership, name: str) -> Iterator[Need]:
     found = owner.view.service_named(name)
     is_own = owner.may_name(name) if found is None else owner.owns(found.spec.labels)
     if not is_own:
         yield Need(f"service:{name}")
 
 
-def network(owner: Ownership, target: str) -> Iterator[Need]:
+def needs_of_network(owner: Ownership, target: str) -> Iterator[Need]:
     found = _find_network(owner, target)
     if found is not None:
         # A network of the nodes, such as a macvlan, reaches beyond the swarm, whoever has created it.
@@ -57,7 +57,7 @@ def network(owner: Ownership, target: str) -> Iterator[Need]:
         yield from new_name(owner, target)
 
 
-def aliases(owner: Ownership, attachment: NetworkAttachmentConfig) -> Iterator[Need]:
+def needs_of_aliases(owner: Ownership, attachment: NetworkAttachmentConfig) -> Iterator[Need]:
     """On a network with services or containers of others, an alias could take the traffic for one of their names."""
     found = _find_network(owner, attachment.target)
     if found is None:
@@ -65,16 +65,16 @@ def aliases(owner: Ownership, attachment: NetworkAttachmentConfig) -> Iterator[N
     present: set[str] = set()
     if owner.owns(found.spec.labels):
         has_containers = any(other.network_id == found.id for other in owner.view.all(Attachment))
-        if not has_containers and not any(_attachments(other.spec, found) for other in owner.other_services):
+        if not has_containers and not any(_find_attachments(other.spec, found) for other in owner.other_services):
             return
         # Not those of revisions, which may have aliases that were never in effect.
         for spec in (stored.spec for stored in owner.view.all(Service) if owner.owns(stored.spec.labels)):
-            for own in _attachments(spec, found):
+            for own in _find_attachments(spec, found):
                 present |= {*own.aliases, spec.task_template.container_spec.hostname}
     for alias in attachment.aliases:
         if "{{" in FIXED_PLACEHOLDER.sub("", alias):
-            yield never(f"the host name {alias} on the shared network {found.spec.name}")
-        elif alias not in present and any(service(owner, alias)):
+            yield ungrantable_need(f"the host name {alias} on the shared network {found.spec.name}")
+        elif alias not in present and any(needs_of_service(owner, alias)):
             yield Need(f"alias:{found.spec.name}:{alias}")
 
 
@@ -82,5 +82,5 @@ def _find_network(owner: Ownership, target: str) -> SwarmNetwork | None:
     return owner.view.get(SwarmNetwork, target) or owner.view.network_named(target)
 
 
-def _attachments(spec: ServiceSpec, found: SwarmNetwork) -> list[NetworkAttachmentConfig]:
+def _find_attachments(spec: ServiceSpec, found: SwarmNetwork) -> list[NetworkAttachmentConfig]:
     return [attachment for attachment in spec.task_template.networks if attachment.target == found.id]

@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import ShoalError
-from api.rules.grants import Need, never
-from api.rules.references import in_labels
+from api.rules.grants import Need, ungrantable_need
+from api.rules.references import find_in_labels
 from api.types.dataplan import DataRequest
 from api.types.objects import Service
 from api.types.secret import DependencySpec, Kind
@@ -54,7 +54,7 @@ def check_new_dependency(owner: Ownership, kind: Kind, spec: DependencySpec) -> 
         for user in owner.other_specs
         if spec.name.lower() in _dependency_names(user)
     ]
-    needs += references.versions(owner, kind, spec.name)
+    needs += references.needs_of_versions(owner, kind, spec.name)
     owner.scope.require(f"{kind} {spec.name}", needs)
 
 
@@ -65,7 +65,7 @@ def _dependency_names(spec: ServiceSpec) -> set[str]:
         *(secret.secret_name for secret in container.secrets),
         *(config.config_name for config in container.configs),
     ]
-    for named in in_labels(spec.labels):
+    for named in find_in_labels(spec.labels):
         if named.kind != "service":
             names += [named.name, f"{stack_of(spec.labels)}_{named.name}"]
     return {name.lower() for name in names}
@@ -78,14 +78,16 @@ def check_service(owner: Ownership, spec: ServiceSpec, before: Service | None, i
     needs = list(needs_of(owner, spec))
     if before is None:
         if not owner.may_name(spec.name):
-            needs.append(never(f"this name: it must begin with {owner.scope.stacks}_, and with no other stack's name"))
+            needs.append(
+                ungrantable_need(f"this name: it must begin with {owner.scope.stacks}_, and with no other stack's name")
+            )
     else:
         owner.require_stack(stack_of(before.spec.labels))
         if is_unchanged(owner, before.spec, spec):
             return
         needs += needs_of_tasks(owner, specs_of_tasks(owner, before))
     if image_of(spec) not in images and image_of(spec) not in owner.images:
-        needs.append(never("an image that no manager has verified"))
+        needs.append(ungrantable_need("an image that no manager has verified"))
     owner.scope.require(f"service {spec.name}", needs)
 
 
@@ -115,10 +117,10 @@ def is_unchanged(owner: Ownership, stored: ServiceSpec, spec: ServiceSpec) -> bo
         stored.task_template, replace(spec.task_template, force_update=stored.task_template.force_update)
     ):
         return False
-    return _rest(stored) == _rest(spec)
+    return _unchecked_part_of(stored) == _unchecked_part_of(spec)
 
 
-def _rest(spec: ServiceSpec) -> ServiceSpec:
+def _unchecked_part_of(spec: ServiceSpec) -> ServiceSpec:
     empty = ServiceSpec()
     spec = replace(spec, task_template=empty.task_template, mode=empty.mode, update_config=None, rollback_config=None)
     return replace(spec, endpoint_spec=spec.endpoint_spec or EndpointSpec())
@@ -132,7 +134,7 @@ def check_data_request(owner: Ownership, stack: str, request: DataRequest) -> No
     needs = added_needs(owner, [*(service.spec for service in request.services), *request.unselected])
     for service in request.services:
         if set(service.project_paths) - {mount.source for mount in service.spec.task_template.container_spec.mounts}:
-            needs.add(never("a path that its service does not mount"))
+            needs.add(ungrantable_need("a path that its service does not mount"))
     owner.scope.require(f"stack {stack}", needs)
 
 
@@ -151,5 +153,5 @@ def added_needs(owner: Ownership, specs: Iterable[ServiceSpec]) -> set[Need]:
 
 def check_names(owner: Ownership, services: Iterable[str]) -> None:
     for name in services:
-        if any(references.service(owner, name)):
+        if any(references.needs_of_service(owner, name)):
             raise owner.scope.refusal(f"the service {name}")

@@ -14,13 +14,13 @@ def added_capabilities(container: ContainerSpec) -> set[str]:
     return {name.upper().removeprefix("CAP_") for name in container.capability_add}
 
 
-def confined(view: View, task: Task) -> Task:
+def confine_task(view: View, task: Task) -> Task:
     """Without NET_RAW: all stacks share a node's bridges, where forged ARP packets would take another one's traffic.
 
     The service's spec stays as it is, so that an administrator and the client do not replace each other's tasks.
     """
     container, stack = task.spec.container_spec, task.labels.get(STACK_LABEL, "")
-    if not view.confinement(stack):
+    if not view.confining_patterns(stack):
         return task
     if added_capabilities(container) & {"ALL", "NET_ADMIN", "NET_RAW"}:  # each needs a grant
         return task

@@ -19,7 +19,7 @@ from manager.access.stack.ownership import ImageUse, Ownership, stack_of
 from manager.controlapi import networks, secrets
 from manager.controlapi.lookup import find_service
 from manager.spec import protection
-from manager.store.store import Batch, Store, checking
+from manager.store.store import Batch, Store, check_transactions
 from manager.store.tables import TABLES
 
 
@@ -37,7 +37,7 @@ def with_scoped(store: Store, handlers: ops.Handlers) -> ops.Handlers:
 
         # Also beforehand, because a handler's own errors tell about other stacks, as when it compares secret data.
         check_request(Ownership.of_client(store.view(), scoped.client), operation, images)
-        with checking(check):
+        with check_transactions(check):
             return msgspec.msgpack.encode(await handlers[type(operation)](operation))
 
     return {**handlers, ops.Scoped: run}

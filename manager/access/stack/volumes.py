@@ -29,7 +29,7 @@ def needs_of_existing(owner: Ownership, source: str, rows: Sequence[SwarmVolume]
             yield Need(f"volume-option:{source}:device={row.path}")
 
 
-def for_mount(owner: Ownership, need: Need, mount: Mount) -> Iterator[Need]:
+def needs_of_mount(owner: Ownership, need: Need, mount: Mount) -> Iterator[Need]:
     """`need`: for writing to the mount's source."""
     if not mount.read_only or owner.scope.has(need.text):
         yield need
@@ -44,4 +44,4 @@ def needs_of_mounts(owner: Ownership, mounts: Iterable[Mount], rows: Sequence[Sw
     """For the volumes that exist already. `rows`: those of all nodes."""
     for mount in mounts:
         for need in needs_of_existing(owner, mount.source, rows):
-            yield from for_mount(owner, need, mount)
+            yield from needs_of_mount(owner, need, mount)

@@ -23,7 +23,7 @@ def as_location(stored: DataLocation) -> Location:
 def allowed(plan: Plan, group: Iterable[Planned]) -> set[str]:
     """The nodes that meet the constraints of all these services."""
     wanted = constraints.parse(text for service in group for text in constraints_of(service.spec))
-    return {node.id for node in plan.view.all(Node) if constraints.satisfied(wanted, node)}
+    return {node.id for node in plan.view.all(Node) if constraints.are_satisfied(wanted, node)}
 
 
 def volumes(service: Planned) -> list[str]:

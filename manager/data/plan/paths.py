@@ -145,7 +145,7 @@ def _without_dispensable(plan: Plan, service: Planned, dropped: Sequence[Recorde
     return [
         mount
         for mount in dropped
-        if not disposable.covers(labels, mount.target)
+        if not disposable.covers_path(labels, mount.target)
         if not (is_path(mount.place) and mount.target in files)
     ]
 
@@ -155,7 +155,7 @@ def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[st
         mount = nesting.inner
         name = of_slot(mount.place, 1)
         is_prepared = plan.has_data(name) and not mount.is_anonymous
-        if mount.target not in new_targets or is_prepared or disposable.covers(service.spec.labels, mount.target):
+        if mount.target not in new_targets or is_prepared or disposable.covers_path(service.spec.labels, mount.target):
             continue
         if plan.has_data(nesting.subdirectory):
             text = f"its files at {mount.target} are in {shown(of_slot(nesting.outer.place, 1))}"

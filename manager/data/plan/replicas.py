@@ -118,7 +118,7 @@ def _check_other_nodes(plan: Plan, service: Planned, places: list[Place]) -> Non
         return  # each node has its own copy already
     # An unguarded directory on several nodes is usually for logs, or is shared storage.
     places = [place for place in places if place.is_guarded or place.mount.type == "volume"]
-    places = [place for place in places if not disposable.covers(service.spec.labels, place.target)]
+    places = [place for place in places if not disposable.covers_path(service.spec.labels, place.target)]
     names = [place.name for place in places if not is_adopted(place.mount) and copies.may_have_data(plan, place.name)]
     if not names:
         return
@@ -137,7 +137,7 @@ def _check_anonymous_volumes(plan: Plan, service: Planned) -> None:
     """As under Compose, each replica has its own. Most are caches, so only a guard makes that a risk."""
     for place in _written(service):
         name = of_slot(place.name, 1)
-        if disposable.covers(service.spec.labels, place.target):
+        if disposable.covers_path(service.spec.labels, place.target):
             continue
         if is_adopted(place.mount) and service.before is not None:
             text = f"volume {name} has {place.target} of the first replica, so new replicas need other nodes"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from api.types.dataplan import Handover, RefusalCode
 from api.types.datarecords import Grant
 from api.types.labels import SCHEDULE, STACK_LABEL
-from api.types.mountsharing import overlap
+from api.types.mountsharing import places_overlap
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
@@ -69,7 +69,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
                     if not own.isdisjoint(names):
                         meeting = _Meeting(plan, service, place, other, theirs, nodes[service.name])
                         grants += meeting.judge(own & names, declared, is_new=is_new)
-                    elif is_new and overlap(plan.identity(place.name), plan.identity(theirs.name)):
+                    elif is_new and places_overlap(plan.identity(place.name), plan.identity(theirs.name)):
                         _Meeting(plan, service, place, other, theirs, nodes[service.name]).judge_nested()
         service.record = replace(service.record, grants=list(dict.fromkeys(grants)))
 

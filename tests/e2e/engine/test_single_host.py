@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from api.wire.versions import NEWEST, text
+from api.wire.versions import NEWEST, format_version
 from lab.lab import Lab
 from lab.paths import LabError
 from tests.e2e.client import Docker, fetch
@@ -216,14 +216,14 @@ def test_the_container_is_confined(docker: Docker) -> None:
 def test_version_info_ping(single: Lab, docker: Docker) -> None:
     versions = json.loads(docker.ok("version", "--format", "{{json .}}"))
     assert versions["Client"]["ApiVersion"] == "1.24"
-    assert versions["Server"]["ApiVersion"] == text(NEWEST)
+    assert versions["Server"]["ApiVersion"] == format_version(NEWEST)
     info = json.loads(docker.ok("info", "--format", "{{json .}}"))
     assert info["Name"] == "m1"
     assert info["Driver"] == "overlay2"
     assert info["Swarm"]["LocalNodeState"] == "inactive"
     answer = docker.http("GET", "/_ping")
     assert (answer.status, answer.body) == (200, b"OK")
-    assert answer.headers["api-version"] == text(NEWEST)
+    assert answer.headers["api-version"] == format_version(NEWEST)
     assert docker.http("HEAD", "/_ping").status == 200
 
 

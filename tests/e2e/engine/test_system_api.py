@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import daemon
-from api.wire.versions import NEWEST, text
+from api.wire.versions import NEWEST, format_version
 from daemon.version import commit
 from lab.lab import Lab, running
 from tests.e2e.client import Docker
@@ -86,7 +86,7 @@ def test_response_of_the_version_endpoint(docker: Docker) -> None:
     answer = docker.http("GET", "/v1.24/version")
     assert answer.status == 200
     assert_fields(answer.value, VERSION)
-    assert answer.value["ApiVersion"] == text(NEWEST)
+    assert answer.value["ApiVersion"] == format_version(NEWEST)
     assert answer.value["Os"] == "linux"
     assert answer.value["Version"] == daemon.VERSION
     # Not equal to `commit()`: somebody may commit while tests run.

@@ -19,7 +19,7 @@ import pytest
 from api.server.access.routes import ADMINS, AUDITED, READERS, Json
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.wire import versions
-from cli.swarm.oneoff.spec import Overrides, one_off
+from cli.swarm.oneoff.spec import Overrides, make_one_off_spec
 from lab.paths import base_environment, newer, tool
 from tests.browser import Browser, serve_web_ui
 from tests.integration.api.test_tls import PORT, Remote
@@ -265,7 +265,9 @@ def test_the_output_of_shoal_run_is_only_for_administrators(site: Site) -> None:
         return b"a row of the dump" in response.body
 
     container = ContainerSpec(image="busybox", args=["sh", "-c", "echo a row of the dump; exec sleep 1d"], init=True)
-    spec = one_off(ServiceSpec(name="db", task_template=TaskSpec(container_spec=container)), Overrides(), "0a1b2c", "")
+    spec = make_one_off_spec(
+        ServiceSpec(name="db", task_template=TaskSpec(container_spec=container)), Overrides(), "0a1b2c", ""
+    )
     body = msgspec.to_builtins(spec)
     del body["TaskTemplate"]["ContainerSpec"]["WaitForAttach"]
     site.admin.ok("POST", "/services/create", body)

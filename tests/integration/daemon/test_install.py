@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from api.wire.versions import DOCKER_RELEASE
-from daemon.version import banner, commit
+from daemon.version import commit, format_banner
 from lab.paths import ROOT
 from tests.integration.systemd import PROGRAM, Machine
 from tests.plugin_archive import config
@@ -322,7 +322,7 @@ def test_the_package_from_its_installation_to_its_removal(machine: Machine, tmp_
     (package,) = map(str, (ROOT / "dist").glob("shoal_*.deb"))
     machine.run("rm", "-f", "/usr/sbin/policy-rc.d")  # container images forbid packages to start services
     machine.run("dpkg", "-i", package, timeout_s=UNPACK_S)
-    assert machine.run("shoald", "--version").startswith(banner().removesuffix("-dirty"))
+    assert machine.run("shoald", "--version").startswith(format_banner().removesuffix("-dirty"))
     assert commit() in machine.run("dpkg-query", "-W", "-f", "${Version}", "shoal")
     assert "Apache License" in machine.run("sh", "-c", f"dpkg-deb --fsys-tarfile {package} | tar -xO {COPYRIGHT}")
     assert "docker run" in machine.run("shoald", "install", "--docker-socket")

@@ -172,7 +172,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
 )
 async def test_the_provider_is_checked(programs, monkeypatch, secret, expected):
     monkeypatch.setenv("PATH", programs)
-    found = await legoprogram.obstacle(dnssettings.read(secret.encode()))
+    found = await legoprogram.why_unusable(dnssettings.read(secret.encode()))
     assert expected in found
     assert bool(found) == bool(expected), found
     assert "hidden" not in found
@@ -180,6 +180,6 @@ async def test_the_provider_is_checked(programs, monkeypatch, secret, expected):
 
 async def test_a_provider_that_debian_leaves_out_and_withheld_variables_are_named(programs, monkeypatch):
     monkeypatch.setenv("PATH", programs)
-    found = await legoprogram.obstacle(dnssettings.read(b"DNS_PROVIDER=cloudflare\nLEGO_PRE_HOOK=id"))
+    found = await legoprogram.why_unusable(dnssettings.read(b"DNS_PROVIDER=cloudflare\nLEGO_PRE_HOOK=id"))
     is_5 = Path(programs, "lego4").exists()
     assert ("does not get these variables: LEGO_PRE_HOOK" if is_5 else "has no DNS provider cloudflare") in found

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from api.client.stackcli import stack
+from api.client.stackcli import run_docker_stack
 from api.errors import InvalidArgument
 from base.unprivileged import User
 from lab.paths import tool
@@ -181,12 +181,12 @@ def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypat
     (private := tmp_path / "private").mkdir(mode=0o700)
     docker = Path(shutil.copy(tool("docker"), private))
     monkeypatch.setenv("PATH", str(private))
-    assert "Usage:" in stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
+    assert "Usage:" in run_docker_stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
     docker.chmod(0o700)
     with pytest.raises(
         InvalidArgument, match=r"^cannot run .*docker as the unprivileged user 65523: Permission denied$"
     ):
-        stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
+        run_docker_stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
 
 
 def test_the_metrics_server_runs_unprivileged(api: Api) -> None:

@@ -33,7 +33,7 @@ def secrets(programs, tmp_path, monkeypatch):
     def read(texts, **options):
         for name, text in ({"base.yaml": "services: {b: {image: nginx}}"} | texts).items():
             (tmp_path / name).write_text(text)
-        config = Project("shop", dict(os.environ), **options).config([])
+        config = Project("shop", dict(os.environ), **options).load_config([])
         assert set(config["services"]) <= {"web", "b"}
         return {key: os.path.relpath(secret["file"]) for key, secret in config["secrets"].items()}
 
@@ -77,4 +77,4 @@ def test_a_variable_comes_from_the_env_file_of_the_project(programs, tmp_path, m
     (tmp_path / "app/.env").write_text("PASSWORD='a$b \"c\"\nd=e'\nEMPTY=\n")
     monkeypatch.chdir(tmp_path if files else tmp_path / "app/below")
     project = Project(None, dict(os.environ), files=files)
-    assert [project.variable(name) for name in ("PASSWORD", "EMPTY", "UNSET")] == ['a$b "c"\nd=e', "", None]
+    assert [project.get_variable(name) for name in ("PASSWORD", "EMPTY", "UNSET")] == ['a$b "c"\nd=e', "", None]

@@ -24,7 +24,7 @@ from cli.swarm.access.context import new_key
 from daemon.features.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
 from daemon.site.api import SiteApi
-from daemon.site.backups import while_leading
+from daemon.site.backups import run_while_leading
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.volumes import SiteVolumes
@@ -65,7 +65,7 @@ class Site:
 
     async def lead(self, member):
         while True:
-            await while_leading(member.manager, self.host(member))
+            await run_while_leading(member.manager, self.host(member))
             await asyncio.sleep(0.05)
 
     async def set(self, location, **more):
@@ -271,7 +271,7 @@ async def test_an_interrupted_import_starts_nothing_and_is_finished_by_a_repetit
     view, before = new.store.view(), old.store.view()
     assert view.dependency_named("secret", "token").spec.data == b"hunter2"
     assert view.cluster().version_key == before.cluster().version_key
-    assert view.confinement("s") == {"s"}
+    assert view.confining_patterns("s") == {"s"}
     assert view.cluster().root_ca != before.cluster().root_ca
     await new.control.remove_service("b")
     await new.restore(location)

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.objects import UpdateStatus
-from manager.convergence import service_settled
+from manager.convergence import is_service_settled
 from manager.orchestrator.plan import plan_service
 from tests.simulation.services.scenarios import Scenario, spec_of
 from tests.simulation.services.specs import with_image, with_replicas
@@ -57,5 +57,5 @@ def test_the_response_to_scaling_waits_for_no_task_unless_an_update_resumes(
     before = replace(running, spec=spec, update_status=UpdateStatus(state=status) if status else None)
     after = replace(running, spec=with_replicas(spec, 4), spec_version=running.spec_version + 1)
     with counted_calls("manager/orchestrator") as calls:
-        assert service_settled(swarm.store.view(), after, before if scaled else running) is settled
+        assert is_service_settled(swarm.store.view(), after, before if scaled else running) is settled
     assert ("is_dirty" not in calls) is settled

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
 from api.rules import httplabels
-from api.rules.descriptions import description
-from api.rules.hints import hint
+from api.rules.descriptions import hide_quotation
+from api.rules.hints import hint_for_task
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
@@ -155,7 +155,7 @@ def test_a_dropped_volume_is_used_at_its_location(swarm, found_on):
 
 def test_the_list_does_not_say_that_a_renamed_service_has_no_backups(swarm):
     rename(swarm, BACKUP)
-    (row,) = listing.listed(swarm.store.view(), {})
+    (row,) = listing.list_volumes(swarm.store.view(), {})
     assert row.owners == ["db.1", "web.1"]
     assert "none since rename" in volumetext.volume_table([replace(row, backup=BackupView())], 0)
 
@@ -382,7 +382,7 @@ def test_the_list_shows_the_backup_of_the_replica_that_is_left(swarm):
     swarm.disks["n1"].full = True
     swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
     swarm.wait(5)
-    (row,) = listing.listed(swarm.store.view(), {})
+    (row,) = listing.list_volumes(swarm.store.view(), {})
     assert (row.backup.error, row.backups["web.2"].error) == ("full", "")
 
 
@@ -391,7 +391,7 @@ def test_a_new_volume_does_not_show_the_backup_of_the_one_before(swarm):
     swarm.run(swarm.execute(ops.BackUpVolumes(ref="web")))
     swarm.wait(5)
     swarm.deploy(spec_of(BACKUP, mount=replace(LOCAL, source="new")))
-    assert [row.backup.snapshot for row in listing.listed(swarm.store.view(), {}) if row.name == "new"] == [""]
+    assert [row.backup.snapshot for row in listing.list_volumes(swarm.store.view(), {}) if row.name == "new"] == [""]
 
 
 def test_the_secret_of_backups_follows_its_new_version_without_a_restart(swarm):
@@ -438,7 +438,7 @@ class Nodes(VolumeApi):
         super().__init__(None, None, lambda: manager)
         self.filled = filled
 
-    async def _inventories(self, view, node_ids, query):
+    async def _fetch_inventories(self, view, node_ids, query):
         found = {node: [path for path in query.paths if (node, path) in self.filled] for node in node_ids}
         return {node: [VolumeInfo(name=path, driver="bind") for path in paths] for node, paths in found.items()}, []
 
@@ -476,10 +476,10 @@ def test_the_hints_for_lost_data_name_the_way_back(swarm):
     swarm.wait(60)
     task = swarm.tasks("web")[-1]
     task = replace(task, status=replace(task.status, err="no suitable node (1 node not available for new tasks)"))
-    assert "shoal volume restore --replace web" in hint(task)
+    assert "shoal volume restore --replace web" in hint_for_task(task)
     swarm.remove_node("n3")
     swarm.wait(15)
-    assert "Copy the directory to another node" in description(reasons(swarm, "files"))
+    assert "Copy the directory to another node" in hide_quotation(reasons(swarm, "files"))
 
 
 AT_DIRECTORY = STAY | STACK | {LOCATION_LABEL: "/srv/app"}

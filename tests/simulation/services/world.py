@@ -26,7 +26,7 @@ from base.clock import NS
 from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.autoscaler.loop import Scaler
-from manager.controlapi.defaults import filled
+from manager.controlapi.defaults import with_defaults
 from manager.controlapi.mutations import Mutations
 from manager.cron.loop import CronLoop
 from manager.dispatcher.statuses import StatusWriter
@@ -181,7 +181,7 @@ class World:
         self._woken = asyncio.Event()
         self._leader: list[asyncio.Task[None]] = []
         self._statuses = StatusWriter(self.store)
-        self.write(lambda batch: batch.put(Cluster(id="swarm", spec=filled(SwarmSpec()))))
+        self.write(lambda batch: batch.put(Cluster(id="swarm", spec=with_defaults(SwarmSpec()))))
         for _ in range(nodes):
             self.add_node()
         self._nodes = self._spawn(self._run_nodes())

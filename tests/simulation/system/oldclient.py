@@ -41,7 +41,7 @@ def load(directory):
     def main(words):
         target, _, *options = words
         try:
-            output.say(command.main([target, *options]))
+            output.print_line(command.main([target, *options]))
         except ShoalError as error:
             output.note(error.message)
             return 1

@@ -41,8 +41,8 @@ def routes(world, cluster):
     async def no_listeners():
         return []
 
-    responses._status = status
-    responses._accepts = accepts
+    responses._fetch_status = status
+    responses._accepts_connections = accepts
     of_service = partial(responses.of_service, cluster)
     return deploychecks.routes(cluster, no_listeners, of_service, partial(responses.closed_ports, cluster))
 

@@ -10,7 +10,7 @@ import pytest
 
 from api.rules.specdiff import logged_differences
 from api.server.access import masks
-from api.server.access.redact import redacted, unclassified
+from api.server.access.redact import find_unclassified, redact_json
 from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered
 from api.types.base import Api
 from api.types.labels import BACKUP_REPOSITORY
@@ -51,7 +51,7 @@ async def test_every_route_is_in_exactly_one_table(tmp_path: Path) -> None:
 def test_every_field_that_readers_can_request_is_classified() -> None:
     """The structs have the fields of all API versions."""
     kinds = [rule.kind for rule in READERS.values() if not isinstance(rule, Unfiltered)]
-    if missing := {field for kind in kinds for field in unclassified(kind)}:
+    if missing := {field for kind in kinds for field in find_unclassified(kind)}:
         pytest.fail(FIELDS + "\n".join(f"  {name}" for name in sorted(missing)), pytrace=False)
 
 
@@ -60,10 +60,10 @@ class Unlisted(Api):
 
 
 def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
-    assert list(unclassified(list[Unlisted])) == ["test_access_tables.Unlisted.Password"]
-    assert redacted(list[Unlisted], b'[{"Password": "x"}]') == b"[{}]"
+    assert list(find_unclassified(list[Unlisted])) == ["test_access_tables.Unlisted.Password"]
+    assert redact_json(list[Unlisted], b'[{"Password": "x"}]') == b"[{}]"
     sent = {"ID": "a", "New": "x", "Spec": {"Name": "web", "TaskTemplate": {"New": "x"}, "Mode": "x"}}
-    assert json.loads(redacted(ServiceView, json.dumps(sent).encode())) == {
+    assert json.loads(redact_json(ServiceView, json.dumps(sent).encode())) == {
         "ID": "a",
         "Spec": {"Name": "web", "TaskTemplate": {}, "Mode": None},
     }
@@ -72,26 +72,30 @@ def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
 @pytest.mark.parametrize(
     ("mask", "value", "shown"),
     [
-        (masks.variables, ["A=b=c", "EMPTY=", "UNSET"], ["A=<hidden>", "EMPTY=<hidden>", "UNSET"]),
-        (masks.command, ["redis-server", "--requirepass", "x"], ["redis-server", "<hidden>"]),
-        (masks.command, ["redis-server --requirepass x"], ["redis-server", "<hidden>"]),
-        (masks.command, "PGPASSWORD=x pg_dump", "PGPASSWORD=<hidden> <hidden>"),
-        (masks.command, [], []),
-        (masks.variables, ["spring.url=x", "PW: x", "URL:db://u:x@h?a=1"], ["spring.url=<hidden>", *["<hidden>"] * 2]),
-        (masks.variables, ["MIIEvQxa", "abQx==", "abQxY="], ["<hidden>"] * 3),
-        (masks.command, ["-px"], ["<hidden>"]),
-        (masks.command, ["--password=x"], ["<hidden>"]),
-        (masks.command, ["db://u:x@h/?a=1"], ["<hidden>"]),
-        (masks.command, ["/usr/bin/g++"], ["/usr/bin/g++"]),
-        (masks.action, "exec_start: redis://:x@db", "exec_start: <hidden>"),
-        (masks.labels, {"com.docker.compose.config-hash": "5d5a"}, {"com.docker.compose.config-hash": "<hidden>"}),
-        (masks.origin, "https://u:x@ca:8888/x/sign?token=x", "https://ca:8888"),
-        (masks.origin, "https://ca?token=x", "https://ca"),
-        (masks.origin, "https://u:x/y@ca/sign", "https://<hidden>"),
+        (masks.mask_variables, ["A=b=c", "EMPTY=", "UNSET"], ["A=<hidden>", "EMPTY=<hidden>", "UNSET"]),
+        (masks.mask_command, ["redis-server", "--requirepass", "x"], ["redis-server", "<hidden>"]),
+        (masks.mask_command, ["redis-server --requirepass x"], ["redis-server", "<hidden>"]),
+        (masks.mask_command, "PGPASSWORD=x pg_dump", "PGPASSWORD=<hidden> <hidden>"),
+        (masks.mask_command, [], []),
+        (
+            masks.mask_variables,
+            ["spring.url=x", "PW: x", "URL:db://u:x@h?a=1"],
+            ["spring.url=<hidden>", *["<hidden>"] * 2],
+        ),
+        (masks.mask_variables, ["MIIEvQxa", "abQx==", "abQxY="], ["<hidden>"] * 3),
+        (masks.mask_command, ["-px"], ["<hidden>"]),
+        (masks.mask_command, ["--password=x"], ["<hidden>"]),
+        (masks.mask_command, ["db://u:x@h/?a=1"], ["<hidden>"]),
+        (masks.mask_command, ["/usr/bin/g++"], ["/usr/bin/g++"]),
+        (masks.mask_action, "exec_start: redis://:x@db", "exec_start: <hidden>"),
+        (masks.mask_labels, {"com.docker.compose.config-hash": "5d5a"}, {"com.docker.compose.config-hash": "<hidden>"}),
+        (masks.mask_origin, "https://u:x@ca:8888/x/sign?token=x", "https://ca:8888"),
+        (masks.mask_origin, "https://ca?token=x", "https://ca"),
+        (masks.mask_origin, "https://u:x/y@ca/sign", "https://<hidden>"),
         (masks.whole_seconds, "2026-05-04T09:30:12.482113005Z", "2026-05-04T09:30:12Z"),
-        (masks.origin, "u:x@ca", "<hidden>"),
-        (masks.action, "exec_start: mysql -px", "exec_start: mysql <hidden>"),
-        (masks.action, "health_status: healthy", "health_status: healthy"),
+        (masks.mask_origin, "u:x@ca", "<hidden>"),
+        (masks.mask_action, "exec_start: mysql -px", "exec_start: mysql <hidden>"),
+        (masks.mask_action, "health_status: healthy", "health_status: healthy"),
         (masks.own_text, "rest:https://ann:p@ss@host/a@b", "rest:https://<hidden>@host/a@b"),
         (masks.own_text, "s3:https://key:ab/cd+e@host/bucket", "s3:https://<hidden>@host/bucket"),
         (masks.own_text, "s3:https://key:12/ab/cd@host/bucket: no", "s3:https://<hidden>@host/bucket: no"),
@@ -102,16 +106,16 @@ def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
         (masks.own_text, "No such image: org/s3:1@sha256:0", "No such image: org/s3:1@sha256:0"),
         (masks.own_text, "docker://busybox:latest@sha256:0", "docker://busybox:latest@sha256:0"),
         (
-            masks.labels,
+            masks.mask_labels,
             {BACKUP_REPOSITORY: "s3:http://key:ab@host/b"},
             {BACKUP_REPOSITORY: "s3:http://<hidden>@host/b"},
         ),
-        (masks.labels, {BACKUP_REPOSITORY: "sftp://ann@host/b"}, {BACKUP_REPOSITORY: "sftp://ann@host/b"}),
+        (masks.mask_labels, {BACKUP_REPOSITORY: "sftp://ann@host/b"}, {BACKUP_REPOSITORY: "sftp://ann@host/b"}),
         (masks.own_text, "https://host:5000/app@sha256:0", "https://host:5000/app@sha256:0"),
         (masks.own_text, "https://[::1]:5000/app@sha256:0", "https://[::1]:5000/app@sha256:0"),
         (masks.own_text, '{"message":"data: user=a,password=x"}', '{"message":"data: user=a,password=<hidden>"}'),
-        (masks.proxy, "ann:x/y@proxy:3128", "<hidden>@proxy:3128"),
-        (masks.proxy, "http://ann:x@proxy", "http://<hidden>@proxy"),
+        (masks.mask_proxy, "ann:x/y@proxy:3128", "<hidden>@proxy:3128"),
+        (masks.mask_proxy, "http://ann:x@proxy", "http://<hidden>@proxy"),
     ],
 )
 def test_values_are_masked_for_readers(mask: Any, value: Any, shown: Any) -> None:

@@ -14,10 +14,10 @@ from api.errors import Forbidden
 from api.server.access import identity
 from api.server.access.audit import Target
 from api.server.access.control import AccessControl
-from api.server.access.identity import Identity, Role, acting_for
+from api.server.access.identity import Identity, Role, with_ui_user
 from api.server.app import App
 from api.server.authorization import AuthzRequest
-from api.server.http import Route, empty, hijack, reply, sent
+from api.server.http import Route, empty_response, hijack, read_cached_body, reply
 from api.types.audit import AuditEntry
 
 PLANTED = "planted-5be1"
@@ -54,13 +54,13 @@ class Server(Recorder):
         self.client = aiohttp.ClientSession("http://x", connector=aiohttp.UnixConnector(str(path)))
 
     async def create(self, request: web.Request) -> web.StreamResponse:
-        await sent(request)
+        await read_cached_body(request)
         return reply(request, {"Id": "abc"}, status=201)
 
     async def stop(self, _request: web.Request) -> web.StreamResponse:
         self.began.set()
         await self.may_end.wait()
-        return empty()
+        return empty_response()
 
     async def attach(self, request: web.Request) -> web.StreamResponse:
         connection = await hijack(request)
@@ -150,7 +150,7 @@ async def test_a_broken_log_fails_no_request(server: Server, caplog: pytest.LogC
     ],
 )
 def test_only_root_can_name_another_user(who: Identity, user: str) -> None:
-    assert acting_for(who, "ann%20b").user == user
+    assert with_ui_user(who, "ann%20b").user == user
 
 
 @pytest.mark.parametrize(
@@ -166,5 +166,5 @@ def test_the_user_behind_a_local_process(
     cgroup: bytes, login: bytes, uid: int, expected: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(identity, "_own_origin", lambda: ("", 0))
-    monkeypatch.setattr(identity, "_proc", lambda _, name: cgroup if name == "cgroup" else login)
+    monkeypatch.setattr(identity, "_read_proc_file", lambda _, name: cgroup if name == "cgroup" else login)
     assert identity._local_user(1, uid) == expected

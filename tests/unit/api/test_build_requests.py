@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.server.routers.build import by_session
+from api.server.routers.build import parse_buildkit_request
 from api.types.build import BuildLimits, BuildRequest
 
 CLASSIC = BuildRequest(
@@ -18,7 +18,7 @@ CLASSIC = BuildRequest(
 
 
 def test_a_build_with_a_session() -> None:
-    asked = by_session(CLASSIC)
+    asked = parse_buildkit_request(CLASSIC)
     assert asked == BuildRequest(
         locations={"context": "context", "dockerfile": "dockerfile"},
         build_args={"A": "1"},
@@ -29,4 +29,4 @@ def test_a_build_with_a_session() -> None:
 
 def test_the_source_of_a_builds_files() -> None:
     for remote, place in (("client-session", "context"), ("https://x/y.git", "https://x/y.git")):
-        assert by_session(BuildRequest(locations={"context": remote})).locations["context"] == place
+        assert parse_buildkit_request(BuildRequest(locations={"context": remote})).locations["context"] == place

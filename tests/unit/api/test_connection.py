@@ -10,7 +10,7 @@ from aiohttp import web
 
 from api.server.app import App
 from api.server.connection import Connection
-from api.server.http import Route, empty, hijack, reply
+from api.server.http import Route, empty_response, hijack, reply
 from tests.support.waiting import DEADLINE_S
 
 
@@ -64,7 +64,7 @@ async def test_a_hijack_right_behind_another_request(tmp_path: Path) -> None:
 
     async def slow(request: web.Request) -> web.Response:
         await started.wait()
-        return empty()
+        return empty_response()
 
     app = App(
         [Route("GET", "/slow", slow), Route("POST", "/containers/{name}/attach", _echo)],

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from api.rules.descriptions import description, problem_reason
-from daemon.swarm.info import risks
+from api.rules.descriptions import hide_quotation, problem_reason
+from daemon.swarm.info import warn_about_manager_count
 
 OWN = [
     "",
@@ -25,8 +25,8 @@ OWN = [
     "starting container failed: unable to find user nobody2: no matching entries in passwd file",
     "no suitable node (1 node not available for new tasks): the label shoal.volumes=move keeps the task on node m1",
     "cannot reach https://ca.test:14000/dir: connection refused",
-    *risks(2),
-    *risks(4),
+    *warn_about_manager_count(2),
+    *warn_about_manager_count(4),
 ]
 QUOTING = {
     "starting container failed: error while mounting volume '/v/_data': failed to mount local volume: mount //h/s:/v, "
@@ -42,13 +42,13 @@ QUOTING = {
 
 @pytest.mark.parametrize("text", OWN)
 def test_shoals_own_error_descriptions_are_not_hidden(text):
-    assert description(text) == text
+    assert hide_quotation(text) == text
 
 
 @pytest.mark.parametrize(("text", "shown"), QUOTING.items())
 def test_quoted_error_text_is_reduced_to_its_known_causes(text, shown):
-    assert description(text) == shown
-    assert description(shown) == shown  # the serving node and the manager both apply it
+    assert hide_quotation(text) == shown
+    assert hide_quotation(shown) == shown  # the serving node and the manager both apply it
 
 
 def test_no_form_of_quoted_error_text_reaches_readers():
@@ -57,7 +57,7 @@ def test_no_form_of_quoted_error_text_reaches_readers():
     for _ in range(2000):
         pieces = [rng.choice(["hunter2", "hunter2", *OWN]) + rng.choice(separators) for _ in range(4)]
         opening = rng.choice(["", "starting container failed: ", "task: non-zero exit (1): ", "lego: "])
-        assert "hunter2" not in description(f"{opening}hunter2{rng.choice(separators)}{''.join(pieces)}")
+        assert "hunter2" not in hide_quotation(f"{opening}hunter2{rng.choice(separators)}{''.join(pieces)}")
 
 
 def test_the_reason_of_an_unknown_check_counts_as_a_quotation():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.rules.hints import hint
+from api.rules.hints import hint_for_task
 from api.server.convert.swarm import task_view
 from api.types.objects import Task
 from api.types.swarm import Platform
@@ -22,7 +22,7 @@ def saying(reason: str) -> Task:
 
 
 def test_each_reason_of_the_scheduler_has_a_hint() -> None:
-    assert [stage.explain(1) for stage in PIPELINE if not hint(saying(stage.explain(1)))] == []
+    assert [stage.explain(1) for stage in PIPELINE if not hint_for_task(saying(stage.explain(1)))] == []
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def test_each_reason_of_the_scheduler_has_a_hint() -> None:
     ],
 )
 def test_the_hint_names_what_to_type(reason: str, told: str) -> None:
-    assert told in hint(saying(reason))
+    assert told in hint_for_task(saying(reason))
 
 
 def test_platforms_of_the_image_are_named() -> None:
@@ -47,10 +47,10 @@ def test_platforms_of_the_image_are_named() -> None:
     assert task.spec.placement is not None
     placement = msgspec.structs.replace(task.spec.placement, platforms=[Platform(os="linux", architecture="arm64")])
     spec = msgspec.structs.replace(task.spec, placement=placement)
-    assert "linux/arm64" in hint(msgspec.structs.replace(task, spec=spec))
+    assert "linux/arm64" in hint_for_task(msgspec.structs.replace(task, spec=spec))
 
 
 def test_a_healthy_task_gets_no_hint() -> None:
-    assert hint(saying("")) == ""
+    assert hint_for_task(saying("")) == ""
     assert task_view(saying("")).hint is msgspec.UNSET
     assert task_view(saying("task: unhealthy container")).hint

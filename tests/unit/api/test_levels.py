@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from api.types.levels import Need, need
+from api.types.levels import Need, level_needed_by
 from api.types.swarm import BindOptions, ContainerSpec, HealthCheck, Mount, ServiceSpec, TaskSpec, VolumeOptions
 
 
@@ -33,9 +33,9 @@ def service(**container: object) -> ServiceSpec:
     ],
 )
 def test_later_fields_need_later_nodes(container: dict[str, object], level: int, field: str) -> None:
-    assert need(service(**container)) == Need(level, f"TaskTemplate.ContainerSpec.{field}")
+    assert level_needed_by(service(**container)) == Need(level, f"TaskTemplate.ContainerSpec.{field}")
 
 
 def test_defaults_and_earlier_fields_need_nothing() -> None:
     plain = service(read_only=False, mounts=[Mount(source="v", bind_options=BindOptions(propagation="shared"))])
-    assert need(plain).level == 0
+    assert level_needed_by(plain).level == 0

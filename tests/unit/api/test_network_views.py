@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from api.errors import NotSupported
-from api.server.convert.network import members, peers, services
+from api.server.convert.network import list_members, list_peers, list_services
 from api.server.convert.overlay import attachment_view, network_spec, overlay_view
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from api.types.objects import (
@@ -53,11 +53,11 @@ def task(name: str, network: str, state: TaskState = TaskState.RUNNING) -> Task:
     "1.28/networks.inspect.query.verbose",
 )
 def test_members_of_a_network() -> None:
-    on = members("net", [task("a", "net"), task("b", "other"), task("c", "net", TaskState.FAILED)])
+    on = list_members("net", [task("a", "net"), task("b", "other"), task("c", "net", TaskState.FAILED)])
     assert [(network.id, address) for network, address in on] == [("a", "10.0.0.5")]
-    assert msgspec.to_builtins(peers("net", on, NODES)) == [{"Name": "host1-n1", "IP": "10.9.0.1"}]
+    assert msgspec.to_builtins(list_peers("net", on, NODES)) == [{"Name": "host1-n1", "IP": "10.9.0.1"}]
     gate = msgspec.structs.replace(NODES[1], attachments=[NetworkAttachment(network_id="net")])
-    assert [peer.name for peer in peers("net", [], [NODES[0], gate])] == ["host2-n2"]
+    assert [peer.name for peer in list_peers("net", [], [NODES[0], gate])] == ["host2-n2"]
     endpoint = Endpoint(
         ports=[PortConfig(target_port=80, published_port=8080)],
         virtual_ips=[VirtualIP(network_id="net", addr="10.0.0.2/24")],
@@ -67,7 +67,7 @@ def test_members_of_a_network() -> None:
         Service(id="t", spec=ServiceSpec(name="elsewhere")),
     ]
     plain = overlay_view(SwarmNetwork(id="net", spec=NetworkSpec(name="own")))
-    shown = msgspec.to_builtins(services(plain, on, known, NODES))
+    shown = msgspec.to_builtins(list_services(plain, on, known, NODES))
     assert shown == {
         "web": {
             "VIP": "10.0.0.2",
@@ -79,7 +79,7 @@ def test_members_of_a_network() -> None:
         }
     }
     mesh = overlay_view(SwarmNetwork(id="net", spec=NetworkSpec(name="ingress", ingress=True)))
-    assert services(mesh, on, known, NODES)["web"].ports == ["Target: 80, Publish: 8080"]
+    assert list_services(mesh, on, known, NODES)["web"].ports == ["Target: 80, Publish: 8080"]
 
 
 def test_a_network_with_ipv6_shows_subnets_and_addresses_of_both_kinds() -> None:

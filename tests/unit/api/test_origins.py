@@ -11,7 +11,7 @@ from aiohttp import web
 
 from api.server.app import App
 from api.server.http import Route
-from api.server.origins import refusal
+from api.server.origins import why_refused
 
 NAMES = ("localhost", "node1")
 PAGE = {"Sec-Fetch-Site": "same-origin", "Host": "node1:2375"}
@@ -37,7 +37,7 @@ PAGE = {"Sec-Fetch-Site": "same-origin", "Host": "node1:2375"}
     ],
 )
 def test_allowed_origins_are_served(headers: dict[str, str], allowed: str) -> None:
-    assert refusal(headers, allowed=allowed, names=NAMES, strict=True) == ""
+    assert why_refused(headers, allowed=allowed, names=NAMES, strict=True) == ""
 
 
 @pytest.mark.parametrize(
@@ -53,15 +53,15 @@ def test_allowed_origins_are_served(headers: dict[str, str], allowed: str) -> No
     ],
 )
 def test_foreign_origins_are_refused(headers: dict[str, str], allowed: str) -> None:
-    assert "web page" in refusal(headers, allowed=allowed, names=NAMES, strict=False)
+    assert "web page" in why_refused(headers, allowed=allowed, names=NAMES, strict=False)
 
 
 def test_a_page_without_origin_headers_is_detected_by_its_host_header() -> None:
     """By http, and with `referrerPolicy: no-referrer`, a browser sends nothing else."""
     page = {"Host": "evil.example:2375"}
-    assert "unrecognized Host header evil.example:2375" in refusal(page, allowed="", names=NAMES, strict=True)
-    assert refusal(page, allowed="", names=NAMES, strict=False) == ""
-    assert refusal(page, allowed="*", names=NAMES, strict=True) == ""
+    assert "unrecognized Host header evil.example:2375" in why_refused(page, allowed="", names=NAMES, strict=True)
+    assert why_refused(page, allowed="", names=NAMES, strict=False) == ""
+    assert why_refused(page, allowed="*", names=NAMES, strict=True) == ""
 
 
 async def test_host_and_origin_are_checked_only_over_tcp(tmp_path: Path) -> None:

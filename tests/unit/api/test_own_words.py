@@ -11,7 +11,7 @@ from api.rules import descriptions
 from lab.paths import ROOT
 from manager.spec.checks import CHECKS
 
-STORED = re.compile(r"(^|_)(err|error|waiting|blocked|notice|reason|pinned|hindrance|loss|explain|unavailable)$")
+STORED = re.compile(r"(^|_)(err|error|waiting|blocked|notice|reason|pinned|loss|explain|unavailable)$")
 """The names of the fields, variables and functions that have such a reason."""
 CONSTRUCTORS = {"swarm_problem": 2, "node_problem": 3, "service_problem": 3, "AcmeError": 0, "NodeLimit": 1}
 """The position of the reason among the arguments."""
@@ -57,7 +57,7 @@ def is_shown(parts: list[str | None]) -> bool:
     template = "".join("\0" if part is None else part for part in parts).lstrip(":;, ")
     for sentence in template.split(". "):
         pieces = [[piece] if piece != "\0" else VALUES for piece in re.split("(\0)", sentence)]
-        if all(descriptions.description(text) != text for text in map("".join, itertools.product(*pieces))):
+        if all(descriptions.hide_quotation(text) != text for text in map("".join, itertools.product(*pieces))):
             return False
     return True
 
@@ -86,5 +86,5 @@ def test_readers_see_why_a_deployment_has_failed():
         "port 8080/tcp worked before it, and 60 s after it: refuses connections",
         "shop was restored, apart from jobs and data",
     ):
-        assert descriptions.description(line) == line
-    assert "hunter2" not in descriptions.description("shop_web: failed, rolled back: password hunter2")
+        assert descriptions.hide_quotation(line) == line
+    assert "hunter2" not in descriptions.hide_quotation("shop_web: failed, rolled back: password hunter2")

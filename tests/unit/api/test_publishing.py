@@ -59,5 +59,5 @@ def test_labels_of_a_node_stand_for_their_values() -> None:
     labels = {"shoal.publish.8080": "node.labels.public,eth1", "other": "node.labels.public"}
     assert publishing.on_node(labels, {"public": "192.0.2.1"}) == labels | {"shoal.publish.8080": "192.0.2.1,eth1"}
     assert publishing.on_node(labels, {})["shoal.publish.8080"] == "eth1"
-    found = publishing.addresses("2001:DB8::0005,eth1", {"eth1": ["192.0.2.1"]}.__getitem__)
+    found = publishing.resolve_addresses("2001:DB8::0005,eth1", {"eth1": ["192.0.2.1"]}.__getitem__)
     assert found == ("2001:db8::5", "192.0.2.1")

@@ -115,14 +115,14 @@ async def test_readers_get_a_share_of_the_loop(
 
 async def test_a_reader_does_not_wait_for_the_excess_of_another() -> None:
     known = limits.ReaderLimits()
-    known.account(Identity("ann", "unix", Role.READER)).charge(3600)
+    known.account_of(Identity("ann", "unix", Role.READER)).charge(3600)
     async with asyncio.timeout(30):
-        await known.account(Identity("traefik", "tls", Role.READER)).wait()
+        await known.account_of(Identity("traefik", "tls", Role.READER)).wait()
 
 
 def test_containers_that_run_as_root_have_their_own_accounts() -> None:
     known = limits.ReaderLimits()
-    one, other = (known.account(Identity(name, "container", Role.READER, uid=0)) for name in ("a", "b"))
+    one, other = (known.account_of(Identity(name, "container", Role.READER, uid=0)) for name in ("a", "b"))
     assert one is not other
 
 

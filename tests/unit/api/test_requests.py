@@ -137,7 +137,7 @@ def test_every_request_parameter_and_field_is_accounted_for() -> None:
             reasons = {pattern for pattern in passed_over if fnmatchcase(f"{endpoint} {name}", pattern)}
             needless -= reasons
             if not reasons:
-                missing.append(f"{endpoint} {name}, of {versions.text(version)}")
+                missing.append(f"{endpoint} {name}, of {versions.format_version(version)}")
     assert not missing, "\n".join(missing)
     assert not needless, needless
 

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from api import errors
 from api.server.app import App, Router
-from api.server.http import Route, empty, hijack, json_stream, raw_stream, read_json, reply
+from api.server.http import Route, empty_response, hijack, json_stream, raw_stream, read_json, reply
 from api.server.routers import system
 from api.types.auth import AuthConfig
 from api.types.base import Api
@@ -24,7 +24,7 @@ from api.types.system import SystemInfo, VersionInfo
 from api.wire import versions
 from tests.support.waiting import DEADLINE_S
 
-NEWEST = versions.text(versions.NEWEST)
+NEWEST = versions.format_version(versions.NEWEST)
 
 Send = Callable[..., Awaitable[tuple[int, dict[str, str], bytes]]]
 
@@ -99,14 +99,14 @@ def _routes(log: list[str]) -> list[Route]:
     async def slow_change(request: web.Request) -> web.Response:
         await asyncio.sleep(0.05)
         log.append("changed")
-        return empty()
+        return empty_response()
 
     async def slow_read(request: web.Request) -> web.Response:
         try:
             await asyncio.Event().wait()
         finally:
             log.append("cancelled")
-        return empty()
+        return empty_response()
 
     async def cut(request: web.Request) -> web.StreamResponse:
         response = await raw_stream(request, "text/plain")
@@ -224,7 +224,7 @@ async def test_every_answer_names_server_version_and_system(served: Served) -> N
     for path in ("/_ping", "/v1.24/_ping", "/nothing", "/v1.99/info", "/fail/Conflict"):
         _, headers, _ = await served.send("GET", path)
         assert headers["Server"] == "Shoal/test (linux)"
-        assert headers["Api-Version"] == versions.text(versions.NEWEST)
+        assert headers["Api-Version"] == versions.format_version(versions.NEWEST)
         assert headers["Ostype"] == "linux"
 
 

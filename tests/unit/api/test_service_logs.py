@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 import pytest
 
 from api.errors import Unavailable
-from api.server.routers.service_logs import output
+from api.server.routers.service_logs import stream_output
 from api.types.logs import LogEntry, LogPiece, LogsMessage
 from api.types.stream import LogOptions
-from api.wire.stdcopy import frame
+from api.wire.stdcopy import encode_frame
 from base.clock import NS
 
 PIECE = LogPiece(
@@ -29,7 +29,7 @@ async def read(options: LogOptions, *, framed: bool, broken: bool = False) -> by
             raise Unavailable("no leader")
         yield LogsMessage(incomplete="node n2 is away")
 
-    return b"".join([piece async for piece in output(messages(), options, "s1", framed=framed)])
+    return b"".join([piece async for piece in stream_output(messages(), options, "s1", framed=framed)])
 
 
 @pytest.mark.parametrize("details", [False, True])
@@ -37,9 +37,9 @@ async def test_log_lines_name_their_task(details: bool) -> None:
     seen = await read(LogOptions(timestamps=True, details=details), framed=True)
     context = CONTEXT if details else b""
     assert seen == (
-        frame(1, b"1970-01-01T00:00:01.000000000Z " + context + b"one\n")
-        + frame(2, b"1970-01-01T00:00:02.000000005Z " + context + b"two\n")
-        + frame(3, b"Error grabbing logs: node n2 is away\n")
+        encode_frame(1, b"1970-01-01T00:00:01.000000000Z " + context + b"one\n")
+        + encode_frame(2, b"1970-01-01T00:00:02.000000005Z " + context + b"two\n")
+        + encode_frame(3, b"Error grabbing logs: node n2 is away\n")
     )
 
 
@@ -48,4 +48,6 @@ async def test_a_terminals_output_has_no_frames() -> None:
 
 
 async def test_what_fails_later_is_reported_in_the_stream() -> None:
-    assert (await read(LogOptions(), framed=True, broken=True)).endswith(frame(3, b"Error grabbing logs: no leader\n"))
+    assert (await read(LogOptions(), framed=True, broken=True)).endswith(
+        encode_frame(3, b"Error grabbing logs: no leader\n")
+    )

@@ -32,7 +32,7 @@ from api.types.swarm import (
     UpdateConfig,
 )
 from manager.controlapi import validate
-from manager.controlapi.defaults import filled
+from manager.controlapi.defaults import with_defaults
 from manager.spec.specequal import specs_equal
 
 BARE = ServiceSpec(name="web", task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")))
@@ -68,7 +68,7 @@ def test_fields_for_other_operating_systems_are_ignored() -> None:
     given = lenient.decode(b'{"Image": "busybox", "Isolation": "process"}', ContainerSpec)
     assert given == BARE.task_template.container_spec
     log = TaskDefaults(log_driver=Driver(name="gelf"))
-    assert filled(SwarmSpec(task_defaults=log)).task_defaults == TaskDefaults()
+    assert with_defaults(SwarmSpec(task_defaults=log)).task_defaults == TaskDefaults()
 
 
 def test_a_present_section_is_written_with_all_its_fields() -> None:

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
-from api.rules.templates import container, expand, names
+from api.rules.templates import expand, expand_container, make_context
 from api.types.swarm import ContainerSpec, Driver, Mount, VolumeOptions
 
-KNOWN = names(
+KNOWN = make_context(
     service_id="s1", service_name="web", labels={"tier": "front", "com.example.x": "dotted"}, node_id="n1",
     hostname="host", architecture="x86_64", os="linux", task_id="t1", task_name="web.2.t1", slot=2,
 )  # fmt: skip
@@ -88,17 +88,17 @@ def test_the_service_fields_in_which_templates_are_expanded() -> None:
     volume = VolumeOptions(labels={"of": "{{.Task.ID}}"}, driver_config=Driver(options={"o": "{{.Node.ID}}"}))
     mount = Mount(source="{{.Service.Name}}-{{.Task.Slot}}", target="/{{.Task.Slot}}", volume_options=volume)
     spec = ContainerSpec(image="x", env=["A={{.Task.Slot}}", "B"], hostname="{{.Service.Name}}", mounts=[mount])
-    found = container(spec, KNOWN)
+    found = expand_container(spec, KNOWN)
     assert (found.env, found.hostname) == (["A=2", "B"], "web")
     (there,) = found.mounts
     assert (there.source, there.target) == ("web-2", "/2")
     assert there.volume_options == VolumeOptions(labels={"of": "t1"}, driver_config=Driver(options={"o": "n1"}))
     with pytest.raises(InvalidArgument, match=r"ContainerSpec.Env A: {{.No}}"):
-        container(ContainerSpec(env=["A={{.No}}"]), KNOWN)
+        expand_container(ContainerSpec(env=["A={{.No}}"]), KNOWN)
 
 
 def test_a_global_task_has_its_node_for_a_slot() -> None:
-    assert expand("{{.Task.Slot}}", names(labels={}, node_id="n1"), "env X") == "n1"
+    assert expand("{{.Task.Slot}}", make_context(labels={}, node_id="n1"), "env X") == "n1"
 
 
 @given(st.text(alphabet='{}"`-. \\aI/*\n'))

@@ -22,7 +22,7 @@ async def test_output_waits_for_the_end_of_a_hold(refusal, received):
             accepted.set_result(transport)
 
     server = tls.ServerTls(tls.Settings(context))
-    async with await asyncio.get_running_loop().create_server(server.secured(Inner), "127.0.0.1") as listener:
+    async with await asyncio.get_running_loop().create_server(server.wrap_protocol(Inner), "127.0.0.1") as listener:
         trusting = ssl.create_default_context(cadata=root.certificate_pem.decode())
         reader, writer = await asyncio.open_connection(*listener.sockets[0].getsockname(), ssl=trusting)
         transport = await accepted

@@ -15,7 +15,7 @@ from api.types.since import since, until
 from api.wire import filters, hijack, stdcopy, versions
 from api.wire.pruning import Pruning
 
-NEWEST = versions.text(versions.NEWEST)
+NEWEST = versions.format_version(versions.NEWEST)
 
 frames = st.lists(st.tuples(st.integers(0, 2), st.binary(max_size=300)), max_size=8)
 
@@ -23,7 +23,7 @@ frames = st.lists(st.tuples(st.integers(0, 2), st.binary(max_size=300)), max_siz
 @pytest.mark.promise("containers.attach.b15")
 @given(frames, st.lists(st.integers(1, 20)))
 def test_frames_survive_any_split(pieces: list[tuple[int, bytes]], cuts: list[int]) -> None:
-    wire = b"".join(stdcopy.frame(stream, data) for stream, data in pieces)
+    wire = b"".join(stdcopy.encode_frame(stream, data) for stream, data in pieces)
     deframer = stdcopy.Deframer()
     found = []
     at = 0
@@ -35,7 +35,7 @@ def test_frames_survive_any_split(pieces: list[tuple[int, bytes]], cuts: list[in
 
 @pytest.mark.promise("containers.attach.b11", "containers.attach.b13", "containers.attach.b14")
 def test_a_frame_head_is_eight_bytes_with_a_big_endian_length() -> None:
-    assert stdcopy.frame(2, b"x" * 258) == b"\x02\x00\x00\x00\x00\x00\x01\x02" + b"x" * 258
+    assert stdcopy.encode_frame(2, b"x" * 258) == b"\x02\x00\x00\x00\x00\x00\x01\x02" + b"x" * 258
 
 
 def test_a_broken_frame_head_is_refused() -> None:
@@ -50,7 +50,7 @@ ATTACH = (
 
 
 def test_an_attach_request_is_split_after_its_headers() -> None:
-    found = hijack.cut(ATTACH + b"typed ahead")
+    found = hijack.find_hijack_split(ATTACH + b"typed ahead")
     assert found is not None
     assert found.head_bytes == len(ATTACH)
     assert found.body_bytes == 0
@@ -60,7 +60,7 @@ def test_an_attach_request_is_split_after_its_headers() -> None:
 
 def test_an_exec_start_without_upgrade_keeps_its_body() -> None:
     request = b"POST /exec/abc/start HTTP/1.1\r\nContent-Type: application/json\r\ncontent-length: 17\r\n\r\n"
-    found = hijack.cut(request + b'{"Detach": false}')
+    found = hijack.find_hijack_split(request + b'{"Detach": false}')
     assert found is not None
     assert (found.head_bytes, found.body_bytes) == (len(request), 17)
     assert found.head == request
@@ -76,7 +76,7 @@ def test_an_exec_start_without_upgrade_keeps_its_body() -> None:
     ],
 )
 def test_other_requests_are_left_alone(request_head: bytes) -> None:
-    assert hijack.cut(request_head) is None
+    assert hijack.find_hijack_split(request_head) is None
 
 
 def test_filters_come_in_two_forms() -> None:

@@ -46,4 +46,4 @@ def test_decimal_units_are_exact():
 def test_fractions_are_valid_in_settings_labels_and_dockerfiles():
     host = HostConfig()
     runoptions.apply({"shoal.run.shm-size": "1.5g"}, host)
-    assert host.shm_size == defaults._size("1.5g") == mountflags._size("1.5g") == 3 << 29
+    assert host.shm_size == defaults._parse_size("1.5g") == mountflags._size("1.5g") == 3 << 29

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from api.rpc.methods import Method
-from api.rpc.server import Handler, new_server, service
+from api.rpc.server import Handler, make_service_handler, new_server
 from api.types.objects import Certificate, Cluster, Node
 from api.types.swarm import NodeSpec
 from base.clock import SystemClock
@@ -83,7 +83,7 @@ class Manager:
     ) -> AsyncIterator[str]:
         server = new_server()
         handlers = {**CaServer(self, CLOCK).handlers(), **(more or {})}
-        server.add_generic_rpc_handlers([service(handlers, verify=self.tls.verify)])
+        server.add_generic_rpc_handlers([make_service_handler(handlers, verify=self.tls.verify)])
         self.addr = f"127.0.0.1:{server.add_secure_port(f'127.0.0.1:{port}', self.tls.credentials)}"
         await server.start()
         try:

@@ -78,7 +78,7 @@ async def check_suspension(manager) -> None:
     def refusal(certificate_pem: bytes) -> str:
         port = AccessPort()
         port._read_clients(manager.store.view())
-        return port._refusal([ssl.PEM_cert_to_DER_cert(certificate_pem.decode())])
+        return port._why_refused([ssl.PEM_cert_to_DER_cert(certificate_pem.decode())])
 
     ann, eve = (manager.store.view().get(ApiClient, name) for name in ("ann", "eve"))
     assert [client.suspended for client in await manager.access.clients()] == [True, True]

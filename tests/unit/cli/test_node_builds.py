@@ -30,7 +30,7 @@ class FakeHost(contextlib.AbstractContextManager):
             self.file = stdin
         return self.name.rpartition(".")[0] if script == packages._PLATFORM else ""
 
-    def attempt(self, script):
+    def attempt_script(self, script):
         return subprocess.CompletedProcess(script, 0, self.file)
 
 
@@ -46,7 +46,7 @@ def install(tmp_path, monkeypatch):
             member = tarfile.TarInfo("main.py")
             member.size = len(code)
             tar.addfile(member, io.BytesIO(code))
-        monkeypatch.setattr(source, "archive", packed.getvalue)
+        monkeypatch.setattr(source, "build_archive", packed.getvalue)
         known = {manager: buildcache.Manager(f"{swarm}-{manager}", manager) for manager in managers}
         packages.Offer(host := FakeHost(name), None).install(list(known.values()), builder=known.get(builder))
         return host.file.decode()

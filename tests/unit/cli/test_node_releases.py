@@ -51,7 +51,7 @@ def test_the_package_of_an_earlier_release_skips_none_either():
 )
 def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
     nodes = list(map(node, "ab", versions))
-    state = SimpleNamespace(nodes=nodes, in_order=lambda names: nodes)
+    state = SimpleNamespace(nodes=nodes, order_workers_first=lambda names: nodes)
     monkeypatch.setattr(packages, "own_version", lambda: VERSION)
     monkeypatch.setattr(rolling, "_roll", lambda given, plan, *rest: [plan(state, node) for node in nodes])
     with pytest.raises(Conflict, match="on b is too old") if is_refused else nullcontext():

@@ -16,11 +16,11 @@ from api.types.wireguard import WireGuardNode, WireGuardStatus
 from cli.swarm.common import polling
 from cli.swarm.nodes import facts, firewall, packages, tunnel, vxlan
 from cli.swarm.nodes.add import address_pools
-from cli.swarm.nodes.host import destination
+from cli.swarm.nodes.host import parse_destination
 from cli.swarm.nodes.rolling import is_build_of
 from cli.swarm.nodes.state import State, name_of
 from daemon.swarm.state import NodeState, write_state
-from manager.allocator.networks import ingress
+from manager.allocator.networks import make_ingress_spec
 
 OBJECT = {"Version": {}, "CreatedAt": "", "UpdatedAt": ""}
 GOOD = (
@@ -83,7 +83,7 @@ def test_a_node_is_needed_while_the_majority_needs_its_member(serving, is_needed
 
 def test_the_leader_is_processed_last():
     state = swarm(node("m1", leader=True), node("m2"), node("w1"))
-    assert [name_of(member) for member in state.in_order([])] == ["w1", "m2", "m1"]
+    assert [name_of(member) for member in state.order_workers_first([])] == ["w1", "m2", "m1"]
 
 
 def test_a_manager_stays_while_the_quorum_needs_it():
@@ -119,8 +119,8 @@ def test_a_drain_names_the_services_that_it_interrupts():
 def test_only_a_new_problem_stops_the_command():
     before = swarm(node("m1"), node("w1"), node("w2", up=False), web=(["m1", "w1"], None), broken=([], None))
     after = swarm(node("m1"), node("w1", up=False), node("w2", up=False), web=(["m1"], None), broken=([], None))
-    assert list(before.regressions(before)) == []
-    assert list(after.regressions(before)) == ["node w1", "service web (1/2)"]
+    assert list(before.find_regressions(before)) == []
+    assert list(after.find_regressions(before)) == ["node w1", "service web (1/2)"]
 
 
 @pytest.mark.parametrize(
@@ -133,26 +133,26 @@ def test_only_a_new_problem_stops_the_command():
     ],
 )
 def test_an_unsupported_host_is_refused(line, reason):
-    assert list(facts.obstacles(facts.parse(GOOD))) == []
-    (found,) = facts.obstacles(facts.parse(GOOD + line))
+    assert list(facts.find_obstacles(facts.parse(GOOD))) == []
+    (found,) = facts.find_obstacles(facts.parse(GOOD + line))
     assert reason in found
 
 
 @pytest.mark.parametrize("text", ["-oProxyCommand=a", "a@-b", "a@b c", "a@b;c", "a@b:0", "a:pw@b", "", "a@b\n"])
 def test_an_address_cannot_hold_options_or_commands(text):
     with pytest.raises(InvalidArgument):
-        destination(text)
+        parse_destination(text)
 
 
 @pytest.mark.parametrize("kind", firewall.KINDS)
 def test_vxlan_opens_only_for_nodes(kind):
-    script = firewall.script(kind, ["10.0.0.2"], 4789, wireguard_port=51820)
+    script = firewall.build_script(kind, ["10.0.0.2"], 4789, wireguard_port=51820)
     subprocess.run(["sh", "-n"], input=script.encode(), check=True)
     rules = [word for line in script.splitlines() for word in line.split("--add") if "4789" in word]
     assert rules
     assert all("10.0.0.2" in rule for rule in rules)
     with pytest.raises(ValueError, match="address"):
-        firewall.script(kind, ["any"], 4789)
+        firewall.build_script(kind, ["any"], 4789)
 
 
 ORACLE = [
@@ -310,7 +310,7 @@ def test_other_and_damaged_packages_are_refused(tmp_path):
 
 def test_a_new_swarm_avoids_the_usual_subnets_of_clouds_and_keeps_a_large_ingress_network():
     assert address_pools([], None) == ["10.252.0.0/14"]
-    assert ingress(Wire(pools=address_pools([], None))).ipam_options.configs[0].subnet == "10.255.0.0/16"
+    assert make_ingress_spec(Wire(pools=address_pools([], None))).ipam_options.configs[0].subnet == "10.255.0.0/16"
     existing = SimpleNamespace(default_addr_pool=["172.28.0.0/16"])
     assert address_pools(["172.28.0.0/16"], None) == address_pools(["172.28.0.0/16"], existing) == ["172.28.0.0/16"]
     for wanted, present in (("nonsense", None), ("fd00::/48", None), ("10.9.0.0/24", None), ("10.9.0.0/16", existing)):

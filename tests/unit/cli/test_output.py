@@ -7,7 +7,7 @@ import pty
 import pytest
 
 from api.errors import InvalidArgument
-from api.rules.specdiff import differences
+from api.rules.specdiff import describe_differences
 from api.types import lenient
 from api.types.logs import LogBatchView, LogLineView
 from api.types.swarm import ServiceSpec
@@ -30,14 +30,14 @@ def spec(text):
 def test_a_difference_hides_passwords_unless_asked():
     empty, old, new = spec("{}"), spec(SPEC.replace("%s", "hunter1")), spec(SPEC.replace("%s", "hunter2"))
     for before, after in ((empty, old), (old, new), (new, empty)):
-        assert "hunter" not in "".join(differences(before, after))
-    assert [line.endswith(": changed") for line in differences(old, new)] == [True] * 8
-    assert [line.count("hunter") for line in differences(old, new, show_values=True)] == [2] * 8
+        assert "hunter" not in "".join(describe_differences(before, after))
+    assert [line.endswith(": changed") for line in describe_differences(old, new)] == [True] * 8
+    assert [line.count("hunter") for line in describe_differences(old, new, show_values=True)] == [2] * 8
 
 
 def test_a_long_value_is_cut_where_it_differs():
     old, new = (spec(f'{{"Labels": {{"a": "{"x" * 500}{end}"}}}}') for end in "12")
-    assert list(differences(old, new)) == [f"    Labels.a: ...{'x' * 20}1 -> ...{'x' * 20}2"]
+    assert list(describe_differences(old, new)) == [f"    Labels.a: ...{'x' * 20}1 -> ...{'x' * 20}2"]
 
 
 @pytest.fixture
@@ -51,10 +51,10 @@ def terminal(monkeypatch):
 
 
 def test_colour_needs_a_terminal_and_no_no_color(terminal, monkeypatch):
-    assert output.styled("a", output.RED, terminal[1]) == "\x1b[31ma\x1b[0m"
-    assert output.styled("a", output.RED, io.StringIO()) == "a"
+    assert output.apply_style("a", output.RED, terminal[1]) == "\x1b[31ma\x1b[0m"
+    assert output.apply_style("a", output.RED, io.StringIO()) == "a"
     monkeypatch.setenv("NO_COLOR", "1")
-    assert output.styled("a", output.RED, terminal[1]) == "a"
+    assert output.apply_style("a", output.RED, terminal[1]) == "a"
 
 
 def test_progress_prints_each_change_once_to_a_pipe():
@@ -113,4 +113,4 @@ def test_a_bad_port_is_refused(text):
 def test_a_changed_mount_is_shown_by_its_path():
     text = '{"TaskTemplate": {"ContainerSpec": {"Mounts": [{"Source": "old", "Target": "/data"}]}}}'
     old, new = spec(text), spec(text.replace("old", "new"))
-    assert list(differences(old, new)) == ["    /data: old -> new"]
+    assert list(describe_differences(old, new)) == ["    /data: old -> new"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.client.dryrun import Change
-from api.client.stackplan import compared, lines
+from api.client.stackplan import describe_update, format_plan
 from api.types.servicestatus import PlannedResult
 from api.types.swarm import ContainerSpec, ReplicatedService, ServiceMode, ServiceSpec, TaskSpec
 from manager.controlapi.validate import service_spec
@@ -16,12 +16,12 @@ def a_spec(*env: str, replicas: int = 1) -> ServiceSpec:
 
 
 def test_an_update_is_reported_field_by_field() -> None:
-    assert list(compared(a_spec("A=1"), a_spec("A=1"), "")) == []
-    assert list(compared(a_spec("A=1"), a_spec("A=2"), "its tasks would be replaced")) == [
+    assert list(describe_update(a_spec("A=1"), a_spec("A=1"), "")) == []
+    assert list(describe_update(a_spec("A=1"), a_spec("A=2"), "its tasks would be replaced")) == [
         "service web would change; its tasks would be replaced",
         "    Env.A: changed",
     ]
-    assert list(compared(a_spec(replicas=0), a_spec(replicas=3), "")) == [
+    assert list(describe_update(a_spec(replicas=0), a_spec(replicas=3), "")) == [
         "service web would change; its tasks stay",
         "    Mode.Replicated.Replicas: 0 -> 3",
     ]
@@ -30,5 +30,5 @@ def test_an_update_is_reported_field_by_field() -> None:
 def test_a_refusal_names_its_object() -> None:
     changes = [Change("update", "configs", "id1", {}), Change("update", "secrets", "id2", {})]
     results = [PlannedResult(name="app", error="only updates to Labels are allowed"), PlannedResult(name="key")]
-    (line,) = lines(changes, results)
+    (line,) = format_plan(changes, results)
     assert line.startswith("config app cannot be updated: only updates to Labels are allowed. Its data cannot change")

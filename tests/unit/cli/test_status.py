@@ -17,4 +17,4 @@ def test_data_that_was_left_behind_is_shown_before_the_crashes_that_caused_it():
     report = ServiceReport(
         id="id", name="db", mode="replicated", waiting=[], leaving=[], problems=problems, **absent, **counts
     )
-    assert "db.1 moved without its local volumes" in status.table([report])
+    assert "db.1 moved without its local volumes" in status.format_table([report])

@@ -35,7 +35,7 @@ class SlowSwarm:
 
 def turn_on(swarm, monkeypatch):
     monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: swarm.now_s, sleep=swarm.sleep))
-    wireguard.switch(swarm, WireGuardChange(enabled=True))
+    wireguard.apply_change(swarm, WireGuardChange(enabled=True))
 
 
 def test_a_change_that_advances_is_not_undone(monkeypatch):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from api.rules.architectures import unsupported
+from api.rules.architectures import why_unsupported
 
 
 @pytest.mark.parametrize(
@@ -16,11 +16,11 @@ from api.rules.architectures import unsupported
     [("armv7l", 32, "32-bit system"), ("i686", 32, "32-bit system"), ("aarch64", 32, "32-bit programs on a 64-bit")],
 )
 def test_a_32_bit_host_is_refused_with_the_reason(machine: str, bits: int, reason: str) -> None:
-    assert reason in unsupported(machine, bits)
+    assert reason in why_unsupported(machine, bits)
 
 
 def test_64_bit_hosts_are_accepted() -> None:
-    assert [unsupported(machine, 64) for machine in ("x86_64", "aarch64")] == ["", ""]
+    assert [why_unsupported(machine, 64) for machine in ("x86_64", "aarch64")] == ["", ""]
 
 
 def test_the_daemon_stops_before_it_writes_anything(tmp_path: Path) -> None:

@@ -8,14 +8,14 @@ from api.errors import InvalidArgument
 from base.hostport import host_of, joined, split
 from daemon.swarm.addresses import (
     Interfaces,
-    _ipv6,
-    addressed,
+    _parse_ipv6_addresses,
+    can_listen_on,
+    choose_addresses,
     own_manager_address,
     resolve_advertise,
     resolve_data_path,
     resolve_listen,
     resolve_remote,
-    still_there,
 )
 
 ONE = Interfaces(eth0="10.0.0.5")
@@ -110,27 +110,27 @@ fe80000000000000000000000000000a 02 40 20 80     eth0
 
 def six(**four: str) -> Interfaces:
     made = Interfaces(four)
-    made.ipv6 = _ipv6(IF_INET6)
+    made.ipv6 = _parse_ipv6_addresses(IF_INET6)
     return made
 
 
 def test_addresses_of_ipv6_have_brackets_before_a_port() -> None:
-    assert _ipv6(IF_INET6) == {"eth0": ("fd00::5",)}
+    assert _parse_ipv6_addresses(IF_INET6) == {"eth0": ("fd00::5",)}
     for text in ("[fd00::5]:4000", "10.0.0.5:4000", "host:4000"):
         assert joined(*split(text)) == text
     assert [host_of(text) for text in ("fd00::5", "[fd00::5]", "10.0.0.5")] == ["fd00::5", "fd00::5", "10.0.0.5"]
     assert resolve_listen("[::]:4000", ONE) == "[::]:4000"
     assert resolve_advertise("fd00:0::5", "", "0.0.0.0:2377", ONE) == "[fd00::5]:2377"
     assert resolve_data_path("eth0", six()) == "fd00::5"
-    assert still_there("[fd00::5]:2377", six())
-    assert not still_there("[fd00::6]:2377", six())
+    assert can_listen_on("[fd00::5]:2377", six())
+    assert not can_listen_on("[fd00::6]:2377", six())
     assert own_manager_address("[::]:2377", "[fd00::5]:2377", six()) == "[fd00::5]:2377"
 
 
 def test_ipv6_is_chosen_on_a_host_without_ipv4_and_for_managers_that_have_it() -> None:
     assert resolve_advertise("", "", "0.0.0.0:2377", six()) == "[fd00::5]:2377"
     assert resolve_advertise("", "", "0.0.0.0:2377", six(eth0="10.0.0.5")) == "10.0.0.5:2377"
-    found = addressed("0.0.0.0:2377", "", "", six(eth0="10.0.0.5"), remotes=["[fd00::1]:2377"])
+    found = choose_addresses("0.0.0.0:2377", "", "", six(eth0="10.0.0.5"), remotes=["[fd00::1]:2377"])
     assert (found.advertise_addr, found.listen_addr) == ("[fd00::5]:2377", "[::]:2377")
-    found = addressed("0.0.0.0:2377", "", "", six(eth0="10.0.0.5"), remotes=["10.0.0.1:2377"])
+    found = choose_addresses("0.0.0.0:2377", "", "", six(eth0="10.0.0.5"), remotes=["10.0.0.1:2377"])
     assert (found.advertise_addr, found.listen_addr) == ("10.0.0.5:2377", "0.0.0.0:2377")

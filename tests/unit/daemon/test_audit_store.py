@@ -69,7 +69,7 @@ async def test_entries_wait_for_the_disk_and_dropped_ones_are_counted(
 
 
 def test_a_query_returns_the_newest_of_many_entries() -> None:
-    assert [record.id for record in store.newest(map(entry, reversed(range(3000))), 2)] == ["2998", "2999"]
+    assert [record.id for record in store.select_newest(map(entry, reversed(range(3000))), 2)] == ["2998", "2999"]
 
 
 @pytest.mark.parametrize(

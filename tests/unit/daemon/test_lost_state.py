@@ -63,7 +63,7 @@ async def test_a_membership_that_was_complete_when_the_daemon_ended_counts(node:
     files.begin(node.directory)
     async with node.up() as membership:
         await is_back(membership)
-        assert not files.half_made(node.directory)
+        assert not files.is_half_made(node.directory)
 
 
 async def test_a_node_that_leaves_while_it_returns_stays_outside(node: Node, caplog: pytest.LogCaptureFixture) -> None:
@@ -109,13 +109,13 @@ async def test_a_daemon_that_is_killed_while_it_enters_a_swarm(tmp_path: Path, w
     killed = await asyncio.create_subprocess_exec(*command, env={**os.environ, "PYTHONPATH": os.getcwd()})
     assert await killed.wait() == -signal.SIGKILL
     node = Node(tmp_path)
-    assert files.half_made(node.directory)
+    assert files.is_half_made(node.directory)
     assert (node.directory / "raft.db").exists()
     async with node.up() as membership:
         await eventually(lambda: membership.info().local_node_state != "pending")
         assert membership.info().local_node_state == state
     assert node.directory.exists() == (state == "active")
-    assert not files.half_made(node.directory)
+    assert not files.is_half_made(node.directory)
 
 
 async def test_a_removal_that_was_interrupted_goes_on(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from daemon.swarm.addresses import Interfaces, readdressed
-from daemon.swarm.info import risks
+from daemon.swarm.addresses import Interfaces, refresh_addresses
+from daemon.swarm.info import warn_about_manager_count
 from daemon.swarm.state import NodeState
 
 OLD, NEW = "10.0.0.5", "10.0.9.9"
@@ -37,23 +37,23 @@ def state(**fields: str | bool) -> NodeState:
 def test_the_address_that_is_advertised_to_other_nodes(
     before: NodeState, default: str, interfaces: dict[str, str], advertised: str
 ) -> None:
-    assert readdressed(before, default, Interfaces(interfaces)).advertise_addr == f"{advertised}:2377"
+    assert refresh_addresses(before, default, Interfaces(interfaces)).advertise_addr == f"{advertised}:2377"
 
 
 def test_a_listening_address_that_is_gone_moves_along() -> None:
     before = state(listen_addr=f"{OLD}:2377", requested_listen=OLD, requested_advertise=OLD)
-    after = readdressed(before, "eth0", Interfaces(eth0=NEW))
+    after = refresh_addresses(before, "eth0", Interfaces(eth0=NEW))
     assert (after.listen_addr, after.advertise_addr) == (f"{NEW}:2377", f"{NEW}:2377")
-    assert readdressed(after, "eth0", Interfaces(eth0=NEW)) == after
+    assert refresh_addresses(after, "eth0", Interfaces(eth0=NEW)) == after
 
 
 def test_listening_on_an_interface_follows_it() -> None:
     before = state(listen_addr=f"{OLD}:4000", requested_listen="eth0:4000")
-    assert readdressed(before, "", Interfaces(eth0=NEW)).listen_addr == f"{NEW}:4000"
-    assert readdressed(before, "", Interfaces(eth1=NEW)) == before
+    assert refresh_addresses(before, "", Interfaces(eth0=NEW)).listen_addr == f"{NEW}:4000"
+    assert refresh_addresses(before, "", Interfaces(eth1=NEW)) == before
 
 
 @pytest.mark.promise("1.40/misc.info.response.Swarm.Warnings")
 def test_numbers_of_managers_that_put_something_at_risk() -> None:
-    assert [bool(risks(managers)) for managers in range(1, 6)] == [False, True, False, True, False]
-    assert "two-manager" in risks(2)[0]
+    assert [bool(warn_about_manager_count(managers)) for managers in range(1, 6)] == [False, True, False, True, False]
+    assert "two-manager" in warn_about_manager_count(2)[0]

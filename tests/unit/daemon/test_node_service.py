@@ -23,7 +23,7 @@ async def test_a_failing_and_a_silent_node_are_named_and_the_others_respond():
 
     responses = await ask_all([SimpleNamespace(shown_name=name) for name in ("silent", "b", "down", "a")], ask, 5)
     assert [result for _, result in responses.results] == ["A", "B"]
-    assert [(missing.node, missing.reason) for missing in responses.missing()] == [
+    assert [(missing.node, missing.reason) for missing in responses.missing_nodes()] == [
         ("down", "it is down"),
         ("silent", "it did not respond within 5 s"),
     ]

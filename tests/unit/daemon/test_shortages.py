@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from api.rules.descriptions import description, problem_reason
+from api.rules.descriptions import hide_quotation, problem_reason
 from api.types.container import HostConfig
 from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
 from api.types.victims import BUILD_STEP, HOST_OUT_OF_MEMORY, oom_score_of
@@ -15,18 +15,18 @@ from worker.engine.containers.model import BUILD_LABEL
 
 
 def test_busy_cpus_name_the_largest_users():
-    (finding,) = shortages.cpu(2, 30, {"web": 0.1, "miner": 1.8, "idle": 0.0})
+    (finding,) = shortages.check_cpu(2, 30, {"web": 0.1, "miner": 1.8, "idle": 0.0})
     assert finding.why == "the largest users are miner (90%), web (5%)"
 
 
 def test_a_host_that_is_starved_from_outside_blames_no_service():
-    (finding,) = shortages.cpu(2, 30, {"db": 0.02})
+    (finding,) = shortages.check_cpu(2, 30, {"db": 0.02})
     assert finding.what == "containers wait for the CPUs, and get only 1% of them"
     assert "--limit-cpu" not in finding.hint
 
 
 def test_busy_cpus_are_no_fault_while_few_threads_wait():
-    assert list(shortages.cpu(2, 4, {"batch": 2.0})) == []
+    assert list(shortages.check_cpu(2, 4, {"batch": 2.0})) == []
 
 
 @pytest.mark.parametrize(
@@ -40,13 +40,13 @@ def test_builds_and_containers_with_a_limit_do_not_count_as_waiting(labels, nano
 
 
 def test_a_killed_service_is_listed_with_its_peak():
-    (finding,) = shortages.memory(None, {"db": 250e6, "leak": 1e6}, [("leak", 500_000_000)] * 2)
+    (finding,) = shortages.check_memory(None, {"db": 250e6, "leak": 1e6}, [("leak", 500_000_000)] * 2)
     assert finding.what == "the memory ran out, and the kernel killed processes of leak"
     assert finding.why == "the largest users are leak (500MB), db (250MB)"
 
 
 def test_the_hint_for_a_plain_container_has_a_command_for_it():
-    (finding,) = shortages.memory(None, {"db": 250e6, "container leak": 600e6}, [("db", 250_000_000)])
+    (finding,) = shortages.check_memory(None, {"db": 250e6, "container leak": 600e6}, [("db", 250_000_000)])
     assert "docker update --memory SIZE --memory-swap SIZE leak" in finding.hint
 
 
@@ -69,11 +69,11 @@ def test_the_order_of_oom_victims():
 def test_alerts_and_readers_get_the_culprit_and_the_kind_of_shortage():
     users = {"bomb": 600.0}
     for finding in (
-        *shortages.pids(None, users, ["bomb"]),
-        *shortages.cpu(1, 30, users),
-        *shortages.disk(users, {}),
-        *shortages.memory(None, users, [("bomb", 1)]),
+        *shortages.check_pids(None, users, ["bomb"]),
+        *shortages.check_cpu(1, 30, users),
+        *shortages.check_disk(users, {}),
+        *shortages.check_memory(None, users, [("bomb", 1)]),
     ):
         assert problem_reason(f"{finding.check}/node", finding.why).startswith("the largest users are bomb")
     for error in (f"task: non-zero exit (137): {HOST_OUT_OF_MEMORY}", "no suitable node (no space left on 1 node)"):
-        assert description(error) == error
+        assert hide_quotation(error) == error

@@ -5,7 +5,17 @@ from __future__ import annotations
 import pytest
 
 from api.errors import NotInSwarm
-from daemon.swarm.step import Action, Event, Phase, RaftLog, RoleEvent, manager_steps, rejoins, shown, step
+from daemon.swarm.step import (
+    Action,
+    Event,
+    Phase,
+    RaftLog,
+    RoleEvent,
+    manager_steps,
+    must_rejoin,
+    next_phase,
+    to_local_node_state,
+)
 
 MEMBERS = (Phase.ENTERED, Phase.RESTARTING, Phase.ACTIVE, Phase.ERROR)
 
@@ -25,41 +35,41 @@ MEMBERS = (Phase.ENTERED, Phase.RESTARTING, Phase.ACTIVE, Phase.ERROR)
 def test_docker_info_shows_each_membership_state(events: tuple[Event, ...], states: tuple[str, ...]) -> None:
     phase, seen = Phase.INACTIVE, []
     for event in events:
-        phase = step(phase, event)
-        seen.append(shown(phase))
+        phase = next_phase(phase, event)
+        seen.append(to_local_node_state(phase))
     assert tuple(seen) == states
 
 
 @pytest.mark.parametrize("phase", [phase for phase in Phase if phase is not Phase.INACTIVE])
 def test_a_node_with_any_membership_cannot_join_a_second_swarm(phase: Phase) -> None:
     with pytest.raises(NotInSwarm, match="already part of a swarm"):
-        step(phase, Event.ENTER)
+        next_phase(phase, Event.ENTER)
 
 
 def test_a_node_outside_has_nothing_to_leave() -> None:
     with pytest.raises(NotInSwarm, match="not part of a swarm"):
-        step(Phase.INACTIVE, Event.LEAVE)
+        next_phase(Phase.INACTIVE, Event.LEAVE)
 
 
 @pytest.mark.parametrize("phase", MEMBERS)
 def test_a_member_can_force_a_new_cluster_or_return_to_its_membership(phase: Phase) -> None:
-    assert step(phase, Event.FORCED_NEW_CLUSTER) is Phase.ACTIVE
-    assert step(phase, Event.RETURN) is Phase.RESTARTING
+    assert next_phase(phase, Event.FORCED_NEW_CLUSTER) is Phase.ACTIVE
+    assert next_phase(phase, Event.RETURN) is Phase.RESTARTING
 
 
 @pytest.mark.parametrize("outcome", [Event.STARTED, Event.FAILED])
 def test_a_start_that_ends_after_the_user_has_left_changes_nothing(outcome: Event) -> None:
-    assert step(step(Phase.RESTARTING, Event.LEAVE), outcome) is Phase.INACTIVE
+    assert next_phase(next_phase(Phase.RESTARTING, Event.LEAVE), outcome) is Phase.INACTIVE
 
 
 def test_only_a_node_that_has_just_entered_waits_for_the_managers() -> None:
-    assert shown(Phase.ENTERED, awaited=True) == "pending"
-    assert shown(Phase.ACTIVE, awaited=True) == "active", "after a restart its tasks run already"
+    assert to_local_node_state(Phase.ENTERED, awaited=True) == "pending"
+    assert to_local_node_state(Phase.ACTIVE, awaited=True) == "active", "after a restart its tasks run already"
 
 
 def test_a_manager_without_its_log_is_an_error_once_the_node_is_back() -> None:
-    assert shown(Phase.RESTARTING, lost_log=True) == "pending"
-    assert shown(Phase.ACTIVE, lost_log=True) == "error"
+    assert to_local_node_state(Phase.RESTARTING, lost_log=True) == "pending"
+    assert to_local_node_state(Phase.ACTIVE, lost_log=True) == "error"
 
 
 # --- the manager --------------------------------------------------------------------------------------------------
@@ -97,4 +107,4 @@ def test_a_worker_keeps_no_log(log: RaftLog) -> None:
     ],
 )
 def test_which_nodes_join_raft_as_new_members(log: RaftLog, certified: str, wanted: str, joins: bool) -> None:
-    assert rejoins(log, certified, wanted) is joins
+    assert must_rejoin(log, certified, wanted) is joins

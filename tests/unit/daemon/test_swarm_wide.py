@@ -13,7 +13,7 @@ from api.client.exchange import Exchange
 from api.errors import Forbidden, InvalidArgument, Unavailable
 from api.rpc.server import Subject
 from api.rpc.swarm_methods import MANAGER, WORKER
-from api.server.access.identity import Identity, Role, lowered
+from api.server.access.identity import Identity, Role, lower_role
 from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
 from base.supervise import alongside
@@ -104,7 +104,7 @@ async def test_a_broken_response_is_an_error(response: bytes) -> None:
     ],
 )
 def test_the_header_only_lowers_a_role(own: Role, named: str | None, result: Role) -> None:
-    assert lowered(Identity("ann", "unix", own), named).role is result
+    assert lower_role(Identity("ann", "unix", own), named).role is result
 
 
 @pytest.mark.parametrize(("role", "header"), [(Role.ADMIN, None), (Role.READER, "reader")])

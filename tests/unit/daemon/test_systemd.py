@@ -55,12 +55,12 @@ async def test_systemd_says_whether_the_host_goes_down(
     program.write_text(f"#!/bin/sh\ntest $1 = is-system-running && echo {state}; exit 1\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
-    assert await systemd.host_ends() is ends
+    assert await systemd.is_host_shutting_down() is ends
 
 
 async def test_without_systemd_only_the_daemon_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(systemd, "SYSTEMD", tmp_path / "none")
-    assert not await systemd.host_ends()
+    assert not await systemd.is_host_shutting_down()
     monkeypatch.setattr(systemd, "SYSTEMD", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert not await systemd.host_ends()
+    assert not await systemd.is_host_shutting_down()

@@ -19,7 +19,7 @@ from api.server.app import App
 from api.server.http import Route
 from base.ipc.channel import Channel
 from cli.host.open import link
-from daemon.servernames import certified, found_at
+from daemon.servernames import choose_link_host, names_in_certificate
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
 from daemon.ui.backend import UiBackend
@@ -349,9 +349,9 @@ async def test_the_feed_outlives_the_daemon(world: World, tmp_path: Path) -> Non
     ],
 )
 def test_a_link_names_what_opens_from_elsewhere_without_a_warning(listening: str, names: list[str], found: str) -> None:
-    assert found_at(listening, "10.0.0.5", names) == found
+    assert choose_link_host(listening, "10.0.0.5", names) == found
 
 
 def test_names_and_addresses_of_a_certificate(tmp_path: Path) -> None:
     Authority.make().issue("shoal.example", tmp_path / "cert.pem", tmp_path / "key.pem")
-    assert certified((tmp_path / "cert.pem").read_bytes()) == ["shoal.example"]
+    assert names_in_certificate((tmp_path / "cert.pem").read_bytes()) == ["shoal.example"]

@@ -190,7 +190,7 @@ async def test_docker_stack_deploy_never_replaces_a_stack_of_shoal_deploy(stacks
     with pytest.raises(Conflict, match="shop was deployed with shoal deploy, which cannot run here"):
         await getattr(stacks, verb)("shop", StackFile(file=FILE))
     assert writes == []
-    assert "cannot run here" in (await stacks.file("shop")).refusal
+    assert "cannot run here" in (await stacks.read_file("shop")).refusal
 
 
 async def test_a_rollback_and_a_removal_are_refused_during_a_deployment(stacks, writes, history):

@@ -107,7 +107,7 @@ def test_another_subpath_is_other_data(old, new, name):
 
 def test_the_nodes_are_asked_about_the_subpath_that_a_service_gives_up():
     request = DataRequest(services=[DataService(spec=specs_of({"db": at("data")})[0])])
-    assert survey.places(deployed(within("pg")).view, "s", request)[1] == ["data/pg"]
+    assert survey.places_to_survey(deployed(within("pg")).view, "s", request)[1] == ["data/pg"]
 
 
 def test_a_subpath_may_be_added_at_another_path_or_keep_the_files_at_their_paths():

@@ -129,7 +129,7 @@ def test_a_restored_volume_keeps_its_origin_while_the_service_has_left_it(return
 )
 def test_the_list_tells_an_earlier_standby_copy_from_other_data(name, kind):
     swarm = site(other_copies=[OtherCopy(node_id="w2", name=name)])
-    (row,) = [row for row in listing.listed(swarm.view, {"w2": [VolumeInfo(name=name)]}) if row.node_id == "w2"]
+    (row,) = [row for row in listing.list_volumes(swarm.view, {"w2": [VolumeInfo(name=name)]}) if row.node_id == "w2"]
     assert row.status == f"{kind} of s_db.1, not in use"
 
 
@@ -180,7 +180,7 @@ def test_the_site_and_the_list_count_only_a_snapshot_of_the_present_data(origin,
     status = BackupStatus(snapshot="id", taken_at=5, volumes=["data"], origins=snapshot("id", origin).origins)
     view = site(backup=status).view
     (piece,) = coverage.as_recorded(view)
-    (row,) = listing.listed(view, {})
+    (row,) = listing.list_volumes(view, {})
     assert (piece.source is not None) == counts
     assert bool(row.backup.snapshot) == counts
 

@@ -102,7 +102,7 @@ def test_a_change_of_volume_and_path_beside_a_second_mount_needs_consent_in_both
     (refusal,) = refusals(swarm, older, *filled("data", "logs", "files"))
     assert refusal.code is RefusalCode.LEFT_DATA
     assert "If this file is outdated, deploy the one that mounts volume files" in refusal.text
-    assert dataplan.advice([refusal]) == "To return to the older data, pass --return-to-data=data"
+    assert dataplan.format_advice([refusal]) == "To return to the older data, pass --return-to-data=data"
 
 
 def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():
@@ -176,7 +176,7 @@ def test_the_flag_for_a_return_allows_no_empty_start(source, name, volumes, is_a
 
 def test_the_advice_names_the_flag_that_allows_all_changes_of_a_place():
     both = [Refusal(code=code, text="", place="old") for code in (RefusalCode.LEFT_DATA, RefusalCode.MISSING_DATA)]
-    assert dataplan.advice(both) == "To go on without that data, pass --allow-empty-volumes=old"
+    assert dataplan.format_advice(both) == "To go on without that data, pass --allow-empty-volumes=old"
 
 
 def test_a_name_for_the_anonymous_volume_of_an_earlier_release_hides_nothing_new():

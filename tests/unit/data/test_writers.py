@@ -69,7 +69,7 @@ def test_a_directory_within_that_of_such_a_service_gets_a_warning() -> None:
 def test_a_removed_service_goes_first_and_is_awaited_if_its_data_is_taken_over(old, new) -> None:
     stack = stack_of({"db": mounting(new)})
     found = plan(stack, *LINKS, before={"pg": mounting(old), "cache": mounting("other")})
-    assert list(dataplan.heirs(found, stack)) == ["s_pg"]
+    assert list(dataplan.find_heirs(found, stack)) == ["s_pg"]
     assert old in found.gained["s_db"]
     assert found.replaces == {"s_db": "s_pg"}
 
@@ -104,13 +104,13 @@ def during_an_update(state):
 def test_a_service_whose_update_is_paused_still_has_its_earlier_data() -> None:
     for state, expected in (("completed", {}), ("paused", {"s_a": {"x"}})):
         stack = stack_of({"a": mounting("y"), "b": mounting("x")})
-        assert dataplan.givers(during_an_update(state).admit(stack).plan, stack, "s_b") == expected
+        assert dataplan.find_givers(during_an_update(state).admit(stack).plan, stack, "s_b") == expected
 
 
 def test_a_service_that_leaves_the_file_during_its_update_still_has_its_earlier_data() -> None:
     swarm, stack = during_an_update("paused"), stack_of({"b": mounting("x")})
     assert len(second_writers(swarm.admit(stack, prune=False).plan)) == 1
-    assert list(dataplan.heirs(swarm.admit(stack).plan, stack)) == ["s_a"]
+    assert list(dataplan.find_heirs(swarm.admit(stack).plan, stack)) == ["s_a"]
 
 
 def test_a_rollback_returns_a_volume_to_a_dependency_only_if_that_runs() -> None:

@@ -9,7 +9,7 @@ from api.errors import InvalidArgument
 from api.types.container import CreateBody, Empty, HealthConfig, LogConfig
 from api.types.container import Ulimit as EngineUlimit
 from api.types.endpoint import PortBinding
-from api.types.genericresource import counted, named
+from api.types.genericresource import counted_resource, named_resource
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Endpoint, NetworkAttachment, Task
 from api.types.swarm import (
@@ -193,7 +193,7 @@ def test_ports_of_mode_host_are_the_containers_own() -> None:
 
 
 def test_generic_resources_are_reported_in_the_environment() -> None:
-    given = [named("gpu", "A"), counted("ssd", 2), named("gpu", "B")]
+    given = [named_resource("gpu", "A"), counted_resource("ssd", 2), named_resource("gpu", "B")]
     made = create_body(replace(task(ContainerSpec(image="busybox", env=["A=1"])), generic_resources=given))
     assert made.env == ["A=1", "DOCKER_RESOURCE_GPU=A,B", "DOCKER_RESOURCE_SSD=2"]
 

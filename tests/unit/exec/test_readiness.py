@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.rules.descriptions import description
+from api.rules.descriptions import hide_quotation
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
@@ -46,7 +46,7 @@ def test_a_program_that_has_started_and_keeps_refusing_fails_its_check(closed, h
     assert status.state == TaskState.STARTING
     assert status.port_check == PortCheck.FAILED
     assert text in status.err
-    assert description(status.err) == status.err, "alerts and readers get all of it"
+    assert hide_quotation(status.err) == status.err, "alerts and readers get all of it"
 
 
 @pytest.mark.parametrize("closed", [listening(), listening("0.0.0.0:9090")])
@@ -102,7 +102,7 @@ def test_a_port_that_the_predecessor_serves_is_awaited():
     status = status_after(40, replace(TWO_ROUTES, awaited_ports=[8000, 81]), CLOSED_81, HEALTHY)
     assert status.port_check is PortCheck.FAILED
     assert status.err.endswith("Check the label shoal.http.route.a.port")
-    assert description(status.err) == status.err
+    assert hide_quotation(status.err) == status.err
 
 
 def test_the_time_that_an_early_check_has_saved_outlasts_the_task():

@@ -7,7 +7,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from api.rules.descriptions import description
+from api.rules.descriptions import hide_quotation
 from api.rules.taskerrors import UNHEALTHY_CONTAINER
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.objects import Task, TaskState, TaskStatus
@@ -67,7 +67,7 @@ def test_failed_checks_count_from_the_moment_at_which_the_program_listens(start_
 def test_a_slow_start_is_reported_and_finishes(start_checks, listens_s, text):
     changes = play_start(make_task(start_checks), listens_s=listens_s, healthy_s=400)
     assert text in [status.err for _, status in changes]
-    assert description(text) == text, "alerts and readers get all of it"
+    assert hide_quotation(text) == text, "alerts and readers get all of it"
     assert len(changes) <= 5, "each status is a write to the Raft log"
     second, running = changes[-1]
     assert second == 400
@@ -139,4 +139,4 @@ def test_a_slow_server_without_a_check_does_not_count_as_a_worker():
 def test_readers_do_not_get_the_output_of_a_check():
     _, status = play_start(make_task(StartChecks.ALWAYS), output="secret hunter2")[-1]
     assert "hunter2" in with_check_output(status)
-    assert "hunter2" not in description(with_check_output(status))
+    assert "hunter2" not in hide_quotation(with_check_output(status))

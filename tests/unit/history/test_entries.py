@@ -13,7 +13,7 @@ from api.types.volumeidentity import Member
 from api.types.volumesets import VolumeSet
 from base.clock import NS, rfc3339nano
 from daemon.features.history.entries import of_changes
-from daemon.features.history.merge import merged
+from daemon.features.history.merge import merge_entries
 from daemon.features.history.problems import ProblemTracker
 from manager.store.memory import Change
 from manager.store.view import View
@@ -117,10 +117,10 @@ def test_managers_agree_on_one_entry():
     def seen(since_s, until_s):
         return replace(ProblemTracker().observe([problem(FAULT, since_s)], until_s * NS)[0], ongoing=False)
 
-    found = merged([seen(100, 200), seen(103, 260), seen(900, 950)])
+    found = merge_entries([seen(100, 200), seen(103, 260), seen(900, 950)])
     assert [(entry.time_ns // NS, entry.last_seen_ns // NS) for entry in found] == [(900, 950), (100, 260)]
     removals = [*entries("services", WEB, None, now=500), *entries("services", WEB, None, now=20)]
-    assert [entry.time_ns for entry in merged(removals)] == [20]
+    assert [entry.time_ns for entry in merge_entries(removals)] == [20]
 
 
 def test_a_planned_reboot_is_no_failure():

@@ -22,7 +22,7 @@ class StoppedManager:
 
 @pytest.mark.parametrize(("demoted", "ending"), [(True, TimeoutError), (False, Unavailable)])
 async def test_only_a_demotion_excuses_a_stopped_manager(demoted, ending):
-    member = SimpleNamespace(manager=StoppedManager(), until_manager=asyncio.Event().wait)
+    member = SimpleNamespace(manager=StoppedManager(), wait_until_manager=asyncio.Event().wait)
 
     async def end_problems():
         if demoted:

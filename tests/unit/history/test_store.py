@@ -10,7 +10,7 @@ from base.clock import NS, SystemClock
 from daemon.features.history import database, merge
 from daemon.features.history.database import Database
 from daemon.features.history.store import DIRECTORY, FILE, HistoryStore
-from daemon.features.history.usage import NODE, Reading, between, query_of
+from daemon.features.history.usage import NODE, Reading, query_of, usage_between
 
 HOUR, DAY = 3600, 86400
 NOW = 1000 * DAY
@@ -44,7 +44,7 @@ def test_a_crash_loop_keeps_its_count_and_first_failure_and_displaces_nothing(db
     db.write([failure(start - DAY, "db"), *(failure(start + 5 * number) for number in range(3000))])
     for _ in range(2):
         db.trim(NOW * NS)
-        web, other = db.services("")
+        web, other = db.list_services("")
         assert (web.failures, web.first_failure.time_ns, other.failures) == (3000, start * NS, 1)
         assert len(keys(db, service="web", limit=1000)) == database.OBJECT_MAX + 4
 
@@ -73,7 +73,7 @@ def test_rates_fall_in_resolution_and_end_after_a_week(db):
     db.trim(NOW * NS)
     for age, step, measured in ((HOUR, 15, 240), (DAY, 300, 288), (30 * DAY, 1800, 96)):
         query = query_of("svc", NOW - age, NOW)
-        rates = merge.rates([db.usages(query)], query, NOW, [])
+        rates = merge.compute_rates([db.usages(query)], query, NOW, [])
         assert (rates.step_seconds, [cpu for cpu in rates.cpus if cpu is not None]) == (step, [0.5] * measured)
         assert (rates.memory_bytes[-1], rates.requests_per_second[-1], rates.errors_per_second[-1]) == (1000, 2, 1)
     assert min(db.usages(query_of("svc", NOW - 8 * DAY - HOUR, NOW - 8 * DAY)), default=0) >= NOW - HOUR - 30
@@ -84,7 +84,7 @@ def test_rates_fall_in_resolution_and_end_after_a_week(db):
 def test_a_task_that_has_moved_counts_once():
     query = query_of("svc", NOW - 15, NOW)
     failed, other = {NOW - 15: Usage(5, 5)}, {NOW - 15: Usage(15, 10)}
-    assert merge.rates([failed, other], query, NOW, []).cpus == [1]
+    assert merge.compute_rates([failed, other], query, NOW, []).cpus == [1]
 
 
 def test_usage_survives_counters_that_start_again():
@@ -92,9 +92,9 @@ def test_usage_survives_counters_that_start_again():
         samples = {name: ("svc", CounterSample(cpu_s * NS, 100)) for name, cpu_s in containers.items()}
         return Reading(at, CounterSample(at * NS, 7), samples, requests and {"svc": RequestCounts(*requests)})
 
-    found = between(reading(0, {"a": 50, "gone": 9}, (900, 9)), reading(10, {"a": 53, "new": 1}, (4, 1)))
+    found = usage_between(reading(0, {"a": 50, "gone": 9}, (900, 9)), reading(10, {"a": 53, "new": 1}, (4, 1)))
     assert found == {NODE: Usage(10, 10, 70, 4, 1), "svc": Usage(10, 4, 2000, 4, 1)}
-    assert between(reading(0, {}, None), reading(10, {}, (900, 9)))[NODE].requests == 0, "from before the daemon"
+    assert usage_between(reading(0, {}, None), reading(10, {}, (900, 9)))[NODE].requests == 0, "from before the daemon"
 
 
 async def read(store):

@@ -39,5 +39,5 @@ class NoLocalImages:
     async def pin(self, spec: Any, before: Any, auth: str, **_: bool) -> tuple[Any, list[str]]:
         return spec, []
 
-    async def stored(self, spec: Any) -> None:
+    async def on_spec_stored(self, spec: Any) -> None:
         pass

@@ -95,13 +95,15 @@ async def test_nodes_on_a_network_are_informed_of_its_attachments() -> None:
     async with store.watch(("guests",)) as watch:
         await attachments.attach(ask("a", aliases=["db"]), peer("n1"))
         truth.refresh(store.view(), (await watch.next()).changes)
-    told = truth.wanted(store.view(), truth.needs(store.view(), "n1"))
+    told = truth.build_node_networks(store.view(), truth.needs(store.view(), "n1"))
     assert set(told.networks) == {"net"}
     (entry,) = told.services.values()
     assert (entry.name, entry.aliases, entry.standalone) == ("name-a", ["db"], True)
     (place,) = entry.tasks
     assert (place.address, place.node, place.container_id, place.serving) == ("10.1.0.2", "10.9.0.1", "a", True)
-    assert not truth.wanted(store.view(), truth.needs(store.view(), "n2")).networks, "nobody is on it there"
+    assert not truth.build_node_networks(store.view(), truth.needs(store.view(), "n2")).networks, (
+        "nobody is on it there"
+    )
 
 
 async def test_a_network_stays_while_a_container_is_on_it() -> None:

@@ -16,7 +16,7 @@ from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, 
 from api.types.usage import TaskUsage
 from base.clock import NS
 from manager.autoscaler import decide as autoscaling
-from manager.autoscaler.decide import Sample, check_scale, counted, look, next_step, scale
+from manager.autoscaler.decide import Sample, check_scale, keep_replica_count, look, next_step, parse_scale_policy
 from manager.controlapi import validate
 from manager.events import attributes_of
 from manager.spec import updatestatus
@@ -67,10 +67,10 @@ def test_only_a_service_with_a_number_of_tasks_is_scaled() -> None:
 
 def test_a_spec_without_a_number_keeps_the_present_number() -> None:
     unsaid = replace(scaled(2).spec, mode=ServiceMode(replicated=ReplicatedService()))
-    assert count(counted(unsaid, None)) == 2
-    assert count(counted(unsaid, scaled(7).spec)) == 7
-    assert count(counted(scaled(3).spec, scaled(7).spec)) == 3
-    assert count(counted(replace(unsaid, labels={}), scaled(7).spec)) is None
+    assert count(keep_replica_count(unsaid, None)) == 2
+    assert count(keep_replica_count(unsaid, scaled(7).spec)) == 7
+    assert count(keep_replica_count(scaled(3).spec, scaled(7).spec)) == 3
+    assert count(keep_replica_count(replace(unsaid, labels={}), scaled(7).spec)) is None
 
 
 def count(spec: ServiceSpec) -> int | None:
@@ -82,7 +82,7 @@ def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WIS
     """A look at tasks that keep so much of a CPU busy."""
     tasks = [make.task(service, slot, updated=started) for slot in range(1, len(busy) + 1)]
     usages = {task.id: TaskUsage(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
-    found = scale({SCALE: wish})
+    found = parse_scale_policy({SCALE: wish})
     assert found is not None
     return look(service, found, tasks, usages, 10_000 * NS, 0)
 
@@ -111,7 +111,7 @@ class World(NamedTuple):
 
 def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset()) -> World:
     """`load`: CPUs' worth of work at each look. `lost_at`: looks at which another leader begins."""
-    wish = scale({SCALE: WISH})
+    wish = parse_scale_policy({SCALE: WISH})
     assert wish is not None
     now, looks, counts = first, list[Sample](), list[tuple[float, int]]()
     for turn, work in enumerate(load):
@@ -157,7 +157,7 @@ def test_the_replica_count_settles_under_steady_load_across_leader_changes(seed:
 
 
 def test_a_number_out_of_range_is_brought_back_at_once() -> None:
-    wish = scale({SCALE: WISH})
+    wish = parse_scale_policy({SCALE: WISH})
     assert wish is not None
     assert next_step(wish, 1, []) == (2, "2 to 10 tasks are allowed")
     assert next_step(wish, 12, []) == (10, "2 to 10 tasks are allowed")
@@ -173,7 +173,7 @@ def test_nothing_moves_during_an_update_or_after_scaling_to_zero() -> None:
 
 def test_a_step_is_reported_with_its_reason_and_outlives_a_rollback() -> None:
     before = replace(scaled(2), previous_spec=scaled(2).spec)
-    after = autoscaling.scaled(before, 4, "cpu at 90%, 60% wanted", 5)
+    after = autoscaling.with_replica_count(before, 4, "cpu at 90%, 60% wanted", 5)
     assert count(after.spec) == 4
     assert after.previous_spec is not None
     assert count(after.previous_spec) == 4

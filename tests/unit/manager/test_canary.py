@@ -9,7 +9,7 @@ from api.errors import InvalidArgument
 from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
 from manager.labels.canary import check_canary
-from manager.migrations.canaries import migrated
+from manager.migrations.canaries import migrate_service
 from tests.support.orchestrator import plan, replaced_slots
 from tests.unit.manager import make
 
@@ -26,7 +26,7 @@ def updated(**labels: str) -> tuple[Service, list[Task]]:
     named = {"shoal.canary": "1"} | {name.replace("_", "."): value for name, value in labels.items()}
     new = replace(new, spec=replace(new.spec, labels=named), previous_spec=old.spec)
     tasks = [make.task(old, slot) for slot in (1, 2, 3, 4)]
-    return migrated(new, tasks), tasks
+    return migrate_service(new, tasks), tasks
 
 
 def on_trial(service: Service, *, state: TaskState = TaskState.RUNNING, at: float = 9_010) -> Task:
@@ -53,7 +53,7 @@ def test_an_update_of_no_more_tasks_than_the_canary_completes() -> None:
         replace(service_spec, mode=make.service(1).spec.mode) for service_spec in (service.spec, service.previous_spec)
     )
     tasks = [on_trial(service)]
-    found = plan(migrated(replace(service, spec=spec, previous_spec=previous, canary=None), tasks), tasks)
+    found = plan(migrate_service(replace(service, spec=spec, previous_spec=previous, canary=None), tasks), tasks)
     assert found.service is not None
     assert found.service.update_status is not None
     assert found.service.update_status.state == "completed"

@@ -11,7 +11,7 @@ from api.types.swarm import ConfigReference, ContainerSpec, FileTarget, ServiceS
 from base.supervise import TaskOwner
 from manager.configrollout import ConfigRollout
 from manager.labels.definitions import FOLLOW
-from manager.labels.follow import stem, warnings
+from manager.labels.follow import find_warnings, strip_version
 from manager.problems.ignoredlabels import label_problems
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -87,9 +87,9 @@ async def test_a_spec_with_a_replaced_version_gets_a_warning() -> None:
     store, _ = new_store()
     for config in (a_config("app"), a_config("app.2", "true"), a_config("app.3", "true"), a_config("app.4")):
         await put(store, config)
-    (warning,) = warnings(store.view(), a_service("web", "app").spec)
+    (warning,) = find_warnings(store.view(), a_service("web", "app").spec)
     assert "uses config app, although app.3 has replaced it" in warning
-    assert list(warnings(store.view(), a_service("web", "app.3").spec)) == []
+    assert list(find_warnings(store.view(), a_service("web", "app.3").spec)) == []
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ async def test_a_spec_with_a_replaced_version_gets_a_warning() -> None:
     [("app", "app"), ("app.2", "app"), ("app-v3", "app"), ("app_2026-12-18", "app"), ("a2", "a2"), ("v1", "v1")],
 )
 def test_a_name_without_its_version(name: str, bare: str) -> None:
-    assert stem(name) == bare
+    assert strip_version(name) == bare
 
 
 async def test_a_label_that_names_no_older_config_is_a_problem_until_it_is_corrected() -> None:

@@ -29,7 +29,7 @@ from api.types.swarm import (
     ServiceSpec,
     TaskSpec,
 )
-from manager.events import action_of, attributes_of, emit_changes, emit_leader_changes, is_news, missed
+from manager.events import action_of, attributes_of, emit_changes, emit_leader_changes, find_missed_changes, is_news
 from manager.store.memory import Change
 from manager.store.store import Batch
 from manager.store.transitions import Component
@@ -124,8 +124,8 @@ async def test_what_a_manager_hears_of_by_a_snapshot_is_reported_too() -> None:
 
 def test_an_unchanged_object_in_a_snapshot_emits_no_event() -> None:
     old = replace(service(1), meta=Meta(version=4))
-    assert missed({("services", "s"): old}, {("services", "s"): old}, 9) == []
-    assert missed({}, {("services", "s"): old}, 9) == [Change(9, "services", "s", None, old)]
+    assert find_missed_changes({("services", "s"): old}, {("services", "s"): old}, 9) == []
+    assert find_missed_changes({}, {("services", "s"): old}, 9) == [Change(9, "services", "s", None, old)]
 
 
 async def test_another_leader_is_an_update_of_both_nodes() -> None:

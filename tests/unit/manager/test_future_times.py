@@ -17,7 +17,7 @@ from manager.cluster import clockwatch
 from manager.cron import runs
 from manager.cron.schedule import of_labels
 from manager.dispatcher.statuses import StatusWriter
-from manager.store.futuretimes import corrected
+from manager.store.futuretimes import clamp_future_times
 from manager.store.proposer import MemoryProposer
 from manager.store.store import Store
 from manager.store.transitions import Component
@@ -73,7 +73,7 @@ def test_deadlines_keep_their_remaining_time_after_a_clock_correction():
     wrong = MIDNIGHT + 30 * MINUTE
     node = Node(id="n", meta=Meta(updated_at=wrong), away_until=wrong + 5 * MINUTE)
     task = Task(id="t", eviction=Eviction(cause=EvictionCause.DRAIN, since=wrong, deadline=wrong + MINUTE))
-    (node, task), latest = corrected([node, task], MIDNIGHT)
+    (node, task), latest = clamp_future_times([node, task], MIDNIGHT)
     assert (node.away_until, task.eviction.deadline) == (latest + 5 * MINUTE, latest + MINUTE)
 
 
@@ -113,7 +113,7 @@ def test_schedules_after_a_step_of_the_clock(store, times, minutes, started):
     service, found = Service(id="job", spec=spec, schedule=ScheduleStatus(handled_until=MIDNIGHT - NS)), []
     for minute in minutes:
         before = service
-        service = runs.advanced(store.view(), before, of_labels(spec.labels), MIDNIGHT + minute * MINUTE)
+        service = runs.advance_schedule(store.view(), before, of_labels(spec.labels), MIDNIGHT + minute * MINUTE)
         if service.spec != before.spec:
             found.append(minute)
     assert found == started

@@ -44,10 +44,10 @@ def test_clients_see_the_pin_beside_the_spec_and_not_in_it() -> None:
 def test_two_nodes_keep_an_image_also_after_its_builder_is_gone() -> None:
     managers = [make.node(name, role="manager") for name in ("m1", "m2", "m3")]
     workers = [make.node(name) for name in ("w1", "w2")]
-    builder, second = placement.keepers(OLD, [*workers, *managers])
+    builder, second = placement.choose_keepers(OLD, [*workers, *managers])
     assert (builder, second[0]) == ("m1", "m")
-    assert set(placement.keepers(OLD, [*workers, *managers[1:]])) == {"m2", "m3"}
-    assert placement.keepers(OLD, [*workers, managers[0]])[1] in ("w1", "w2")
+    assert set(placement.choose_keepers(OLD, [*workers, *managers[1:]])) == {"m2", "m3"}
+    assert placement.choose_keepers(OLD, [*workers, managers[0]])[1] in ("w1", "w2")
 
 
 def test_scaling_keeps_the_pin_of_a_service_with_secrets_as_variables() -> None:

@@ -65,9 +65,9 @@ async def reported(host: Host) -> list[str]:
     [
         (orchestrator, "plan_service", {}),
         (allocator.nets, "wanted_networks", {}),
-        (scheduler, "_current", {}),
+        (scheduler, "_refresh_task", {}),
         (scheduler, "decide", {}),
-        (runs, "advanced", {"shoal.schedule": "@daily"}),
+        (runs, "advance_schedule", {"shoal.schedule": "@daily"}),
         (balance, "next_move", {"shoal.rebalance": "1"}),
         (rules, "service_problems", {}),
     ],
@@ -109,7 +109,7 @@ async def test_an_error_in_the_feed_of_the_web_ui_does_not_stop_the_manager(
 ) -> None:
     async with Swarm(tmp_path) as swarm:
         assert swarm.first.manager is not None
-        overview = swarm.first.manager._running().overview_watch
+        overview = swarm.first.manager._running_parts().overview_watch
         with monkeypatch.context() as patch:
             patch.setattr(problemlist, "judge", lambda *_: 1 / 0)
             async for _ in overview.read():

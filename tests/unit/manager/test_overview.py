@@ -19,9 +19,9 @@ from api.types.usage import NodeUsage
 from base.supervise import cancel_and_wait
 from ca.certificates import create_root
 from manager.events import emit_reachability
-from manager.orchestrator.progress import Progress, progress
+from manager.orchestrator.progress import Progress, measure_progress
 from manager.overview import watch
-from manager.overview.summaries import changed, updating
+from manager.overview.summaries import summarize_changes, summarize_updates
 from manager.overview.watch import OverviewWatch
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
@@ -214,11 +214,11 @@ def test_the_end_of_a_task_is_reported_once() -> None:
         desired_state=TaskState.SHUTDOWN,
         status=msgspec.structs.replace(runs.status, state=TaskState.FAILED, err="exit 1"),
     )
-    told = changed(view, [_change(None, runs), _change(runs, ended)])
+    told = summarize_changes(view, [_change(None, runs), _change(runs, ended)])
     assert [(task.state, task.reason) for task in told.ended] == [("failed", "exit 1")]
     assert not told.tasks
-    assert not changed(view, [_change(ended, None)]).ended
-    assert [task.id for task in changed(view, [_change(runs, None)]).ended] == [runs.id]
+    assert not summarize_changes(view, [_change(ended, None)]).ended
+    assert [task.id for task in summarize_changes(view, [_change(runs, None)]).ended] == [runs.id]
 
 
 def test_an_update_reports_its_progress() -> None:
@@ -227,18 +227,18 @@ def test_an_update_reports_its_progress() -> None:
     def tasks(*versions: int) -> list[Task]:
         return [task(web, slot, version=version) for slot, version in enumerate(versions, 1)]
 
-    assert updating(store.view(), ["gone"]) == OverviewMessage()
-    assert progress(service(2), tasks(1, 2)) is None
+    assert summarize_updates(store.view(), ["gone"]) == OverviewMessage()
+    assert measure_progress(service(2), tasks(1, 2)) is None
     other = service(2, task=template("busybox:2"), version=2, update_status=web.update_status)
     old = [msgspec.structs.replace(task, spec=template("busybox:1")) for task in tasks(1, 1)]
-    assert progress(other, old) == Progress(0, 2)
+    assert measure_progress(other, old) == Progress(0, 2)
     begun = task(other, 2, state=TaskState.STARTING)
-    assert progress(other, [*old, begun]) == Progress(0, 2)
+    assert measure_progress(other, [*old, begun]) == Progress(0, 2)
     runs = msgspec.structs.replace(begun, status=old[0].status)
-    assert progress(other, [*old, runs]) == Progress(1, 2)
-    assert progress(web, tasks(1, 1)) == Progress(2, 2)  # alike, whatever their version
+    assert measure_progress(other, [*old, runs]) == Progress(1, 2)
+    assert measure_progress(web, tasks(1, 1)) == Progress(2, 2)  # alike, whatever their version
 
 
 def test_removed_objects_are_reported_as_gone() -> None:
     gone = node("n1")
-    assert changed(Store(Clock()).view(), [Change(1, "nodes", "n1", gone, None)]).gone == ["n1"]
+    assert summarize_changes(Store(Clock()).view(), [Change(1, "nodes", "n1", gone, None)]).gone == ["n1"]

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from api.types.objects import TaskState
-from manager.pendingtasks import following
+from manager.pendingtasks import sync_with_service
 from tests.unit.manager import make
 
 
@@ -12,4 +12,4 @@ def test_only_the_present_template_gets_new_privileges():
     task = make.task(service, state=TaskState.PENDING, on="")
     outdated = replace(task, spec=replace(task.spec, force_update=1), spec_version=0)
     service = replace(service, spec=replace(service.spec, labels=labels))
-    assert [following(pending, service).labels for pending in (task, outdated)] == [labels, {}]
+    assert [sync_with_service(pending, service).labels for pending in (task, outdated)] == [labels, {}]

@@ -15,7 +15,7 @@ from manager import convergence
 from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.controlapi.mutations import Mutations
-from manager.convergence import Convergence, service_settled
+from manager.convergence import Convergence, is_service_settled
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from tests.support.controlapi import FakeMembers
@@ -97,4 +97,4 @@ async def test_the_wait_for_an_impossible_allocation_is_bounded(monkeypatch: pyt
         )
     service = store.view().get(Service, service_id)
     assert service is not None
-    assert not service_settled(store.view(), service)
+    assert not is_service_settled(store.view(), service)

@@ -86,7 +86,7 @@ async def test_a_manual_rollback_keeps_the_present_version_of_a_password_file():
 
 
 def test_a_rollback_that_opens_a_path_is_reported():
-    (note,) = accesscontrol.notes(release("2", ADMIN), release("1", {}))
+    (note,) = accesscontrol.describe_rollback_losses(release("2", ADMIN), release("1", {}))
     assert note.startswith("shop.test/admin loses its present basic-auth protection")
 
 
@@ -95,4 +95,4 @@ def test_another_forward_auth_service_counts_as_a_loss():
     earlier = ServiceSpec(name="web", labels=route | {"shoal.http.forward-auth": "service:weak/verify"})
     present = ServiceSpec(name="web", labels=route | {"shoal.http.forward-auth": "service:strict/verify"})
     assert accesscontrol.with_protection(earlier, present) == present
-    assert "loses its present forward-auth" in accesscontrol.notes(present, earlier)[0]
+    assert "loses its present forward-auth" in accesscontrol.describe_rollback_losses(present, earlier)[0]

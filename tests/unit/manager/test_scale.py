@@ -14,10 +14,10 @@ from api.types.objects import Endpoint, Task, TaskState, TaskStatus
 from api.types.swarm import PortConfig
 from base.incremental import Seen
 from manager.dispatcher.assignmentset import AssignmentSet
-from manager.dispatcher.dispatcher import concerned
+from manager.dispatcher.dispatcher import find_affected_nodes
 from manager.dispatcher.draining import Draining, Progress
 from manager.dispatcher.wakeups import Wakeup, Wakeups
-from manager.orchestrator.loop import task_matters
+from manager.orchestrator.loop import is_relevant_task_change
 from manager.orchestrator.plan import plan_service
 from manager.scheduler.decide import decide
 from manager.scheduler.load import Load
@@ -59,9 +59,9 @@ def test_a_change_notifies_the_old_and_new_node_of_a_task_or_the_changed_node() 
     elsewhere = msgspec.structs.replace(task, node_id="n2")
     unplaced = msgspec.structs.replace(task, node_id="")
     changed = Change(8, "nodes", "n3", make.node("n3"), make.node("n3"))
-    assert concerned([moved(task, elsewhere), changed]) == {"n1", "n2", "n3"}
-    assert concerned([moved(None, unplaced)]) == set()
-    assert concerned([moved(unplaced, task), moved(elsewhere, None)]) == {"n1", "n2"}
+    assert find_affected_nodes([moved(task, elsewhere), changed]) == {"n1", "n2", "n3"}
+    assert find_affected_nodes([moved(None, unplaced)]) == set()
+    assert find_affected_nodes([moved(unplaced, task), moved(elsewhere, None)]) == {"n1", "n2"}
 
 
 def test_a_stream_without_relevant_changes_counts_as_up_to_date() -> None:
@@ -91,15 +91,15 @@ def test_progress_of_a_task_does_not_change_the_plan(before: TaskState, after: T
     service = make.service(2)
     old = make.task(service, 1, state=before)
     new = msgspec.structs.replace(old, status=TaskStatus(state=after))
-    assert task_matters(moved(old, new)) is matters
+    assert is_relevant_task_change(moved(old, new)) is matters
     if not matters:
         other = make.task(service, 2)
         plans = [plan_service(make.context(service, make.node("n1")), [task, other]) for task in (old, new)]
         assert plans[0].groups == plans[1].groups == []
-    assert task_matters(moved(None, old))
-    assert task_matters(moved(old, None))
-    assert task_matters(moved(old, msgspec.structs.replace(old, desired_state=S.SHUTDOWN)))
-    assert task_matters(moved(old, msgspec.structs.replace(old, node_id="n9")))
+    assert is_relevant_task_change(moved(None, old))
+    assert is_relevant_task_change(moved(old, None))
+    assert is_relevant_task_change(moved(old, msgspec.structs.replace(old, desired_state=S.SHUTDOWN)))
+    assert is_relevant_task_change(moved(old, msgspec.structs.replace(old, node_id="n9")))
 
 
 @given(

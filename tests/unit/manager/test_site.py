@@ -100,7 +100,7 @@ def test_a_late_backup_is_a_fault():
 
 def test_a_service_that_has_the_label_is_not_told_to_add_it():
     cache = named("cache", mounts=database().spec.task_template.container_spec.mounts)
-    assert list(protection.warnings(report(view_of(FRESH, database(), cache)))) == [
+    assert list(protection.find_warnings(report(view_of(FRESH, database(), cache)))) == [
         (
             "the data of cache has no backup (volume data)",
             "add the label shoal.backup=@daily. If it may be lost, add the label shoal.disposable=/data",
@@ -248,7 +248,7 @@ def test_a_service_that_no_node_suits_blocks_those_that_wait_for_it():
 def test_a_rehearsal_starts_no_writer_on_shared_storage_and_no_swarm_cronjob():
     def hindrance(rehearsal, **template):
         view = view_of(SiteRestore(snapshot="s", rehearsal=rehearsal))
-        return restoring.hindrance(view, make.task(named("web", **template)))
+        return restoring.why_blocked(view, make.task(named("web", **template)))
 
     assert "shared storage" in hindrance(True, mounts=make.template(driver="nfs").container_spec.mounts)
     assert "no schedules" in hindrance(True, image="crazymax/swarm-cronjob")
@@ -290,7 +290,7 @@ def test_a_backup_has_the_level_that_its_data_needs(monkeypatch):
     def open_in_the_last_release():
         store = Store(SystemClock())
         saved = state.SiteState(level=state.level_of(view_of(database())), taken_at=NOW, store=store.snapshot())
-        return state.opened(state.sealed(saved, SETTINGS.key), SETTINGS.key, store.clock)[0]
+        return state.decrypt_state(state.encrypt_state(saved, SETTINGS.key), SETTINGS.key, store.clock)[0]
 
     monkeypatch.setattr(state, "LEVEL", OLDEST_LEVEL)
     assert open_in_the_last_release().level == OLDEST_LEVEL
@@ -412,7 +412,7 @@ def test_data_is_disposable_only_if_all_its_services_say_so():
 def test_a_hint_for_a_second_directory_keeps_the_first():
     mounts = [Mount(type="bind", source=f"/srv{path}", target=path) for path in ("/d", "/e")]
     service = named("files", {"shoal.backup": "@hourly", "shoal.backup.binds": "/d"}, mounts, "a")
-    (_, hint), _ = protection.warnings(report(view_of(FRESH, service)))
+    (_, hint), _ = protection.find_warnings(report(view_of(FRESH, service)))
     assert hint.startswith("set the label shoal.backup.binds=/d,/e ")
 
 
@@ -459,5 +459,5 @@ def test_a_take_over_makes_up_no_run_of_the_other_swarm(taken_over_s, runs_now):
     service = named("report", {"shoal.schedule": "* * * * *"}, restart=RestartPolicy(condition="none"))
     service = replace(service, schedule=ScheduleStatus(handled_until=NOW - 600 * NS))
     view = view_of(replace(FRESH, taken_over_at=NOW + taken_over_s * NS), service)
-    after = runs.advanced(view, service, cron.of_labels(service.spec.labels), NOW + 52 * NS)
+    after = runs.advance_schedule(view, service, cron.of_labels(service.spec.labels), NOW + 52 * NS)
     assert (after.schedule.run is not None) is runs_now

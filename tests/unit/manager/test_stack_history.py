@@ -111,7 +111,11 @@ async def test_a_lock_names_its_holder_on_every_manager_and_expires(swarm: Swarm
 async def test_a_lock_from_a_wrong_clock_does_not_block_the_stack(swarm: Swarm) -> None:
     await stacks(swarm.first).lock("shop", LockBody(token="a", holder="ann"))
     view, now = swarm.control_store().view(), swarm.control_store().clock.now_ns()
-    assert [bool(locks.live(view, "shop", now + s * NS)) for s in (-86400, 0, LOCK_S + 1)] == [False, True, False]
+    assert [bool(locks.find_live_lock(view, "shop", now + s * NS)) for s in (-86400, 0, LOCK_S + 1)] == [
+        False,
+        True,
+        False,
+    ]
 
 
 async def test_a_restart_or_a_scheduled_run_makes_no_revision_of_an_unchanged_deployment(swarm: Swarm) -> None:
@@ -147,7 +151,7 @@ async def test_revisions_record_results_and_changes_by_other_commands(swarm: Swa
 async def test_ten_revisions_and_their_images_are_kept_with_the_last_good_one(swarm: Swarm) -> None:
     def needed() -> list[int]:
         request = NeededImagesRequest(ids=[f"sha256:{n}" for n in range(30)])
-        found = placement.needed(swarm.control_store().view(), swarm.first.identity.node_id, request)
+        found = placement.find_needed_images(swarm.control_store().view(), swarm.first.identity.node_id, request)
         return sorted(int(image_id.partition(":")[2]) for image_id in found.ids)
 
     for version in range(1, 13):
@@ -165,12 +169,12 @@ async def test_ten_revisions_and_their_images_are_kept_with_the_last_good_one(sw
 
 def test_the_size_of_all_histories_is_bounded() -> None:
     def revisions(stack: str, time: int) -> list[StackRevision]:
-        return [replace(history.new(stack, n, time + n, Result.SUCCEEDED), size=500_000) for n in range(1, 11)]
+        return [replace(history.new_revision(stack, n, time + n, Result.SUCCEEDED), size=500_000) for n in range(1, 11)]
 
     now, existing = history.REMOVED_STACK_NS + 100, {f"s{n}" for n in range(5)}
-    assert len(history.expired(revisions("old", 0) + revisions("recent", now), set(), now)) == 10
+    assert len(history.find_expired(revisions("old", 0) + revisions("recent", now), set(), now)) == 10
     stored = [revision for stack in (*existing, "removed") for revision in revisions(stack, now)]
-    removed = history.expired(stored, existing, now)
+    removed = history.find_expired(stored, existing, now)
     kept = [item for item in stored if item not in removed]
     assert sum(revision.size for revision in kept) == history.TOTAL_BYTES_MAX
     assert {revision.stack for revision in kept if revision.number == 10} == existing

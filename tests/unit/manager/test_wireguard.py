@@ -17,10 +17,10 @@ from api.types.wireguard import Phase, WireGuardChange, WireGuardPeer, WireGuard
 from manager import operations as ops
 from manager.dispatcher import absences
 from manager.spec.peers import address_of
-from manager.spec.underlay import underlay
+from manager.spec.underlay import underlay_address_of
 from manager.store.transitions import Component
 from manager.wireguard import plans
-from manager.wireguard.loop import WireGuardLoop, advance, changed
+from manager.wireguard.loop import WireGuardLoop, advance, apply_change
 from tests.support.manager_networks import fill, network, node
 from tests.support.manager_store import new_store
 from worker.engine.networks.wireguard.config import lasting_part, settings
@@ -45,7 +45,7 @@ class Swarm:
 
     async def switch(self, change, *nodes):
         await fill(self.store, *nodes)
-        await fill(self.store, changed(self.store.view(), change))
+        await fill(self.store, apply_change(self.store.view(), change))
         return await self.settle()
 
     async def settle(self):
@@ -94,9 +94,11 @@ async def test_each_phase_waits_for_all_nodes_that_are_up():
     nodes = host("m1", "10.0.0.1"), host("w1", "10.0.0.2"), host("w2", "10.0.0.3", state=NodeState.DOWN)
     assert await swarm.switch(ON, *nodes) is Phase.PREPARED
     assert await swarm.report("m1", "w1") is Phase.PREPARED, "m1 has confirmed a plan without w1's key"
-    assert underlay(swarm.node("w1")) == "10.0.0.2"
+    assert underlay_address_of(swarm.node("w1")) == "10.0.0.2"
     assert await swarm.report("m1") is Phase.USED
-    assert underlay(swarm.node("w1")) == address_of(swarm.node("w1")).addr == swarm.node("w1").wireguard.address
+    assert (
+        underlay_address_of(swarm.node("w1")) == address_of(swarm.node("w1")).addr == swarm.node("w1").wireguard.address
+    )
     assert await swarm.report("m1") is await swarm.report("w1", error="no link") is Phase.USED
     assert await swarm.report("w1") is Phase.ENFORCED
     assert plans.status_of(swarm.store.view()).state == "turning on"
@@ -212,10 +214,10 @@ async def test_a_relay_hands_over_before_its_reboot():
     await swarm.switch(ON, *(host(*node_addresses) for node_addresses in addresses.items()))
     await swarm.report(*addresses)
     before = swarm.node("m1")
-    await fill(swarm.store, leaving := absences.announced(before, 300, 10**18))
+    await fill(swarm.store, leaving := absences.record_announced_absence(before, 300, 10**18))
     assert plans.as_seen(before) != plans.as_seen(leaving)
     assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
-    await fill(swarm.store, absences.announced(swarm.node("m1"), 0, 10**18))
+    await fill(swarm.store, absences.record_announced_absence(swarm.node("m1"), 0, 10**18))
     assert swarm.routes("n1")["n2"] == "m2"
 
 

@@ -10,7 +10,7 @@ import pytest
 from api.errors import Unavailable
 from api.types.accesslog import AccessPage, AccessQuery
 from daemon.features import accesslog
-from daemon.features.accesslog import Source, merged
+from daemon.features.accesslog import Source, merge_logs
 from worker.engine.networks.httpproxy import logfiles
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 
@@ -82,7 +82,7 @@ async def test_nodes_are_merged_by_time_and_a_failed_one_is_named_once(
         return Source(name, ask, AccessQuery(service_ids=["web"], tail=tail))
 
     async def shown(sources: list[Source], tail: int | None) -> list[str]:
-        messages = [entry async for batch in merged(sources, {"web": "shop"}, tail) for entry in batch]
+        messages = [entry async for batch in merge_logs(sources, {"web": "shop"}, tail) for entry in batch]
         return [
             f"{message.node} {message.missing or message.request.service + message.request.path}"
             for message in messages

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.rules.descriptions import description
+from api.rules.descriptions import hide_quotation
 from api.types.wireguard import LINK, Phase, WireGuardPeer, WireGuardPlan
 from tests.support.waiting import eventually
 from worker.engine.networks.wireguard import link, node, peers
@@ -79,7 +79,7 @@ async def test_a_subnet_behind_a_route_is_refused_in_every_phase(host, phase, ne
     async with host.booted() as wireguard:
         await wireguard.apply(replace(PLAN, phase=phase))
         assert network in wireguard.report.error
-        assert description(wireguard.report.error) == wireguard.report.error
+        assert hide_quotation(wireguard.report.error) == wireguard.report.error
     assert host.address is None
     assert "ip daddr" not in host.rules
 

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from api.rpc.client import CHANNEL_OPTIONS
-from api.rpc.server import chain_only, new_server, service
+from api.rpc.server import chain_only, make_service_handler, new_server
 from raft.core.limits import Limits
 from raft.errors import LeadershipLost, NotLeader
 from raft.interfaces import Applied
@@ -69,7 +69,7 @@ class Host:
         self.transport = GrpcTransport(
             channel_factory=lambda addr: self.identity.channel(addr, CHANNEL_OPTIONS), own_addr=self.addr
         )
-        self.server.add_generic_rpc_handlers((service(self.transport.handlers(), verify=chain_only),))
+        self.server.add_generic_rpc_handlers((make_service_handler(self.transport.handlers(), verify=chain_only),))
         await self.server.start()
         self.machine = Dictionary()
         self.node = RaftNode(

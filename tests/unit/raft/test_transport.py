@@ -11,7 +11,7 @@ import pytest
 
 from api.rpc.client import CHANNEL_OPTIONS
 from api.rpc.methods import Method, Shape
-from api.rpc.server import Peer, chain_only, new_server, service
+from api.rpc.server import Peer, chain_only, make_service_handler, new_server
 from raft.core.messages import Heartbeat, InstallSnapshot, Message, Snapshot
 from raft.transport import link
 from raft.transport.grpc import MANAGERS, GrpcTransport
@@ -53,7 +53,7 @@ class End:
         self.server = new_server()
         self.addr = f"127.0.0.1:{self.server.add_secure_port('127.0.0.1:0', self.identity.server())}"
         self.transport = GrpcTransport(channel_factory=self.channel, own_addr=self.addr)
-        self.server.add_generic_rpc_handlers((service(self.transport.handlers(), verify=chain_only),))
+        self.server.add_generic_rpc_handlers((make_service_handler(self.transport.handlers(), verify=chain_only),))
         await self.server.start()
         run = self.transport.run(self.raft_id, self.events)
         self.running = asyncio.get_running_loop().create_task(run)
@@ -145,7 +145,7 @@ async def test_a_snapshot_that_stands_still_is_given_up(ends: tuple[End, End], m
 
     stuck = new_server()
     port = stuck.add_secure_port("127.0.0.1:0", two.identity.server())
-    stuck.add_generic_rpc_handlers((service({SNAPSHOT: (MANAGERS, take_one)}, verify=chain_only),))
+    stuck.add_generic_rpc_handlers((make_service_handler({SNAPSHOT: (MANAGERS, take_one)}, verify=chain_only),))
     await stuck.start()
     one.transport.set_peers({2: f"127.0.0.1:{port}"})
     one.transport.send([InstallSnapshot(to=2, sender=1, term=3, snapshot=Snapshot(index=9, term=2, data=b"x"))])
@@ -187,7 +187,7 @@ async def test_a_call_that_meets_a_server_shutdown_is_not_an_internal_error(capl
     identity, method = Authority().issue("node-1"), Method("/test/One", int, int, Shape.UNARY)
     server = new_server()
     port = server.add_secure_port("127.0.0.1:0", identity.server())
-    server.add_generic_rpc_handlers((service({method: (MANAGERS, meet_it)}, verify=chain_only),))
+    server.add_generic_rpc_handlers((make_service_handler({method: (MANAGERS, meet_it)}, verify=chain_only),))
     await server.start()
     async with identity.channel(f"127.0.0.1:{port}", CHANNEL_OPTIONS) as channel:
         with pytest.raises(grpc.aio.AioRpcError):

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from daemon.version import git
+from daemon.version import run_git
 from tests import releases
 
 pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="needs git")
@@ -18,7 +18,7 @@ def release(tmp_path):
     commit = "git -c user.name=test -c user.email=test@example.test -c commit.gpgsign=false commit -qam"
     script = f"git init -q && echo old >file && git add file && {commit} Old && echo new >file && {commit} New"
     subprocess.run(script, shell=True, cwd=tmp_path / "full", check=True)
-    return releases.Release(git(tmp_path / "full", "rev-parse", "--short", "HEAD~"), "0.1.0", 0)
+    return releases.Release(run_git(tmp_path / "full", "rev-parse", "--short", "HEAD~"), "0.1.0", 0)
 
 
 def test_a_full_clone_unpacks_the_release(release, tmp_path, monkeypatch):
@@ -32,7 +32,7 @@ def test_a_full_clone_unpacks_the_release(release, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("checkout", ["shallow clone", "archive", "archive on a machine without git"])
 def test_any_other_checkout_skips_the_test(release, tmp_path, monkeypatch, checkout):
-    git(tmp_path, "clone", "--depth=1", (tmp_path / "full").as_uri(), "copy")
+    run_git(tmp_path, "clone", "--depth=1", (tmp_path / "full").as_uri(), "copy")
     assert (tmp_path / "copy/file").exists()
     if checkout != "shallow clone":
         shutil.rmtree(tmp_path / "copy/.git")

@@ -29,7 +29,7 @@ def unpack(archive, directory):
 
 
 def test_a_wheel_from_a_source_distribution_has_the_source_of_the_clone(tmp_path):
-    archive = source.archive()
+    archive = source.build_archive()
     expected = files(archive)
     assert expected["script/package"][0] == 0o755
     assert not [name for name in expected if "__pycache__" in name or name.startswith("tests")]
@@ -45,16 +45,16 @@ def test_a_wheel_from_a_source_distribution_has_the_source_of_the_clone(tmp_path
         wheel.extractall(tmp_path / "installed")
 
     assert source.is_complete(tmp_path / "installed")
-    assert files(source.archive(tmp_path / "installed")) == expected
+    assert files(source.build_archive(tmp_path / "installed")) == expected
     assert source.package_version(tmp_path / "installed") == source.package_version(tmp_path)
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 def test_untracked_files_and_links_of_a_clone_stay_on_the_laptop(tmp_path):
-    unpack(source.archive(), tmp_path)
+    unpack(source.build_archive(), tmp_path)
     subprocess.run("git init -q && git add .", shell=True, cwd=tmp_path, check=True)
-    expected = files(source.archive(tmp_path)).keys()
+    expected = files(source.build_archive(tmp_path)).keys()
     (tmp_path / "ca/key.pem").write_text("private")
     (tmp_path / "docs/link.txt").symlink_to(tmp_path / "ca/key.pem")
     subprocess.run(["git", "add", "docs/link.txt"], cwd=tmp_path, check=True)
-    assert files(source.archive(tmp_path)).keys() == expected
+    assert files(source.build_archive(tmp_path)).keys() == expected

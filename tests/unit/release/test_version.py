@@ -107,7 +107,7 @@ def test_the_commit_of_a_clone_is_read_without_git(repository, tmp_path, monkeyp
     assert package_version(worktree).endswith(f".2.g{second}")
     monkeypatch.setenv("PATH", str(tmp_path / "nothing"))
     assert [commit_of(tree) for tree in (detached, worktree, repository, packed)] == [first, second, third, third]
-    assert version.banner(repository) == f"Shoal version {VERSION}, build {third}"
+    assert version.format_banner(repository) == f"Shoal version {VERSION}, build {third}"
     assert version.with_commit(repository) == f"{VERSION}+{third}"
 
 
@@ -115,7 +115,7 @@ def test_a_copy_without_git_does_not_take_the_commit_of_a_repository_around_it(r
     copy = repository / "vendor"
     shutil.copytree(repository, copy, ignore=shutil.ignore_patterns(".git"))
     assert commit_of(copy) == ""
-    assert version.banner(copy) == f"Shoal version {VERSION}, build unknown"
+    assert version.format_banner(copy) == f"Shoal version {VERSION}, build unknown"
     assert version.with_commit(copy) == package_version(copy) == VERSION
 
 

@@ -20,7 +20,7 @@ from manager import operations as ops
 from manager.access.expiry import NOTICE_NS, expiry_problems
 from manager.access.stack.ownership import ImageUse, Ownership
 from manager.access.stack.specs import check_new_dependency
-from manager.access.stack.tasks import confined
+from manager.access.stack.tasks import confine_task
 from manager.images.pins import with_pin
 from manager.stacks import history
 from manager.store.transitions import Component
@@ -260,7 +260,7 @@ async def test_no_node_replaces_a_new_pin_by_its_own_build(tmp_path):
         await world.allow("image:blog-web")
         await world.ok(world.ci, "POST", world.update(), spec(change=container(Image="blog-web")))
         pinned = with_pin(world.manager.store.view().service_named("shop_web").spec, PinnedImage(id=BLOG_IMAGE))
-        scoped = await world.gate._scoped("ci", ops.CreateService(spec=pinned))
+        scoped = await world.gate._scope_operation("ci", ops.CreateService(spec=pinned))
         assert msgspec.msgpack.decode(scoped.arguments, type=ops.CreateService).spec.task_template.pinned_image.exact
 
 
@@ -364,7 +364,7 @@ async def test_raw_sockets_need_a_grant(tmp_path):
         for name, dropped in (("shop_web", ["NET_RAW"]), ("shop_raw", []), ("blog_web", [])):
             stored = view.service_named(name).spec
             task = Task(id="t", spec=stored.task_template, labels=stored.labels)
-            assert confined(view, task).spec.container_spec.capability_drop == dropped
+            assert confine_task(view, task).spec.container_spec.capability_drop == dropped
 
 
 async def test_the_templates_of_a_spec_share_their_limits(tmp_path):

@@ -57,7 +57,7 @@ class Engine:
     async def exists(self, name, login):
         return name.path.endswith("public") or login is not None
 
-    async def volumes(self, service, *, sizes):
+    async def list_volumes(self, service, *, sizes):
         left = {"shop_old_data": {"stack": "shop_old"}, "shop_bound": {"path": "/srv"}}
         left["shop_test_data"] = {"project": "shop_test"}
         return SwarmVolumes(volumes=[SwarmVolume(name=name, node="", node_id="", **left[name]) for name in left])

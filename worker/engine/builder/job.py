@@ -88,7 +88,7 @@ class Tools(msgspec.Struct, frozen=True):
             grant = f"image:{references.parse(name).familiar_name}"
             if self.limits.scope.has(grant):
                 raise
-            remedy = self.limits.scope.remedy([grant])
+            remedy = self.limits.scope.describe_remedy([grant])
             raise type(error)(
                 f"{error.message}. Check the name and the login. A copy on the manager needs a grant. {remedy}"
             ) from error

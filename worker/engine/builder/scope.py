@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
-from api.rules.grants import Need, Scope, never
+from api.rules.grants import Need, Scope, ungrantable_need
 from api.types.base import fields_of
 from api.types.build import BuildRequest
 from worker.engine.images.model import ImageConfig
@@ -53,7 +53,7 @@ def check_request(scope: Scope, request: BuildRequest) -> None:
         if value and field.name in GRANTS:
             needs += map(Need, GRANTS[field.name](value))
         elif value and field.name not in FREE | AT_USE:
-            needs.append(never(f"the option {field.name}"))
+            needs.append(ungrantable_need(f"the option {field.name}"))
     scope.require("the build", needs)
 
 

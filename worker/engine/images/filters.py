@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument
 from api.wire.filters import boolean_filter, matches_labels
-from api.wire.pruning import moment
+from api.wire.pruning import parse_cutoff_time
 from base import regex
 from base.clock import parse_time
 from worker.engine.images.model import ImageConfig, ImageRecord, Index, labels_of
@@ -25,7 +25,7 @@ def matcher(index: Index, filters: Mapping[str, Sequence[str]], name: str, now_n
     dangling = boolean_filter(filters, "dangling")
     patterns = [glob(pattern) for pattern in [*filters.get("reference", ()), *([name] if name else [])]]
     before = [created_ns(index.configs[index.get(text)]) for text in filters.get("before", ())]
-    before += [moment(text, now_ns) for text in filters.get("until", ())]
+    before += [parse_cutoff_time(text, now_ns) for text in filters.get("until", ())]
     since = [created_ns(index.configs[index.get(text)]) for text in filters.get("since", ())]
 
     def passing(record: ImageRecord, references: Sequence[Reference]) -> Sequence[Reference] | None:

@@ -8,7 +8,7 @@ from ipaddress import IPv4Network
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden
-from api.rules.ipam import mac_of, paired, parse_address
+from api.rules.ipam import mac_of, paired_ipv6_address, parse_address
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.network import OPTION_INTERFACE
 from base.ids import hex_id, short_id
@@ -102,7 +102,7 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
         network_name=network.name,
         address=str(address),
         prefix_len=IPv4Network(own[0]).prefixlen,
-        address6=paired(str(address), six.subnet, six.ip_range) if six is not None else "",
+        address6=paired_ipv6_address(str(address), six.subnet, six.ip_range) if six is not None else "",
         prefix_len6=int(six.subnet.partition("/")[2]) if six is not None else 0,
         mac=mac_of(address),
         interface=_interface(network, settings, sandbox.endpoints),

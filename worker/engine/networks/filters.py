@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from api.errors import InvalidArgument
 from api.types.network import Network
-from api.wire.filters import matches_labels, matches_text, unknown
+from api.wire.filters import matches_labels, matches_text, unknown_filter_error
 from worker.engine.networks.model import NetworkRecord
 
 FILTERS = ("driver", "id", "label", "name", "type", "scope", "dangling")
@@ -18,7 +18,7 @@ def matcher(
     """A predicate for the filters of `GET /networks`. Raises InvalidArgument for an unknown filter or value."""
     for key in filters:
         if key not in FILTERS:
-            raise unknown(key)
+            raise unknown_filter_error(key)
     if len(filters.get("dangling", ())) > 1:
         raise InvalidArgument('got more than one value for filter key "dangling"')
     for value in filters.get("dangling", ()):

@@ -36,8 +36,8 @@ def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple
     host."""
     if not port.at:
         return (ANY, ANY6) if host.ipv6 else (ANY,)
-    at = publishing.resolved(port.at, ingress.node_labels)
-    return publishing.addresses(at, lambda name: host.by_interface.get(name, ()))
+    at = publishing.resolve_node_labels(port.at, ingress.node_labels)
+    return publishing.resolve_addresses(at, lambda name: host.by_interface.get(name, ()))
 
 
 def absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str]:
@@ -48,7 +48,7 @@ def absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str
         found = map(ip_address, addresses(replace(port, at=word), ingress, host))
         return any(each in present or each.is_loopback or each.is_unspecified for each in found)
 
-    return [word for word in publishing.words(port.at) if not is_here(word)]
+    return [word for word in publishing.split_words(port.at) if not is_here(word)]
 
 
 def number(listener: ListenAddress) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, NotFound, NotSupported
-from api.rules.networkcheck import enabled
+from api.rules.networkcheck import is_family_enabled
 from api.types.network import OPTION_IPV4, OPTION_IPV6, Network, NetworkCreate, NetworkCreated
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
@@ -40,8 +40,8 @@ class NetworkService:
             body = replace(
                 body,
                 options={**defaults, **(body.options or {})},
-                enable_ipv4=enabled(body.enable_ipv4, defaults, OPTION_IPV4),
-                enable_ipv6=enabled(body.enable_ipv6, defaults, OPTION_IPV6),
+                enable_ipv4=is_family_enabled(body.enable_ipv4, defaults, OPTION_IPV4),
+                enable_ipv6=is_family_enabled(body.enable_ipv6, defaults, OPTION_IPV6),
             )
         return await self.create(body)
 

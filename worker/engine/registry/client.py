@@ -85,7 +85,7 @@ class Repository:
         self._path = path
         self._scopes: Scopes = (f"repository:{path}:{actions}",) if path else ()
         """The rights for requests without rights of their own."""
-        own = None if endpoint.mirror or auth is None or auth.empty() else auth
+        own = None if endpoint.mirror or auth is None or auth.is_empty() else auth
         self.authorization = Authorization(own, self._scopes, encrypted=endpoint.base.scheme == "https")
         self._own_login = own
         self._redirected: dict[URL, Authorization] = {}

@@ -11,7 +11,7 @@ from yarl import URL
 from api.errors import InvalidArgument, ShoalError, Upstream
 from api.types.auth import AuthConfig
 from api.types.image import SearchResult
-from api.wire.filters import invalid
+from api.wire.filters import invalid_value_error
 from worker.engine.files import limits
 from worker.engine.images.reference import DEFAULT_DOMAIN, Reference, parse
 from worker.engine.registry.client import Repository
@@ -45,7 +45,7 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> tuple[int, bool | Non
     stars = 0
     for value in filters.get("stars", ()):
         if not value.isdecimal():
-            raise invalid("stars", value)
+            raise invalid_value_error("stars", value)
         stars = max(stars, int(value))
     return stars, _parse_bool(filters, "is-automated"), _parse_bool(filters, "is-official")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from api.wire.filters import boolean_filter, matches_labels, matches_text, unknown
+from api.wire.filters import boolean_filter, matches_labels, matches_text, unknown_filter_error
 from worker.engine.volumes.model import VolumeRecord
 
 FILTERS = ("name", "dangling", "driver", "label")
@@ -14,7 +14,7 @@ def matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[VolumeRecord], bo
     """A predicate for the filters of `GET /volumes`. Raises InvalidArgument for an impossible name or value."""
     for key in filters:
         if key not in FILTERS:
-            raise unknown(key)
+            raise unknown_filter_error(key)
     dangling = boolean_filter(filters, "dangling")
 
     def passes(record: VolumeRecord) -> bool:

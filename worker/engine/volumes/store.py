@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.volume import Volume, VolumeCreate, VolumeList, VolumePruneReport, VolumeUsage
-from api.types.volumeidentity import Claim, VolumeIdentity, mismatch
+from api.types.volumeidentity import Claim, VolumeIdentity, describe_mismatch
 from base import faultpoint
 from base.clock import NS, Clock, SystemClock, rfc3339nano
 from base.ids import hex_id
@@ -328,7 +328,7 @@ class VolumeStore:
     def require_identities(self, expected: Mapping[str, VolumeIdentity]) -> None:
         """See `interfaces.Volumes.require_identities`."""
         for name, identity in expected.items():
-            if wrong := mismatch(identity, self.identity(name), self.removals.of(name)):
+            if wrong := describe_mismatch(identity, self.identity(name), self.removals.of(name)):
                 raise Conflict(f"volume {name} {wrong} on node {socket.gethostname()}")
 
     async def set_claim(self, record: VolumeRecord, claim: Claim | None) -> None:

@@ -55,12 +55,14 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
             if has_writable_data(mounts_of(spec)) and not spec.mode.is_job:
                 data += _data_nodes(client, spec.name)
             if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
-                ports += _ports(client.get(service_path(spec.name), ServiceView))
+                ports += _describe_ports(client.get(service_path(spec.name), ServiceView))
                 if spec.name in changed and replicas_of(spec, None) and not spec.mode.is_job:
                     ports += _closed_ports(client, spec.name)
             if httplabels.routes(spec.labels):
-                responses, route = _responses(client, spec.name, poll)
-                urls += [(response.url, state(response, route)) for response in responses if route is not None]
+                responses, route = _fetch_responses(client, spec.name, poll)
+                urls += [
+                    (response.url, describe_response(response, route)) for response in responses if route is not None
+                ]
                 if route is not None and route.refuses and _has_no_working_route(responses, route):
                     refusal = route.unavailable
         # One broken site must not fail, and so undo, the changes of other services.
@@ -97,7 +99,7 @@ def _data_nodes(client: Client, service: str) -> Iterator[tuple[str, str]]:
         yield service, f"has its data on {', '.join(names)}"
 
 
-def _responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
+def _fetch_responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
     """Waits for a certificate that is being ordered, and for the managers to learn why a request has failed."""
     while True:
         route = client.get("/swarm/status", list[ServiceReport], service=service)[0].http
@@ -111,17 +113,17 @@ def _responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlRespon
         poll.pause(1.0)
 
 
-def state(response: UrlResponse, route: RouteReport) -> str:
+def describe_response(response: UrlResponse, route: RouteReport) -> str:
     certificates = (found for found in route.certificates if found.host == response.host)
     certificate = next(certificates, None) if response.url.startswith("https:") else None
     if certificate is not None and certificate.state == "missing" and not response.status:
-        return _certificate(certificate)  # the proxy refuses the handshake
+        return _describe_certificate(certificate)  # the proxy refuses the handshake
     text = response.error or describe_status(response.status)
     if response.served_by:
         text += f" (from {response.served_by}, which has the same route)"
     elif response.status == HTTPStatus.SERVICE_UNAVAILABLE and route.unavailable:
         text += f" ({route.unavailable})"
-    return text if certificate is None else f"{text}, {_certificate(certificate)}"
+    return text if certificate is None else f"{text}, {_describe_certificate(certificate)}"
 
 
 def describe_status(code: int) -> str:
@@ -131,7 +133,7 @@ def describe_status(code: int) -> str:
         return str(code)
 
 
-def _certificate(certificate: CertificateReport) -> str:
+def _describe_certificate(certificate: CertificateReport) -> str:
     if certificate.state == "valid":
         return f"certificate valid until {certificate.not_after[:10]}"
     what = "no certificate yet" if certificate.state == "missing" else "the certificate has expired"
@@ -140,9 +142,9 @@ def _certificate(certificate: CertificateReport) -> str:
     return f"{what}: {reason}. See {output.program} http"
 
 
-def _ports(view: ServiceView) -> Iterator[tuple[str, str]]:
+def _describe_ports(view: ServiceView) -> Iterator[tuple[str, str]]:
     """From the service's endpoint, which has the numbers that the swarm has chosen."""
-    addresses = publishing.wanted(view.spec.get("Labels") or {})
+    addresses = publishing.values_by_port(view.spec.get("Labels") or {})
     by_scope: dict[str, list[str]] = {}
     for port in view.endpoint.ports or ():
         number = port.get("PublishedPort", 0)

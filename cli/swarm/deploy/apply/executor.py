@@ -13,7 +13,7 @@ from api.types.volumelocations import Locations
 from cli import output
 from cli.progress import Progress
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.lock import Lock
@@ -41,7 +41,7 @@ class Executor:
         self._lock.confirm()
         if self._planner.locations:
             body = Locations(stack=self._name, locations=self._planner.locations)
-            retried(lambda: self._client.request("POST", "/swarm/volumes/locations", body))
+            call_with_retries(lambda: self._client.request("POST", "/swarm/volumes/locations", body))
         changes.prepare()
         with Progress(sys.stdout) as display:
             rollout = Rollout(
@@ -64,7 +64,7 @@ class Executor:
 
     def _running_job(self, name: str, job: Deployed) -> str:
         """Empty if it has ended."""
-        tasks = retried(lambda: tasks_of(self._client, job.id))
+        tasks = call_with_retries(lambda: tasks_of(self._client, job.id))
         if any(task.status.state in _ACTIVE and task.desired_state in ("running", "complete") for task in tasks):
             return f"the job {name}"
         return ""

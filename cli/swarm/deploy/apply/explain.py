@@ -12,7 +12,7 @@ from api.types.container import ContainerBrief
 from api.types.swarm_views import NodeView, TaskView
 from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire.stdcopy import Deframer
-from cli.swarm.deploy.apply.progress import reason
+from cli.swarm.deploy.apply.progress import describe_task_reason
 
 LOG_LINES: Final = 20
 LOG_PREFIX: Final = "| "
@@ -24,7 +24,7 @@ def explain_task(client: Client, task: TaskView) -> Iterator[str]:
     if task.node_id:
         with contextlib.suppress(ShoalError):
             node = f" on {client.get(f'/nodes/{task.node_id}', NodeView).shown_name}"
-    yield f"task {task.id}{node}: {reason(task)}"
+    yield f"task {task.id}{node}: {describe_task_reason(task)}"
     if not task.status.container_status:
         return
     with contextlib.suppress(ShoalError):

@@ -14,7 +14,7 @@ from api.client.client import Client
 from api.errors import Conflict
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
@@ -30,21 +30,21 @@ def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s
 
 def removed_writer(client: Client, sources: Collection[str]) -> str:
     """Empty if there is none."""
-    writers = retried(lambda: _removed_writers(client, sources)) if sources else []
+    writers = call_with_retries(lambda: _removed_writers(client, sources)) if sources else []
     return writers[0] if writers else ""
 
 
 def wait_for_givers(client: Client, stack: str, givers: Mapping[str, Collection[str]], timeout_s: float) -> None:
     """`givers`: as `Changes.givers`. Their updates have been sent. Raises Conflict if one fails, or is late."""
 
-    def awaited() -> str:
+    def describe_awaited() -> str:
         for name, service in _services_among(client, stack, givers).items():
             is_paused = service.update_state == "paused" and replicas_of(service.spec, None) > 0
             if _mounts_any(service, givers[name]) or (is_paused and _writing_task(client, service, givers[name])):
                 raise Conflict(f"the update of {name} has failed, so no other service takes over its data")
         return unfinished_giver(client, stack, givers)
 
-    if giver := Poll(timeout_s).await_end(awaited):
+    if giver := Poll(timeout_s).await_end(describe_awaited):
         raise Conflict(f"another service takes over data only after {giver}. Deploy again once it has ended")
 
 
@@ -62,14 +62,14 @@ def unfinished_giver(client: Client, stack: str, givers: Mapping[str, Collection
 
 def _writing_task(client: Client, service: Deployed, sources: Collection[str]) -> str:
     """Its ID; empty if there is none."""
-    tasks = retried(partial(tasks_of, client, service.id))
-    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes(task, sources)]
-    nodes = retried(partial(_nodes_that_report, client)) if writers else set()
+    tasks = call_with_retries(partial(tasks_of, client, service.id))
+    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes_to_sources(task, sources)]
+    nodes = call_with_retries(partial(_nodes_that_report, client)) if writers else set()
     return next((task.id for task in writers if task.node_id in nodes), "")
 
 
 def _services_among(client: Client, stack: str, names: Collection[str]) -> dict[str, Deployed]:
-    found = retried(partial(services_of, client, stack)) if names else {}
+    found = call_with_retries(partial(services_of, client, stack)) if names else {}
     return {name: service for name, service in found.items() if name in names}
 
 
@@ -88,7 +88,7 @@ def has_started(client: Client, successor: str, stack: str, sources: Collection[
     service = services_of(client, stack).get(successor)
     if service is None:
         return False
-    tasks = [task for task in tasks_of(client, service.id) if _writes(task, sources)]
+    tasks = [task for task in tasks_of(client, service.id) if _writes_to_sources(task, sources)]
     if any(task.status.container_status and task.status.container_status.container_id for task in tasks):
         return True
     return bool(tasks) and not any(task.status.state == "rejected" for task in tasks)
@@ -96,7 +96,7 @@ def has_started(client: Client, successor: str, stack: str, sources: Collection[
 
 def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     tasks = client.get("/tasks", list[TaskView])
-    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes(task, sources)]
+    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes_to_sources(task, sources)]
     if not writers:
         return []
     services = {service.id: service for service in client.get("/services", list[ServiceView])}
@@ -113,6 +113,6 @@ def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     return found
 
 
-def _writes(task: TaskView, sources: Collection[str]) -> bool:
+def _writes_to_sources(task: TaskView, sources: Collection[str]) -> bool:
     mounts = task.spec.get("ContainerSpec", {}).get("Mounts") or ()
     return any(mount.get("Source") in sources and not mount.get("ReadOnly") for mount in mounts)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.model import written
+from cli.swarm.deploy.model import written_sources_by_path
 from cli.swarm.deploy.plan.revert import has_same_tasks
 
 RECENT: Final = timedelta(hours=1)
@@ -54,8 +54,8 @@ def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
 
 def has_left_data(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Whether a return to `old` would give a service data that lacks what `new` has written."""
-    old_data = set(written(old).values())
-    new_data = set(written(new).values())
+    old_data = set(written_sources_by_path(old).values())
+    new_data = set(written_sources_by_path(new).values())
     return bool(old_data - new_data) and bool(new_data - old_data)
 
 

@@ -10,7 +10,7 @@ from api.errors import ShoalError
 from api.types.stacks import Failure
 from cli import output
 from cli.swarm.deploy.apply.explain import LOG_PREFIX
-from cli.swarm.deploy.apply.readback import deviations
+from cli.swarm.deploy.apply.readback import describe_deviations
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.swarm import services_of
@@ -27,7 +27,7 @@ def find_updated(client: Client, changes: Changes) -> list[str]:
     for name in sorted(changes.changed & services.keys()):
         before = changes.current.get(name)
         sent = changes.submitted.get(name)
-        if before is None or (sent is not None and not deviations(services[name].spec, sent, before.spec)):
+        if before is None or (sent is not None and not describe_deviations(services[name].spec, sent, before.spec)):
             updated.append(name)
     return updated
 

@@ -70,19 +70,19 @@ def judge(
     # Tasks of an earlier version say nothing about this deployment.
     current = [task for task in tasks if _has_template(task, template) and task.slot not in excused]
     slots = {task.slot or task.node_id: task for task in current if task.desired_state != "remove"}
-    running = [task for task in current if _state(task) == "running" and task.desired_state == "running"]
+    running = [task for task in current if _state_of(task) == "running" and task.desired_state == "running"]
     restarts = template.get("RestartPolicy", {}).get("Condition", "any")
     is_job = report.mode.endswith("job")
     # Exit status 0 is a success only for a program that may end. Any other would be restarted forever.
     ends = is_job or restarts != "any"
-    completed = [task for task in slots.values() if ends and _state(task) == "complete"]
-    failures = [task for task in current if task.id not in old and _state(task) in _ENDED]
-    failures = [task for task in failures if not (ends and _state(task) == "complete")]
+    completed = [task for task in slots.values() if ends and _state_of(task) == "complete"]
+    failures = [task for task in current if task.id not in old and _state_of(task) in _ENDED]
+    failures = [task for task in failures if not (ends and _state_of(task) == "complete")]
     state = report.rollout.state if report.rollout is not None else ""
     last = failures[-1] if failures else None
     if sent and state.startswith("rollback") and last is None:
         last = next((task for task in reversed(current) if _is_slow(task)), None)
-    elif refusing := [task for task in slots.values() if _state(task) == "starting" and _has_failed_check(task)]:
+    elif refusing := [task for task in slots.values() if _state_of(task) == "starting" and _has_failed_check(task)]:
         last = refusing[-1]
         if state != "updating":  # during an update, the managers decide what follows
             return Progress(Phase.FAILED, "failed, update paused" if state == "paused" else "failed", last)
@@ -102,19 +102,21 @@ def judge(
     if sent and state == "paused" and (last is not None or len(up) < wanted):
         return Progress(Phase.FAILED, "failed, update paused", last)
     # After a change of a route's port, the old tasks have the same template.
-    awaits_port = any(_state(task) == "starting" and task.status.port_check for task in slots.values())
+    awaits_port = any(_state_of(task) == "starting" and task.status.port_check for task in slots.values())
     if len(up) >= wanted and not awaits_port and not (is_job and report.running_tasks):
-        return _ready(report, wanted, len(excused), running, old, completed=bool(completed) and not running)
+        return _judge_ready_service(
+            report, wanted, len(excused), running, old, completed=bool(completed) and not running
+        )
     counts = Counter(task.slot or task.node_id for task in failures)
     given_up = [task for task in find_given_up(report, tasks) if task in failures]
     keeps_failing = not is_patient and max(counts.values(), default=0) >= FAILURES_MAX
     if failures and (restarts == "none" or given_up or keeps_failing):
         return Progress(Phase.FAILED, "failed", last)
     # A node rejects the same task again, as for a missing image. During an update, the managers decide what follows.
-    if last is not None and _state(last) == "rejected" and state != "updating":
+    if last is not None and _state_of(last) == "rejected" and state != "updating":
         return Progress(Phase.FAILED, "failed", last)
     text = f"{len(up)}/{wanted} {'completed' if is_job else 'running'}"
-    waiting = next((task for task in slots.values() if _state(task) not in ("running", *_ENDED)), None)
+    waiting = next((task for task in slots.values() if _state_of(task) not in ("running", *_ENDED)), None)
     if waiting is None:
         if report.rollout is not None and report.rollout.message.startswith((WAITING_FOR_SERVICE, WAITING_FOR_MEMBERS)):
             text = f"{text}, {report.rollout.message}"
@@ -122,7 +124,7 @@ def judge(
     error = waiting.status.err or ""
     phase = Phase.UNSCHEDULABLE if error.startswith(NO_SUITABLE_NODE) else Phase.WORKING
     explaining = waiting if _is_slow(waiting) else last or waiting
-    return Progress(phase, f"{text}, {error or ('restarting' if last else _word(waiting))}", explaining)
+    return Progress(phase, f"{text}, {error or ('restarting' if last else _describe_state(waiting))}", explaining)
 
 
 def extra_watch_s(report: ServiceReport) -> int:
@@ -131,7 +133,7 @@ def extra_watch_s(report: ServiceReport) -> int:
     return report.rollout.extra_watch_s if report.rollout is not None else 0
 
 
-def _ready(
+def _judge_ready_service(
     report: ServiceReport,
     wanted: int,
     missing: int,
@@ -162,33 +164,33 @@ def find_given_up(report: ServiceReport, tasks: Sequence[TaskView]) -> list[Task
 
 def find_starting(tasks: Sequence[TaskView], template: Json) -> list[TaskView]:
     """Returns the tasks of this version that have a container, and do not run yet."""
-    starting = (task for task in tasks if _state(task) == "starting" and task.desired_state == "running")
+    starting = (task for task in tasks if _state_of(task) == "starting" and task.desired_state == "running")
     return [task for task in starting if _has_template(task, template)]
 
 
 def _has_template(task: TaskView, template: Json) -> bool:
     """A task with another placement stays if its node still fits."""
     ignored = {"Runtime": "", "Placement": None}
-    return same_template(task.spec | ignored, template | ignored)
+    return is_same_template(task.spec | ignored, template | ignored)
 
 
-def same_template(one: Json, other: Json) -> bool:
+def is_same_template(one: Json, other: Json) -> bool:
     """Whether the managers take two task templates from the API for the same."""
-    return one == other or _normal(json.dumps(one)) == _normal(json.dumps(other))
+    return one == other or _normalize_template(json.dumps(one)) == _normalize_template(json.dumps(other))
 
 
 @lru_cache(maxsize=64)
-def _normal(template: str) -> TaskSpec:
+def _normalize_template(template: str) -> TaskSpec:
     return normal_task(lenient.decode(template.encode(), TaskSpec))
 
 
-def _state(task: TaskView) -> str:
+def _state_of(task: TaskView) -> str:
     return task.status.state
 
 
 def _is_slow(task: TaskView) -> bool:
     """Whether its node has reported that its start takes long. It may have been stopped since."""
-    is_checked = task.status.listens is not msgspec.UNSET and _state(task) not in _ENDED
+    is_checked = task.status.listens is not msgspec.UNSET and _state_of(task) not in _ENDED
     return bool(task.status.port_check) or (is_checked and bool(task.status.err))
 
 
@@ -196,14 +198,14 @@ def _has_failed_check(task: TaskView) -> bool:
     return task.status.port_check == PortCheck.FAILED
 
 
-def _word(task: TaskView) -> str:
-    if _state(task) == "starting":
+def _describe_state(task: TaskView) -> str:
+    if _state_of(task) == "starting":
         return "starting"
-    return "stopping the old task" if _state(task) == "ready" == task.desired_state else "preparing"
+    return "stopping the old task" if _state_of(task) == "ready" == task.desired_state else "preparing"
 
 
-def reason(task: TaskView) -> str:
+def describe_task_reason(task: TaskView) -> str:
     """Why a task ended or waits, with the manager's hint."""
-    if _state(task) == "complete":
+    if _state_of(task) == "complete":
         return 'it exited with 0. If the service should run only once, set restart: "no"'
-    return ". ".join(filter(None, (task.status.err or f"it is {_state(task)}", task.hint or "")))
+    return ". ".join(filter(None, (task.status.err or f"it is {_state_of(task)}", task.hint or "")))

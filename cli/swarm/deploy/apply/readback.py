@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules import accesscontrol
-from api.rules.specdiff import differences
+from api.rules.specdiff import describe_differences
 from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.swarm import Deployed
@@ -15,7 +15,7 @@ from cli.swarm.deploy.swarm import Deployed
 _CRONJOB: Final = "swarm.cronjob.schedule"
 
 
-def deviations(stored: ServiceSpec, planned: ServiceSpec, before: ServiceSpec | None) -> list[str]:
+def describe_deviations(stored: ServiceSpec, planned: ServiceSpec, before: ServiceSpec | None) -> list[str]:
     """A line for each difference, apart from those that do not undo the deployment. `before`: the spec that the
     deployment has replaced."""
     # A label that another command has added, such as `shoal.promote`, is not the deployment's concern.
@@ -28,7 +28,7 @@ def deviations(stored: ServiceSpec, planned: ServiceSpec, before: ServiceSpec | 
     # Users, the autoscaler and schedules may change the count at any time.
     stored = replace(stored, labels=labels, task_template=template, mode=planned.mode)
     planned = replace(planned, task_template=replace(planned.task_template, pinned_image=None))
-    return list(differences(planned, stored))
+    return list(describe_differences(planned, stored))
 
 
 def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted: ServiceSpec | None) -> list[str]:
@@ -50,16 +50,16 @@ def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted
     if rolled_back_automatically and planned_from is not None and submitted is not None:
         known.append(accesscontrol.with_protection(planned_from.spec, submitted))
     # The other command has started from the spec that is closest to the stored one.
-    return min((_changes(spec, stored.spec) for spec in known), key=len, default=[])
+    return min((_describe_changes(spec, stored.spec) for spec in known), key=len, default=[])
 
 
-def _changes(known: ServiceSpec, stored: ServiceSpec) -> list[str]:
+def _describe_changes(known: ServiceSpec, stored: ServiceSpec) -> list[str]:
     """Without those that `with_changes_since` keeps."""
     template = replace(stored.task_template, pinned_image=known.task_template.pinned_image)
     if _has_schedule(stored):
         template = replace(template, force_update=known.task_template.force_update)
     mode = known.mode if stored.mode.replicated is not None else stored.mode
-    return list(differences(known, replace(stored, task_template=template, mode=mode)))
+    return list(describe_differences(known, replace(stored, task_template=template, mode=mode)))
 
 
 def _has_schedule(spec: ServiceSpec) -> bool:

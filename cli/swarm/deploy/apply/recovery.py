@@ -50,7 +50,7 @@ class Recovery:
         report += [line for lines in kept.values() for line in lines]
         if report:
             lines = [*report, f"the rest of {self._name} was restored, apart from jobs and data"]
-            return Result.FAILED, list(map(output.printable, lines))
+            return Result.FAILED, list(map(output.make_printable, lines))
         return Result.REVERTED, [f"{self._name} was restored, apart from jobs and data"]
 
     def restore_some(self, failed: Changes, before: StackHistory, returning: set[str]) -> list[str]:
@@ -69,7 +69,7 @@ class Recovery:
             return [f"failed to restore {listed}: {again.message}"]
         restored = sorted(returning - kept.keys())
         report = [line for lines in kept.values() for line in lines]
-        return [*(f"{name}: rolled back" for name in restored), *map(output.printable, report)]
+        return [*(f"{name}: rolled back" for name in restored), *map(output.make_printable, report)]
 
     def settle_removals(self, failed: Changes, before: StackHistory) -> list[str]:
         """After a failed rollout: decides on the services that it has removed or was to remove. Returns a report."""

@@ -23,11 +23,11 @@ from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, ServiceCreated, ServiceView, TaskView
 from base.clock import NS
 from cli import output
-from cli.output import printable
+from cli.output import make_printable
 from cli.progress import Progress as Display
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import once, retried
+from cli.swarm.common.retry import apply_once, call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.excuses import (
     Baseline,
@@ -39,12 +39,20 @@ from cli.swarm.deploy.apply.excuses import (
 )
 from cli.swarm.deploy.apply.explain import explain_task
 from cli.swarm.deploy.apply.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
-from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, find_starting, judge, reason, same_template
-from cli.swarm.deploy.apply.readback import changes_by_others, deviations, with_changes_since
+from cli.swarm.deploy.apply.progress import (
+    Phase,
+    Progress,
+    describe_task_reason,
+    extra_watch_s,
+    find_starting,
+    is_same_template,
+    judge,
+)
+from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviations, with_changes_since
 from cli.swarm.deploy.model import IMAGE_ID, StackService, mounts_of
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
-from cli.swarm.deploy.swarm import Json, deployed, services_of
+from cli.swarm.deploy.swarm import Json, services_of, to_deployed
 
 POLL_S: Final = 0.1
 POLL_MAX_S: Final = 1.0
@@ -151,7 +159,7 @@ class Rollout:
                 del self._waiting[0]
         except Unreachable as error:
             advice = "Updates that have started continue without it. Run the command again through another manager"
-            raise Unavailable("\n".join([error.message, advice, *self._skipped()])) from None
+            raise Unavailable("\n".join([error.message, advice, *self._describe_skipped()])) from None
 
     def _data_for(self, service: StackService) -> set[str]:
         """A removed service may still write to it. A service without such data waits for no removal."""
@@ -167,15 +175,15 @@ class Rollout:
         """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
         poll = Poll(timeout_s)
         while True:
-            self._step()
+            self._advance()
             active = [watch for watch in self._watches.values() if not watch.finished]
             poll.extend(max((watch.extra_watch_s for watch in active), default=0))
             self._show_live(active)
-            failed = self._in(Phase.FAILED)
+            failed = self._services_in_phase(Phase.FAILED)
             # The restoration would stop a task in the middle of its migration.
             is_migrating = atomic and not poll.expired and bool(self._find_writing_at_start())
-            if failed and not self._in(Phase.ROLLING_BACK) and not is_migrating:
-                raise self._failure(failed, "failed")
+            if failed and not self._services_in_phase(Phase.ROLLING_BACK) and not is_migrating:
+                raise self._failure_error(failed, "failed")
             if not active and not self._waiting and self._is_deployed():
                 return
             if poll.expired and self._roll_back_closed():
@@ -185,13 +193,13 @@ class Rollout:
                     for service in self._waiting:  # a writer that has not ended is the better explanation
                         wait_for_removed_writers(self._client, self._data_for(service), 0)
                 late = [name for name, watch in self._watches.items() if not watch.finished]
-                raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
+                raise self._failure_error([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
             poll.pause(min(max(POLL_S, poll.elapsed_s / 50), POLL_MAX_S))
 
     def _show_live(self, active: list[_Watch]) -> None:
         """Explains the wait after all tasks run."""
         line = ""
-        is_live = not self._waiting and len(self._in(Phase.READY, Phase.DONE)) == len(self._watches)
+        is_live = not self._waiting and len(self._services_in_phase(Phase.READY, Phase.DONE)) == len(self._watches)
         watched = [watch.monitor_s + watch.extra_watch_s for watch in active if watch.progress.fresh]
         if is_live and watched:
             self._watch_s = max(self._watch_s, *watched)
@@ -203,7 +211,7 @@ class Rollout:
         update would wait for ever. A task that may be working on its data is left running. Returns whether a rollback
         has begun."""
         has_begun = False
-        for name in self._in(Phase.WORKING):
+        for name in self._services_in_phase(Phase.WORKING):
             watch = self._watches[name]
             config = watch.planned.update_config
             if config is None or config.failure_action != "rollback" or watch.is_writing_at_start:
@@ -211,16 +219,16 @@ class Rollout:
             is_closed = any(task.status.port_check or task.status.listens is False for task in watch.starting)
             if is_closed and watch.sent and watch.is_awaited and name in self._changes.current:
                 self._confirm()
-                retried(partial(self._roll_back, watch))
+                call_with_retries(partial(self._roll_back, watch))
                 has_begun = True
         return has_begun
 
     def _find_writing_at_start(self) -> list[str]:
-        return [name for name in self._in(Phase.WORKING) if self._watches[name].is_writing_at_start]
+        return [name for name in self._services_in_phase(Phase.WORKING) if self._watches[name].is_writing_at_start]
 
     def _roll_back(self, watch: _Watch) -> None:
-        view = self._view(watch.id)
-        if not _is_rolled_back(view) and same_template(view.spec["TaskTemplate"], watch.template):
+        view = self._fetch_service(watch.id)
+        if not _is_rolled_back(view) and is_same_template(view.spec["TaskTemplate"], watch.template):
             with contextlib.suppress(OutOfSequence):  # the next time limit tries again
                 path = f"/services/{watch.id}/update"
                 self._client.request("POST", path, view.spec, version=view.version.index, rollback="previous")
@@ -229,33 +237,33 @@ class Rollout:
         """Reads everything back: a service that was ready early may have failed, or been changed, since. Raises
         InvalidArgument if a stored spec is not the planned one."""
         for name, watch in self._watches.items():
-            retried(partial(self._observe, name, watch))
+            call_with_retries(partial(self._observe, name, watch))
         if not all(watch.finished and watch.progress.phase is Phase.DONE for watch in self._watches.values()):
             return False
         for watch in self._watches.values():
-            view = retried(partial(self._view, watch.id))
+            view = call_with_retries(partial(self._fetch_service, watch.id))
             # The restart of a service that was already broken may fail, and the managers then undo it.
             is_failed_restart = not watch.is_awaited and watch.sent and _is_rolled_back(view)
-            if not is_failed_restart and self._deviations(view, watch.planned):
-                raise self._overwritten(view, watch.planned)
+            if not is_failed_restart and self._find_deviations(view, watch.planned):
+                raise self._overwritten_error(view, watch.planned)
         return True
 
-    def _in(self, *phases: Phase) -> list[str]:
+    def _services_in_phase(self, *phases: Phase) -> list[str]:
         return [name for name, watch in self._watches.items() if watch.progress.phase in phases]
 
-    def _step(self) -> None:
+    def _advance(self) -> None:
         for name, watch in self._watches.items():
             if not watch.finished:
-                retried(partial(self._observe, name, watch))
+                call_with_retries(partial(self._observe, name, watch))
         for service in list(self._waiting):
-            if self._in(Phase.FAILED, Phase.ROLLING_BACK):
+            if self._services_in_phase(Phase.FAILED, Phase.ROLLING_BACK):
                 return
             unchanged = [name for name, watch in self._watches.items() if not watch.is_awaited]
-            ready = {*self._in(Phase.READY, Phase.DONE), *unchanged}
+            ready = {*self._services_in_phase(Phase.READY, Phase.DONE), *unchanged}
             if set(service.after) <= ready and not self._awaits_writer(service):
                 self._watches[service.spec.name] = watch = self._submit(service)
                 self._waiting.remove(service)
-                retried(partial(self._observe, service.spec.name, watch))
+                call_with_retries(partial(self._observe, service.spec.name, watch))
 
     def _awaits_writer(self, service: StackService) -> bool:
         writer = self._earlier_writer(service)
@@ -272,14 +280,16 @@ class Rollout:
         sent = is_awaited = True
         baseline = Baseline()
         if current is None:
-            identifier = once(partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name))
-            planned = retried(partial(self._as_stored, identifier, spec, built=service.build))
+            identifier = apply_once(
+                partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name)
+            )
+            planned = call_with_retries(partial(self._as_stored, identifier, spec, built=service.build))
             self._changes.submitted[spec.name] = planned
         else:
             identifier, planned = current.id, current.spec
-            report, tasks = retried(partial(self._read, identifier))
+            report, tasks = call_with_retries(partial(self._read, identifier))
             old = frozenset(task.id for task in tasks)
-            before = retried(partial(self._view, identifier))
+            before = call_with_retries(partial(self._fetch_service, identifier))
             baseline = take_baseline(report, replaces_tasks=spec.name in self._changes.replaced)
             if baseline.keeps_tasks:
                 stuck = needs_restart(report, tasks, changes_others=bool(self._changes.changed))
@@ -295,20 +305,22 @@ class Rollout:
                 spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
             sent = spec.name in self._changes.changed or stuck or (bool(headers) and not spec.mode.is_job)
             if sent:
-                planned = retried(partial(self._as_stored, identifier, spec, built=service.build))
+                planned = call_with_retries(partial(self._as_stored, identifier, spec, built=service.build))
                 self._update(_Update(spec, planned, before, headers, service.build))
-        view = retried(partial(self._view, identifier))
+        view = call_with_retries(partial(self._fetch_service, identifier))
         if service.build and sent:
             _check_build(view)
         # A rollback that changes only labels or the count must not promote a canary that was waiting before it.
-        has_new_template = current is None or not same_template(view.spec["TaskTemplate"], before.spec["TaskTemplate"])
+        has_new_template = current is None or not is_same_template(
+            view.spec["TaskTemplate"], before.spec["TaskTemplate"]
+        )
         if self._changes.stack.is_rollback and CANARY in spec.labels and has_new_template:
             with contextlib.suppress(Conflict):  # no canary waits
-                retried(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
+                call_with_retries(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
-        if self._deviations(view, planned) and not _is_rolled_back(view):
-            raise self._overwritten(view, planned)
-        watch = _Watch(identifier, view.spec["TaskTemplate"], _iteration(view), old, sent, monitor / NS, planned)
+        if self._find_deviations(view, planned) and not _is_rolled_back(view):
+            raise self._overwritten_error(view, planned)
+        watch = _Watch(identifier, view.spec["TaskTemplate"], _job_iteration_of(view), old, sent, monitor / NS, planned)
         watch.completes_update = current is not None and current.update_state == "updating"
         return replace(watch, baseline=baseline, is_awaited=is_awaited, submitted_at=time.monotonic())
 
@@ -321,19 +333,19 @@ class Rollout:
             return result.after
         raise InvalidArgument(f"cannot update service {spec.name}: {result.error}")
 
-    def _deviations(self, view: ServiceView, planned: ServiceSpec) -> list[str]:
+    def _find_deviations(self, view: ServiceView, planned: ServiceSpec) -> list[str]:
         current = self._changes.current.get(planned.name)
-        return deviations(deployed(view).spec, planned, current.spec if current is not None else None)
+        return describe_deviations(to_deployed(view).spec, planned, current.spec if current is not None else None)
 
-    def _overwritten(self, view: ServiceView, planned: ServiceSpec) -> InvalidArgument:
+    def _overwritten_error(self, view: ServiceView, planned: ServiceSpec) -> InvalidArgument:
         lines = [
             f"the deployment of {self._changes.stack.name} failed",
             f"{planned.name}: failed, another command has changed it. Deploy again",
-            *self._deviations(view, planned),
+            *self._find_deviations(view, planned),
         ]
-        return InvalidArgument("\n".join(map(printable, [*lines, *self._skipped()])))
+        return InvalidArgument("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
 
-    def _view(self, identifier: str) -> ServiceView:
+    def _fetch_service(self, identifier: str) -> ServiceView:
         return self._client.get(f"/services/{identifier}", ServiceView)
 
     def _create(self, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> str:
@@ -349,7 +361,7 @@ class Rollout:
         a service, and so change its version."""
         for tries in itertools.count(1):
             try:
-                retried(partial(self._send, update))
+                call_with_retries(partial(self._send, update))
                 return
             except (NotFound, Unavailable, _ChangedSincePlan):
                 raise
@@ -359,10 +371,10 @@ class Rollout:
 
     def _send(self, update: _Update) -> None:
         """Everything is decided from one read, whose version the request names."""
-        view = self._view(update.before.id)
+        view = self._fetch_service(update.before.id)
         if update.may_be_stored and self._is_stored(update, view):
             return
-        name, stored = update.spec.name, deployed(view)
+        name, stored = update.spec.name, to_deployed(view)
         planned_from = self._changes.current[name]
         # The update replaces the whole spec, so it would undo changes that the plan has not shown.
         if changes := changes_by_others(stored, planned_from, self._changes.submitted.get(name)):
@@ -392,21 +404,21 @@ class Rollout:
             *changes,
             advice,
         ]
-        return _ChangedSincePlan("\n".join(map(printable, [*lines, *self._skipped()])))
+        return _ChangedSincePlan("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
 
     def _is_stored(self, update: _Update, view: ServiceView) -> bool:
         """A second update would run a job again, and replace the spec that a rollback returns to."""
         before, planned = update.before, update.planned
         if _is_rolled_back(view) and not _is_rolled_back(before):
             return True
-        if self._deviations(view, planned):
+        if self._find_deviations(view, planned):
             return False
         if planned.mode.is_job and SCHEDULE not in planned.labels:
-            return _iteration(view) != _iteration(before)
+            return _job_iteration_of(view) != _job_iteration_of(before)
         # The count may be all that the update changes. A login, which no spec shows, is sent again.
-        was, now = self._changes.current[planned.name].spec.mode, deployed(view).spec.mode
+        was, now = self._changes.current[planned.name].spec.mode, to_deployed(view).spec.mode
         is_counted = now != was or now == planned.mode
-        return is_counted and deployed(view).spec != deployed(before).spec
+        return is_counted and to_deployed(view).spec != to_deployed(before).spec
 
     def _read(self, identifier: str) -> tuple[ServiceReport, list[TaskView]]:
         (report,) = self._client.get("/swarm/status", list[ServiceReport], service=identifier)
@@ -484,11 +496,14 @@ class Rollout:
             self._changes.steady.discard(name)
 
     def _is_superseded(self, watch: _Watch) -> bool:
-        view = self._view(watch.id)
-        changed = not same_template(view.spec["TaskTemplate"], watch.template) or _iteration(view) != watch.iteration
+        view = self._fetch_service(watch.id)
+        changed = (
+            not is_same_template(view.spec["TaskTemplate"], watch.template)
+            or _job_iteration_of(view) != watch.iteration
+        )
         return changed and not _is_rolled_back(view)
 
-    def _failure(self, names: list[str], what: str) -> InvalidArgument:
+    def _failure_error(self, names: list[str], what: str) -> InvalidArgument:
         lines = [f"the deployment of {self._changes.stack.name} {what}"]
         for name in names:
             progress = self._watches[name].progress
@@ -498,7 +513,7 @@ class Rollout:
             lines += [f"  {line}" for line in self._protection_after_failure(name)]
             if progress.task is not None:
                 lines += [f"  {line}" for line in explain_task(self._client, progress.task)]
-                if INSUFFICIENT_RESOURCES in reason(progress.task) and self._runs_beside_old_task(name):
+                if INSUFFICIENT_RESOURCES in describe_task_reason(progress.task) and self._runs_beside_old_task(name):
                     lines.append(f"  {BESIDE_OLD_TASK}")
         self._changes.left_starting.update(self._find_writing_at_start())
         for name in sorted(self._changes.left_starting & self._changes.current.keys()):
@@ -506,7 +521,7 @@ class Rollout:
                 f"{name}: is left running, because it may be changing its data. To stop it and return to the last "
                 f"version, run {output.program} rollback {self._changes.stack.name}"
             )
-        return InvalidArgument("\n".join(map(printable, [*lines, *self._skipped()])))
+        return InvalidArgument("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
 
     def _runs_beside_old_task(self, name: str) -> bool:
         config = self._watches[name].planned.update_config
@@ -515,25 +530,27 @@ class Rollout:
     def _protection_after_failure(self, name: str) -> list[str]:
         """Managers of earlier releases roll passwords and protections back too."""
         watch, before = self._watches[name], self._changes.current.get(name)
-        if before is None or next(accesscontrol.losses(watch.planned.labels, before.spec.labels), None) is None:
+        if before is None or next(accesscontrol.find_losses(watch.planned.labels, before.spec.labels), None) is None:
             return []
         try:
-            stored = deployed(self._view(watch.id)).spec
+            stored = to_deployed(self._fetch_service(watch.id)).spec
         except ShoalError:
             return []
-        if next(accesscontrol.losses(watch.planned.labels, stored.labels), None) is None:
+        if next(accesscontrol.find_losses(watch.planned.labels, stored.labels), None) is None:
             return ["its routes keep the new passwords and protection"]
-        return accesscontrol.notes(watch.planned, stored)
+        return accesscontrol.describe_rollback_losses(watch.planned, stored)
 
-    def _skipped(self) -> list[str]:
+    def _describe_skipped(self) -> list[str]:
         names = [service.spec.name for service in self._waiting if service.spec.name in self._changes.changed]
         return [f"not deployed: {', '.join(names)}"] if names else []
 
 
 def _is_stuck(view: ServiceView, report: ServiceReport, tasks: list[TaskView]) -> bool:
     """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
-    paused = deployed(view).update_state in ("paused", "rollback_paused")
-    phase = judge(report, _of_iteration(tasks, _iteration(view)), view.spec["TaskTemplate"], (), sent=False).phase
+    paused = to_deployed(view).update_state in ("paused", "rollback_paused")
+    phase = judge(
+        report, _of_iteration(tasks, _job_iteration_of(view)), view.spec["TaskTemplate"], (), sent=False
+    ).phase
     return phase is Phase.FAILED or (paused and phase is not Phase.DONE)
 
 
@@ -546,10 +563,10 @@ def _is_new_server(watch: _Watch) -> bool:
 
 
 def _is_rolled_back(view: ServiceView) -> bool:
-    return deployed(view).update_state.startswith("rollback")
+    return to_deployed(view).update_state.startswith("rollback")
 
 
-def _iteration(view: ServiceView) -> Iteration | None:
+def _job_iteration_of(view: ServiceView) -> Iteration | None:
     return view.job_status.job_iteration if view.job_status else None
 
 

@@ -23,7 +23,7 @@ from api.types.swarm_views import ServiceView
 from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply import verdict
 from cli.swarm.deploy.apply.addresses import describe_status
@@ -86,7 +86,7 @@ class SiteCheck:
         if not self.has_verdict or not self.working:
             return
         poll = Poll(timeout_s)
-        services = retried(partial(services_of, self._client, self._changes.stack.name))
+        services = call_with_retries(partial(services_of, self._client, self._changes.stack.name))
         passes: Counter[str] = Counter()
         pending = self._find_pending(self._try_services(services.values()), self.working)
         while pending:
@@ -153,11 +153,11 @@ class SiteCheck:
             owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names
         )
         states = {address.name: address.state for address in broken}
-        return SiteBroken("\n".join(map(output.printable, lines)), returning - changes.left_starting, states)
+        return SiteBroken("\n".join(map(output.make_printable, lines)), returning - changes.left_starting, states)
 
     def _read_log(self, name: str) -> list[str]:
-        service = retried(partial(services_of, self._client, self._changes.stack.name)).get(name)
-        tasks = retried(partial(tasks_of, self._client, service.id)) if service is not None else []
+        service = call_with_retries(partial(services_of, self._client, self._changes.stack.name)).get(name)
+        tasks = call_with_retries(partial(tasks_of, self._client, service.id)) if service is not None else []
         running = [task for task in tasks if task.status.state == "running"]
         return read_log(self._client, running[-1]) if running else []
 
@@ -165,7 +165,7 @@ class SiteCheck:
         addresses = {}
         for service in services:
             with contextlib.suppress(NotFound, NotSupported):  # another command has removed it, or an old manager
-                for address in retried(partial(self._try_service, service)):
+                for address in call_with_retries(partial(self._try_service, service)):
                     addresses[address.name] = address
         return addresses
 
@@ -220,4 +220,4 @@ def is_listening(client: Client, name: str) -> bool:
 
 
 def _read_report(client: Client, name: str) -> ServiceReport:
-    return retried(lambda: client.get("/swarm/status", list[ServiceReport], service=name))[0]
+    return call_with_retries(lambda: client.get("/swarm/status", list[ServiceReport], service=name))[0]

@@ -76,7 +76,7 @@ _SWARM_SUBNETS: Final = IPv4Network("10.0.0.0/16")
 _PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
 
 
-def notes(
+def find_warnings(
     stack: Stack, current: Mapping[str, Deployed], nodes: int, image_checks: Mapping[str, HealthCheck]
 ) -> Iterator[str]:
     """`nodes`: how many the swarm has. `image_checks`: from `images.health_checks`."""
@@ -90,7 +90,7 @@ def notes(
         known = {*_of_spec(before.spec, nodes, image_checks), *_of_names(before.spec, specs)} if before else set()
         found = [text for text in (*_of_spec(spec, nodes, image_checks), *_of_names(spec, specs)) if text not in known]
         targets = {attachment.target for attachment in spec.task_template.networks}
-        if copied := sorted(set(service.copied_files) - (_files(before.spec) if before is not None else set())):
+        if copied := sorted(set(service.copied_files) - (_file_paths_of(before.spec) if before is not None else set())):
             # The paths are part of the subject, so that the stack's services still share one line.
             more = f" and {len(copied) - PATHS_MAX} more" if len(copied) > PATHS_MAX else ""
             yield f"{spec.name} ({', '.join(copied[:PATHS_MAX])}{more}): {COPIED}"
@@ -101,7 +101,7 @@ def notes(
             found.append(NOT_INTERNAL)
         is_new = has_new_reader or before is None or not _is_proxied(before.spec)
         # The proxy may also belong to another stack.
-        if nodes > 1 and is_new and _is_proxied(spec) and not _share_a_node(spec, readers):
+        if nodes > 1 and is_new and _is_proxied(spec) and not _shares_node_with(spec, readers):
             found.append(UNSEEN)
         yield from (f"{spec.name}: {text}" for text in found)
 
@@ -135,7 +135,7 @@ def _of_ports(spec: ServiceSpec) -> list[str]:
 
 
 def _is_on_loopback(spec: ServiceSpec, port: PortConfig) -> bool:
-    return publishing.is_loopback(publishing.wanted(spec.labels).get(port.published_port, "0.0.0.0"))
+    return publishing.is_loopback(publishing.values_by_port(spec.labels).get(port.published_port, "0.0.0.0"))
 
 
 def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
@@ -160,7 +160,7 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
     if _listens_on_own_name(spec):
         yield LISTEN
     yield from _unreadable_files(spec)
-    addresses = publishing.wanted(spec.labels)
+    addresses = publishing.values_by_port(spec.labels)
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     if any(port.protocol == "udp" and not port.on_host and port.published_port not in addresses for port in ports):
         yield UDP_OVER_IPV4
@@ -187,9 +187,9 @@ def _of_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str
     # Most services have neither, and a large file would spend seconds on all pairs.
     if not test and not trusted:
         return
-    own_names = _aliases(spec)
+    own_names = _aliases_of(spec)
     for other in specs:
-        names = _aliases(other) - own_names
+        names = _aliases_of(other) - own_names
         for name in sorted(names):
             if name in test and _connects_to(name, test):
                 yield (
@@ -214,25 +214,25 @@ def _connects_to(name: str, command: str) -> bool:
     return re.search(f"{after_prefix}|{before_port}", command) is not None
 
 
-def _aliases(spec: ServiceSpec) -> set[str]:
+def _aliases_of(spec: ServiceSpec) -> set[str]:
     return {alias for attachment in spec.task_template.networks for alias in attachment.aliases}
 
 
-def _files(spec: ServiceSpec) -> set[str]:
+def _file_paths_of(spec: ServiceSpec) -> set[str]:
     """The paths of its secrets and configs in the container."""
     container = spec.task_template.container_spec
     files = [*(secret.file for secret in container.secrets), *(config.file for config in container.configs)]
     return {file.name for file in files if file is not None}
 
 
-def _settings(spec: ServiceSpec) -> list[str]:
+def _setting_texts_of(spec: ServiceSpec) -> list[str]:
     container = spec.task_template.container_spec
     return [*container.env, " ".join([*container.command, *container.args])]
 
 
 def _names_docker_range(spec: ServiceSpec) -> bool:
     labels = spec.task_template.container_spec.labels
-    for text in (*_settings(spec), *(f"{name}={value}" for name, value in labels.items())):
+    for text in (*_setting_texts_of(spec), *(f"{name}={value}" for name, value in labels.items())):
         networks = _networks_in(text)
         # Elsewhere a single address is that of a server, for example in a private cloud network.
         lists_peers = _PEERS.search(text.partition("=")[0]) is not None
@@ -259,11 +259,11 @@ def _listens_on_own_name(spec: ServiceSpec) -> bool:
     if spec.endpoint_spec is not None and spec.endpoint_spec.mode == "dnsrr":
         return False
     # A container's host name is its own address, as under Compose.
-    names = _aliases(spec) - {spec.task_template.container_spec.hostname}
+    names = _aliases_of(spec) - {spec.task_template.container_spec.hostname}
     return any(
         re.search(rf"(?i)(listen|bind)[\w.-]*[= ](?!-)(\S*(//|,))?{re.escape(name)}(?![\w.-])", text)
         for name in names
-        for text in _settings(spec)
+        for text in _setting_texts_of(spec)
         if "advertise" not in text.partition("=")[0].lower()
     )
 
@@ -314,6 +314,6 @@ def _is_proxied(spec: ServiceSpec) -> bool:
     return has_label or any(variable.startswith("VIRTUAL_HOST=") for variable in container.env)
 
 
-def _share_a_node(spec: ServiceSpec, readers: Collection[ServiceSpec]) -> bool:
+def _shares_node_with(spec: ServiceSpec, readers: Collection[ServiceSpec]) -> bool:
     one_node = {text for text in constraints_of(spec) if re.match(r"node\.(id|hostname)\s*==", text)}
     return any(one_node & set(constraints_of(reader)) for reader in readers)

@@ -11,9 +11,9 @@ from api.client.client import Client
 from api.errors import NotFound, NotSupported
 from api.types.access import ROLE_LABEL, STACK, GrantCheck, PlannedBuild
 from api.types.system import SystemInfo
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import stack_path
-from cli.swarm.deploy.model import Stack, tagged
+from cli.swarm.deploy.model import Stack, with_default_tag
 
 DOCKERFILE_BYTES_MAX: Final = 100_000
 """A larger one is left to the build's own checks, so that the request stays small."""
@@ -37,14 +37,14 @@ def require(
     ]
     body = GrantCheck(services=[service.spec for service in stack.services], networks=stack.networks, builds=builds)
     with contextlib.suppress(NotFound, NotSupported):  # a manager of release 0.5.0 refuses one step at a time
-        retried(lambda: client.request("POST", f"{stack_path(stack.name)}/grant-check", body))
+        call_with_retries(lambda: client.request("POST", f"{stack_path(stack.name)}/grant-check", body))
 
 
 def planned_build(image: str, build: Mapping[str, Any], overrides: Mapping[str, str]) -> PlannedBuild:
     """`build`: that key of a service, as Compose prints it."""
     arguments = {name: str(value) for name, value in (build.get("args") or {}).items() if value is not None}
     return PlannedBuild(
-        tags=[tagged(image), *(build.get("tags") or ())],
+        tags=[with_default_tag(image), *(build.get("tags") or ())],
         dockerfile=build.get("dockerfile_inline") or _read_dockerfile(build),
         target=build.get("target", ""),
         arguments=arguments | dict(overrides),

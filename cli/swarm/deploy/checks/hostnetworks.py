@@ -68,14 +68,14 @@ def check_subnets(stack: Stack, networks: Collection[Network]) -> tuple[list[str
             continue
         for subnet in (pool.subnet for pool in network.ipam.config or []):
             text = f"network {network.name}: its subnet {subnet}"
-            if any(_hides(subnet, gateway) for gateway in own):
+            if any(_hides_gateway(subnet, gateway) for gateway in own):
                 refusals.append(f"{text} overlaps this node's {GATEWAY_NETWORK}. Choose another one, or leave it out")
-            elif _hides(subnet, _USUAL_GATEWAY):
+            elif _hides_gateway(subnet, _USUAL_GATEWAY):
                 warnings.append(f"{text} is the usual one of {GATEWAY_NETWORK}. Nodes that have it reject the tasks")
     return refusals, warnings
 
 
-def _hides(subnet: str, gateway: str) -> bool:
+def _hides_gateway(subnet: str, gateway: str) -> bool:
     """A larger subnet does no harm, because the bridge's route is more specific."""
     try:
         wanted, bridge = ip_network(subnet, strict=False), ip_interface(gateway)

@@ -37,9 +37,9 @@ def find_emptied(
             before = current.get(service_name(stack, key))
             if before is None:
                 continue
-            deployed = _values(config["services"][key])
+            deployed = _configured_values(config["services"][key])
             running = _running_values(before.spec)
-            for what, value in _values(service).items():
+            for what, value in _configured_values(service).items():
                 present = running.get(what)
                 if not value or not present or present == deployed.get(what):
                     continue
@@ -63,7 +63,7 @@ def find_dropped(stack: str, config: Json, current: Mapping[str, Deployed]) -> l
     return dropped
 
 
-def _values(service: Json) -> dict[str, str | None]:
+def _configured_values(service: Json) -> dict[str, str | None]:
     """By what each is called. The words of a command are on separate lines."""
     labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})
     values = {name: None if value is None else str(value) for name, value in (service.get("environment") or {}).items()}
@@ -75,7 +75,7 @@ def _running_values(spec: ServiceSpec) -> dict[str, str | None]:
     container = spec.task_template.container_spec
     variables = dict(entry.replace('{{"{{"}}', "{{").partition("=")[::2] for entry in container.env)
     labels = container.labels | spec.labels
-    return _values(
+    return _configured_values(
         {"environment": variables, "labels": labels, "command": container.args, "entrypoint": container.command}
     )
 

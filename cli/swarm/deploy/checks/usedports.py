@@ -10,7 +10,7 @@ from api.errors import NotFound, NotSupported
 from api.rules import publishing
 from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks.differences import uses_host_network
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.refusals import refusal
@@ -22,7 +22,7 @@ ALLOW = "--allow-used-ports"
 
 def check(client: Client, stack: Stack, *, is_allowed: bool) -> list[str]:
     """Raises InvalidArgument for such a port, unless it `is_allowed`. Returns the warnings in that case."""
-    used = refusals(client, stack, services_of(client, stack.name))
+    used = find_refusals(client, stack, services_of(client, stack.name))
     if used and not is_allowed:
         advice = (
             "A published port opens on every node. Publish another port, or one with mode: host. To take the "
@@ -32,32 +32,34 @@ def check(client: Client, stack: Stack, *, is_allowed: bool) -> list[str]:
     return [f"{text}. That is reported as a fault until the label {publishing.TAKE_PORTS} lists it" for text in used]
 
 
-def refusals(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
+def find_refusals(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
     """Only for new ports, so that what already runs keeps deploying."""
-    present = {entry for service in current.values() for entry in _entries(service.spec)}
-    new = {service.spec.name: set(_entries(service.spec)) - present for service in stack.services}
+    present = {entry for service in current.values() for entry in _iter_mesh_ports(service.spec)}
+    new = {service.spec.name: set(_iter_mesh_ports(service.spec)) - present for service in stack.services}
     for name, before in current.items():
         if uses_host_network(before.spec) and name in new:  # the program is its own task, which the update replaces
             new[name] = set()
     if not any(new.values()):
         return []
     try:
-        nodes = retried(lambda: client.get("/swarm/listeners", list[NodeListeners]))
+        nodes = call_with_retries(lambda: client.get("/swarm/listeners", list[NodeListeners]))
     except (NotFound, NotSupported):  # a manager of release 0.4.0
         return []
-    return [text for service in stack.services for text in collisions(service.spec, new[service.spec.name], nodes)]
+    return [
+        text for service in stack.services for text in describe_collisions(service.spec, new[service.spec.name], nodes)
+    ]
 
 
-def _entries(spec: ServiceSpec) -> Iterator[tuple[str, int, str]]:
+def _iter_mesh_ports(spec: ServiceSpec) -> Iterator[tuple[str, int, str]]:
     """The protocol, number and addresses of each port of the mesh. A task with a port of its host fails by itself."""
     ports: Sequence[PortConfig] = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
-    addresses = publishing.wanted(spec.labels)
+    addresses = publishing.values_by_port(spec.labels)
     for port in ports:
         if port.published_port and not port.on_host:
             yield port.protocol or "tcp", port.published_port, addresses.get(port.published_port, "")
 
 
-def collisions(
+def describe_collisions(
     spec: ServiceSpec, entries: Iterable[tuple[str, int, str]], nodes: Sequence[NodeListeners]
 ) -> Iterator[str]:
     taken = publishing.taken_ports(spec.labels)
@@ -66,7 +68,7 @@ def collisions(
             node.node
             for node in nodes
             if any(
-                (listener.protocol, listener.port) == (protocol, number) and _overlaps(listener, addresses)
+                (listener.protocol, listener.port) == (protocol, number) and _overlaps_addresses(listener, addresses)
                 for listener in node.listeners
             )
         ]
@@ -75,11 +77,13 @@ def collisions(
             yield f"{spec.name}: a program listens on port {number}/{protocol} on {', '.join(users[:NODES_MAX])}{more}"
 
 
-def _overlaps(listener: Listener, addresses: str) -> bool:
+def _overlaps_addresses(listener: Listener, addresses: str) -> bool:
     """`addresses`: as in the label; empty for all. Only a node knows the addresses of an interface."""
     address = ip_address(listener.address)
     if address.is_unspecified:
         return True
     if not addresses or publishing.is_everywhere(addresses):
         return address.version == 4 or listener.protocol == "tcp"  # the mesh has no UDP over IPv6
-    return any(publishing.is_address(word) and ip_address(word) == address for word in publishing.words(addresses))
+    return any(
+        publishing.is_address(word) and ip_address(word) == address for word in publishing.split_words(addresses)
+    )

@@ -15,14 +15,14 @@ from api.errors import InvalidArgument, NotFound, OutOfSequence, ShoalError
 from api.rules import publishing, runoptions, templates
 from api.rules.origin import inherit_origin
 from api.rules.references import files_of
-from api.rules.specdiff import differences
+from api.rules.specdiff import describe_differences
 from api.rules.specform import normal_task
 from api.types.labels import PORT_CHECK, SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
-from cli.swarm.common.retry import once, retried
+from cli.swarm.common.retry import apply_once, call_with_retries
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.plan import plantext
@@ -89,9 +89,9 @@ class Changes:
                 )
         for name in self.stack.external_networks:
             if name not in found:
-                raise self._missing("network", name, " -d overlay --attachable")
+                raise self._missing_external_error("network", name, " -d overlay --attachable")
         for network in self.stack.networks:
-            if network.name in found and _differs(network, found[network.name]):
+            if network.name in found and _is_network_different(network, found[network.name]):
                 self.notes.append(f"network {network.name}: keeps its settings, which cannot change; rename it")
         # As under Compose, `docker run --network` works. Compose's output does not tell false from the default.
         missing = (network for network in self.stack.networks if network.name not in found)
@@ -103,7 +103,7 @@ class Changes:
             name = file.spec.name
             known = self._file_id(file)
             if not known and file.external:
-                raise self._missing(file.kind, name)
+                raise self._missing_external_error(file.kind, name)
             self._ids[file.kind, name] = known or f"new-{file.kind}-{name}"
             missing += [] if known else [file]
         return missing
@@ -112,7 +112,7 @@ class Changes:
         listed = self._client.get(f"/{file.kind}s", list[SpecView], filters={"name": [file.spec.name]})
         return next((stored.id for stored in listed if stored.spec["Name"] == file.spec.name), None)
 
-    def _missing(self, kind: str, name: str, options: str = "") -> InvalidArgument:
+    def _missing_external_error(self, kind: str, name: str, options: str = "") -> InvalidArgument:
         if self.stack.is_rollback:
             return InvalidArgument(
                 f"cannot roll back: the {kind} {name} has been removed. Deploy from the Compose file"
@@ -150,7 +150,7 @@ class Changes:
 
     def check(self, *, show_values: bool) -> list[str]:
         """Returns what the manager would refuse."""
-        planned = list(self._planned())
+        planned = list(self._iter_planned_changes())
         results = self._client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=planned))
         if self._restart_dependents(results):
             return self.check(show_values=show_values)
@@ -166,7 +166,7 @@ class Changes:
             before, after = result.before, result.after
             if before and after and after.mode.is_job and SCHEDULE not in after.labels:
                 before = inherit_origin(before, after)  # any update would run the job again
-            changed = list(differences(before, after, show_values=show_values)) if before and after else []
+            changed = list(describe_differences(before, after, show_values=show_values)) if before and after else []
             if change.verb == "update" and not changed:
                 continue
             if change.kind == "services" and change.verb != "remove":
@@ -178,40 +178,44 @@ class Changes:
                 refusals += self._misspelled_labels(result)
             lines.append(
                 f"{change.verb} {what}"
-                + (f": {_effect(result, is_rollback=self.stack.is_rollback)}" if change.verb == "update" else "")
+                + (
+                    f": {_describe_effect(result, is_rollback=self.stack.is_rollback)}"
+                    if change.verb == "update"
+                    else ""
+                )
             )
             lines += changed
             if change.kind == "services" and change.verb != "remove":
-                lines += self._details(result)
+                lines += self._format_details(result)
         if not self.stack.is_rollback:
             self.notes += unchanged_jobs(self.stack, self.changed)
             self.notes += notes_on_placement(self.stack, self.current)
         return refusals
 
-    def _details(self, result: PlannedResult) -> list[str]:
+    def _format_details(self, result: PlannedResult) -> list[str]:
         """The lines about a created or updated service, apart from its differences."""
-        service = self._service(result.name)
+        service = self._get_service(result.name)
         if result.before is None:
-            return list(plantext.describe_new_service(service, self._nodes()))
+            return list(plantext.describe_new_service(service, self._get_nodes()))
         if not result.effect:
             return []
-        nodes = self._nodes() if service.spec.mode.on_each_node else []
+        nodes = self._get_nodes() if service.spec.mode.on_each_node else []
         outage = plantext.describe_outage(result.before, service, nodes, advises=not self.stack.is_rollback)
         return [outage] if outage else []
 
-    def _service(self, name: str) -> StackService:
+    def _get_service(self, name: str) -> StackService:
         return next(service for service in self.stack.services if service.spec.name == name)
 
-    def _nodes(self) -> list[NodeView]:
+    def _get_nodes(self) -> list[NodeView]:
         if not self.stack.nodes:  # a rollback has not needed them so far
-            self.stack.nodes = retried(lambda: self._client.get("/nodes", list[NodeView]))
+            self.stack.nodes = call_with_retries(lambda: self._client.get("/nodes", list[NodeView]))
         return self.stack.nodes
 
     def _without_node(self, result: PlannedResult) -> list[str]:
         """The rollout would fail, after it has changed other services. A service that needs no task now can wait."""
         if not result.no_node:
             return []
-        spec = self.spec(self._service(result.name))
+        spec = self.spec(self._get_service(result.name))
         is_idle = spec.mode.global_ is not None or SCHEDULE in spec.labels or not replicas_of(spec, None)
         if is_idle or not self.stack.is_awaited:
             self.notes.append(f"{result.name}: {result.no_node}")
@@ -239,7 +243,7 @@ class Changes:
         replaced = {
             result.name
             for result in results
-            if result.before and result.after and _replaces(result.before, result.after)
+            if result.before and result.after and _replaces_tasks(result.before, result.after)
         }
         others = (service for service in self.stack.services if service.spec.name not in replaced and not service.force)
         dependents = [other for other in others if replaced & set(other.restarts_with) and not other.spec.mode.is_job]
@@ -247,7 +251,7 @@ class Changes:
             dependent.force = True
         return bool(dependents)
 
-    def _planned(self) -> Iterator[PlannedChange]:
+    def _iter_planned_changes(self) -> Iterator[PlannedChange]:
         yield from (PlannedChange(verb="remove", kind="services", ref=self.current[name].id) for name in self._removed)
         for name in self.priorities:
             body = msgspec.to_builtins(self._with_priorities(self.current[name].spec))
@@ -267,13 +271,13 @@ class Changes:
     def prepare(self) -> None:
         """Everything but the creation and update of services. Removals come last, just before their successors."""
         for network in self.networks:
-            once(partial(self._create, "network", network), partial(self._network_id, network.name))
+            apply_once(partial(self._create, "network", network), partial(self._network_id, network.name))
         for file in self.files:
-            made = once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
+            made = apply_once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
             self._ids[file.kind, file.spec.name] = made
         for name in self.priorities:
             self.submitted[name] = self._with_priorities(self.current[name].spec)
-            retried(partial(self._raise_priorities, name))
+            call_with_retries(partial(self._raise_priorities, name))
         self.remove(self._removed)
 
     def _with_priorities(self, spec: ServiceSpec) -> ServiceSpec:
@@ -306,7 +310,7 @@ class Changes:
     def remove(self, names: Sequence[str]) -> None:
         for name in names:
             with contextlib.suppress(NotFound):
-                retried(partial(self._client.request, "DELETE", f"/services/{self.current[name].id}"))
+                call_with_retries(partial(self._client.request, "DELETE", f"/services/{self.current[name].id}"))
 
 
 class _Created(msgspec.Struct):
@@ -330,7 +334,7 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
                 client.request("DELETE", f"/{kind}s/{segment(identifier)}")
 
 
-def _replaces(before: ServiceSpec, after: ServiceSpec) -> bool:
+def _replaces_tasks(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether the tasks are replaced. A change of the placement alone replaces only those that it excludes."""
     old, new = (replace(normal_task(spec.task_template), placement=None) for spec in (before, after))
     return old != new
@@ -338,23 +342,26 @@ def _replaces(before: ServiceSpec, after: ServiceSpec) -> bool:
 
 def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether the containers of `after` would be different with the labels of `before`."""
-    if runoptions.wanted(before.labels) != runoptions.wanted(after.labels):
+    if runoptions.options_in(before.labels) != runoptions.options_in(after.labels):
         return True
     if before.labels.get(PORT_CHECK) != after.labels.get(PORT_CHECK) == "false":  # a task may be waiting for its port
         return True
-    old, new = publishing.wanted(before.labels), publishing.wanted(after.labels)
+    old, new = publishing.values_by_port(before.labels), publishing.values_by_port(after.labels)
     common_ports = set(before.host_ports) & set(after.host_ports)
     if any(old.get(port.published_port) != new.get(port.published_port) for port in common_ports):
         return True
     container = after.task_template.container_spec
     try:
-        expanded = [templates.container(container, templates.names(labels=spec.labels)) for spec in (before, after)]
+        expanded = [
+            templates.expand_container(container, templates.make_context(labels=spec.labels))
+            for spec in (before, after)
+        ]
     except InvalidArgument:  # the manager refuses it
         return False
     return expanded[0] != expanded[1]
 
 
-def _differs(wanted: NetworkCreate, found: Network) -> bool:
+def _is_network_different(wanted: NetworkCreate, found: Network) -> bool:
     subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
     subnets = {subnet for subnet in subnets if found.enable_ipv6 or ":" not in subnet}  # the daemon leaves these out
     return (
@@ -366,7 +373,7 @@ def _differs(wanted: NetworkCreate, found: Network) -> bool:
     )
 
 
-def _effect(result: PlannedResult, *, is_rollback: bool) -> str:
+def _describe_effect(result: PlannedResult, *, is_rollback: bool) -> str:
     if is_rollback and result.effect and result.is_canary:  # the rollout promotes it at once
         return "its tasks will be replaced"
     return result.effect.replace("would", "will") or "its tasks stay"

@@ -17,7 +17,7 @@ from api.types.dataplan import DataPlan, DataRequest, Refusal, RefusalCode
 from api.types.labels import CANARY
 from api.types.volumelocations import LOCATION_LABEL
 from cli.parser import Parser
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import stack_path
 from cli.swarm.deploy.model import Stack, StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
@@ -48,7 +48,7 @@ def parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:
     return given
 
 
-def advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False) -> str:
+def format_advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False) -> str:
     """Return the ways to keep the data, and the flags that allow these changes."""
     remedies = dict.fromkeys(remedy for refusal in refusals for remedy in refusal.remedies)
     if has_other_risks or not all(refusal.place for refusal in refusals):
@@ -65,7 +65,7 @@ def advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False) -> str
 
 
 def request_plan(client: Client, stack: str, request: DataRequest) -> DataPlan:
-    return retried(lambda: client.post(f"{stack_path(stack)}/data-plan", DataPlan, request))
+    return call_with_retries(lambda: client.post(f"{stack_path(stack)}/data-plan", DataPlan, request))
 
 
 def ask(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
@@ -103,13 +103,13 @@ def apply_placements(data: DataPlan, stack: Stack) -> None:
             service.spec = with_constraints(service.spec, placement.constraints)
 
 
-def heirs(data: DataPlan, stack: Stack) -> dict[str, list[StackService]]:
+def find_heirs(data: DataPlan, stack: Stack) -> dict[str, list[StackService]]:
     """For each service that gives data up, those that get it."""
     pairs = {(handover.giver, handover.taker) for handover in data.handovers}
     return {giver: [found for found in stack.services if (giver, found.spec.name) in pairs] for giver, _ in pairs}
 
 
-def givers(data: DataPlan, stack: Stack, taker: str) -> dict[str, set[str]]:
+def find_givers(data: DataPlan, stack: Stack, taker: str) -> dict[str, set[str]]:
     """As `Changes.givers`, for one service."""
     staying = {service.spec.name for service in stack.services}
     found: dict[str, set[str]] = {}

@@ -17,7 +17,7 @@ from cli import output
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
-from cli.swarm.deploy.notes import digest, grouped
+from cli.swarm.deploy.notes import digest_note, group_notes
 from cli.swarm.deploy.plan import dataplan, plantext, replacement, withdrawals
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.revert import Present, Revert, with_present_protection
@@ -70,7 +70,7 @@ class Planner:
             data = self._plan_data(
                 stack, sorted({*orphans, *removed, *removed_last}), [*removed, *removed_last], is_restore=is_restore
             )
-            heirs = dataplan.heirs(data, stack)
+            heirs = dataplan.find_heirs(data, stack)
             first, last = self._order_removals(stack, current, heirs, removed, removed_last, is_restore=is_restore)
             self._refuse_data(data, stack, dataplan.order_handovers(data, stack, current))
             changes, refusals = self._checked_changes(stack, current, first, last)
@@ -85,7 +85,7 @@ class Planner:
                 changes.lines += plantext.merge_node_lines(data.lines)
             for service in stack.services:
                 changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
-                changes.givers[service.spec.name] = dataplan.givers(data, stack, service.spec.name)
+                changes.givers[service.spec.name] = dataplan.find_givers(data, stack, service.spec.name)
             if not is_restore:
                 present = {name: service.spec for name, service in current.items()}
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
@@ -97,7 +97,7 @@ class Planner:
         finally:
             self._warn()
         for line in changes.lines:
-            output.say(line)
+            output.print_line(line)
         if refusals:
             raise refusal("", refusals)
         return changes
@@ -105,8 +105,8 @@ class Planner:
     def _warn(self) -> None:
         standing, known = list(filter(None, self.standing_notes)), self.known_warnings
         if known is not None:
-            self.warnings = sorted({*(self.warnings or ()), *map(digest, standing)})
-        output.warn(*grouped([*(note for note in standing if digest(note) not in (known or ())), *self.notes]))
+            self.warnings = sorted({*(self.warnings or ()), *map(digest_note, standing)})
+        output.warn(*group_notes([*(note for note in standing if digest_note(note) not in (known or ())), *self.notes]))
         self.notes, self.standing_notes, self.known_warnings = [], [], None
 
     def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:
@@ -148,7 +148,7 @@ class Planner:
         """The services to remove before the rollout, and after it."""
         names = [*removed, *removed_last]
         candidates = [name for name in names if name in removed or name in heirs or is_restore]
-        self.successions = replacement.successions(stack, current, candidates, heirs)
+        self.successions = replacement.find_successions(stack, current, candidates, heirs)
         first = set(self.successions)
         for name in removed:
             spec = current[name].spec
@@ -177,7 +177,7 @@ class Planner:
             listed = ", ".join(service.spec.name for service in successors)
             self.notes.append(f"{name}: is removed before {listed} can start, because {reason}. Expect an outage")
         for name in sorted(staying):
-            if outranked := replacement.outranked(current[name].spec, stack):
+            if outranked := replacement.find_outranked(current[name].spec, stack):
                 self.notes.append(f"{name}: has a higher priority, and gets the requests of {', '.join(outranked)}")
 
     def _require_successor_images(self, current: Mapping[str, Deployed]) -> None:
@@ -206,7 +206,7 @@ class Planner:
         if self._given.allow_empty_volumes:
             self.notes += [f"{risk} (ignored)" for risk in risks]
         elif risks or data.refusals:
-            advice = dataplan.advice(data.refusals, has_other_risks=bool(risks))
+            advice = dataplan.format_advice(data.refusals, has_other_risks=bool(risks))
             texts = [*(found.text for found in data.refusals), *risks]
             raise refusal(", because these services might start without their data", texts, advice)
 

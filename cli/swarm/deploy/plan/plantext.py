@@ -30,7 +30,7 @@ def describe_new_service(service: StackService, nodes: Sequence[NodeView]) -> It
     values = {
         "image": [f"a build of {image}" if service.build else image],
         "host names": _host_names(spec),
-        "ports": [_port_text(spec, port) for port in _ports(spec)],
+        "ports": [_port_text(spec, port) for port in _ports_of(spec)],
         "volumes": [_mount_text(mount) for mount in mounts_of(spec) if mount.type != "tmpfs"],
         "node": [_node_text(service, nodes)],
     }
@@ -54,10 +54,10 @@ def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[
     at_once = min(config.parallelism or tasks, whole(after.labels.get(CANARY, "")) or tasks)
     if config.order == "start-first" or not 0 < tasks <= at_once:
         return ""
-    addresses = [address for address in _addresses(after) if address in _addresses(before)]
+    addresses = [address for address in _addresses_of(after) if address in _addresses_of(before)]
     if not addresses:
         return ""
-    subject = f"{_shortened(addresses)} {'is' if len(addresses) == 1 else 'are'}"
+    subject = f"{_format_names(addresses)} {'is' if len(addresses) == 1 else 'are'}"
     if tasks > 1:
         line = f"    {subject} down meanwhile, because all tasks stop at once"
         advice = "To avoid that, set deploy.update_config.parallelism: 1"
@@ -100,8 +100,8 @@ def _replicas_or(spec: ServiceSpec, default: int) -> int:
     return default if replicated is None or replicated.replicas is None else replicated.replicas
 
 
-def _addresses(spec: ServiceSpec) -> list[str]:
-    ports = [f"port {port.published_port}{_protocol_suffix(port)}" for port in _ports(spec) if port.published_port]
+def _addresses_of(spec: ServiceSpec) -> list[str]:
+    ports = [f"port {port.published_port}{_protocol_suffix(port)}" for port in _ports_of(spec) if port.published_port]
     return [*_host_names(spec), *dict.fromkeys(ports)]
 
 
@@ -109,7 +109,7 @@ def _host_names(spec: ServiceSpec) -> list[str]:
     return list(dict.fromkeys(host for route in httplabels.routes(spec.labels) for host in route.hosts))
 
 
-def _ports(spec: ServiceSpec) -> Sequence[PortConfig]:
+def _ports_of(spec: ServiceSpec) -> Sequence[PortConfig]:
     return spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
 
 
@@ -119,7 +119,7 @@ def _protocol_suffix(port: PortConfig) -> str:
 
 def _port_text(spec: ServiceSpec, port: PortConfig) -> str:
     text = f"{port.published_port or 'auto'}:{port.target_port}{_protocol_suffix(port)}"
-    if addresses := publishing.wanted(spec.labels).get(port.published_port):
+    if addresses := publishing.values_by_port(spec.labels).get(port.published_port):
         text += f" on {addresses}"
     return f"{text} (mode: host)" if port.on_host else text
 
@@ -136,11 +136,11 @@ def _node_text(service: StackService, nodes: Sequence[NodeView]) -> str:
         return names[0] if names else "none at present"
     is_unconstrained = len(names) == len(nodes)
     if spec.mode.on_each_node:
-        return "all" if is_unconstrained else f"each of {_shortened(names)}"
-    text = "any" if is_unconstrained else f"any of {_shortened(names)}"
+        return "all" if is_unconstrained else f"each of {_format_names(names)}"
+    text = "any" if is_unconstrained else f"any of {_format_names(names)}"
     return f"{text}, and then the one that has its data" if spec.labels.get(VOLUMES, "prefer") != "prefer" else text
 
 
-def _shortened(names: Sequence[str]) -> str:
+def _format_names(names: Sequence[str]) -> str:
     more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
     return ", ".join(names[:NAMES_MAX]) + more

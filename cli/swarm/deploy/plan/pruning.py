@@ -25,7 +25,7 @@ class Removals(NamedTuple):
     """About the services that stay."""
 
 
-def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], *, detach: bool) -> Removals:
+def order_removals(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], *, detach: bool) -> Removals:
     planned = {service.spec.name: service.spec for service in stack.services}
     during_rollout: set[str] = set()
     afterwards: dict[str, str] = {}

@@ -10,7 +10,7 @@ from api.rules.httplabels import HttpLabels
 from api.types.labels import CANARY, SCHEDULE
 from api.types.mountsharing import is_same_program
 from api.types.swarm import Resources, ServiceSpec
-from cli.swarm.deploy.model import Stack, StackService, written
+from cli.swarm.deploy.model import Stack, StackService, written_sources_by_path
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -21,7 +21,7 @@ class Succession(NamedTuple):
     successors: list[StackService]
 
 
-def successions(
+def find_successions(
     stack: Stack, current: Mapping[str, Deployed], names: Sequence[str], heirs: Mapping[str, list[StackService]]
 ) -> dict[str, Succession]:
     """For those of `names` that cannot run beside a service of the stack. `heirs`: those that get their data."""
@@ -34,9 +34,9 @@ def successions(
         old = current[name].spec
         if name in found or is_periodic_or_job(old):
             continue
-        on_same_port = [service for service in stack.services if _ports(old) & _ports(service.spec)]
+        on_same_port = [service for service in stack.services if _published_ports(old) & _published_ports(service.spec)]
         stopping_first = [service for service in created if _stops_first(service.spec)]
-        reserving = [service for service in created if _reserves(service.spec)]
+        reserving = [service for service in created if _has_reservations(service.spec)]
         on_same_route = on_routes_of(old, stack)
         if on_same_port:
             found[name] = Succession("they publish the same port", on_same_port)
@@ -45,7 +45,7 @@ def successions(
             found[name] = Succession("their update order is stop-first", stopping_first)
         elif on_same_route and (reason := _why_not_serving(old, on_same_route, stack, names)):
             found[name] = Succession(reason, on_same_route)
-        elif _reserves(old) and not on_same_route and reserving:
+        elif _has_reservations(old) and not on_same_route and reserving:
             found[name] = Succession("the nodes may not have room for the reservations of both", reserving)
     return found
 
@@ -54,7 +54,7 @@ def keeps_serving(old: ServiceSpec, stack: Stack) -> bool:
     """Whether its clients gain from a late removal. Any other service goes first: the rollout may need its room."""
     if on_routes_of(old, stack):
         return True
-    return not _reserves(old) and (bool(_ports(old)) or not _stops_first(old))
+    return not _has_reservations(old) and (bool(_published_ports(old)) or not _stops_first(old))
 
 
 def on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:
@@ -63,10 +63,10 @@ def on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:
 
 def _why_not_serving(old: ServiceSpec, successors: Sequence[StackService], stack: Stack, leaving: Sequence[str]) -> str:
     """Why a web service cannot keep its requests during the rollout; empty if it can."""
-    if _reserves(old) and any(_reserves(service.spec) for service in stack.services):
+    if _has_reservations(old) and any(_has_reservations(service.spec) for service in stack.services):
         return "the nodes may not have room for its reservations"
     # After a failure or a killed client it would stay in front of the new protection.
-    if any(next(accesscontrol.losses(service.spec.labels, old.labels), None) for service in successors):
+    if any(next(accesscontrol.find_losses(service.spec.labels, old.labels), None) for service in successors):
         return "it lacks the new access control"
     logins = {route.policy.forward_auth.service for route in httplabels.routes(old.labels) if route.policy.forward_auth}
     if logins & {name.lower() for name in leaving}:
@@ -79,11 +79,11 @@ def refused_together(stack: Stack, current: Mapping[str, Deployed], names: Seque
     reachable = []
     for service in stack.services:
         before = current.get(service.spec.name)
-        had = _entrances(before.spec) if before is not None else set()
-        if _entrances(service.spec) - had:
+        had = _ports_and_routes_of(before.spec) if before is not None else set()
+        if _ports_and_routes_of(service.spec) - had:
             reachable.append(service)
     succession = Succession("the managers do not accept both at once", reachable)
-    return {name: succession for name in names if reachable and _entrances(current[name].spec)}
+    return {name: succession for name in names if reachable and _ports_and_routes_of(current[name].spec)}
 
 
 def skipped_canaries(stack: Stack, current: Mapping[str, Deployed], removed: Sequence[str]) -> list[str]:
@@ -101,11 +101,11 @@ def skipped_canaries(stack: Stack, current: Mapping[str, Deployed], removed: Seq
 
 def shares_entrance(one: ServiceSpec, other: ServiceSpec) -> bool:
     """Whether both have the same route or published port."""
-    return shares_route(one, other) or bool(_ports(one) & _ports(other))
+    return shares_route(one, other) or bool(_published_ports(one) & _published_ports(other))
 
 
 def shares_data(one: ServiceSpec, other: ServiceSpec) -> bool:
-    return not set(written(one).values()).isdisjoint(written(other).values())
+    return not set(written_sources_by_path(one).values()).isdisjoint(written_sources_by_path(other).values())
 
 
 def may_replace(new: ServiceSpec, old: ServiceSpec) -> bool:
@@ -123,7 +123,7 @@ def has_lost_its_routes(old: ServiceSpec, stack: Stack, current: Mapping[str, De
     higher priority it would get their requests."""
     others = [service.spec for service in current.values()]
     routes = httplabels.routes(old.labels)
-    is_outranked = all(any(rank > route.priority for rank in _ranks(route, others)) for route in routes)
+    is_outranked = all(any(rank > route.priority for rank in _route_priorities(route, others)) for route in routes)
     return is_outranked and bool(outranking_labels(old, stack, current))
 
 
@@ -133,35 +133,35 @@ def outranking_labels(old: ServiceSpec, stack: Stack, current: Mapping[str, Depl
     planned = [service.spec for service in stack.services]
     present = [service.spec for name, service in current.items() if name != old.name]
     routes = httplabels.routes(old.labels)
-    if not any(route.priority in _ranks(route, planned) for route in routes):
+    if not any(route.priority in _route_priorities(route, planned) for route in routes):
         return {}
     labels = {}
     for route in routes:
         label = f"{httplabels.prefix_of(route.name)}priority"
         priority = route.priority
-        if priority in _ranks(route, planned):
-            taken = set(_ranks(route, [*planned, *present]))
+        if priority in _route_priorities(route, planned):
+            taken = set(_route_priorities(route, [*planned, *present]))
             while priority in taken:
                 priority += 1
         labels[label] = str(priority)  # also an unchanged one, which would be inherited from the main route
     return labels
 
 
-def outranked(old: ServiceSpec, stack: Stack) -> list[str]:
+def find_outranked(old: ServiceSpec, stack: Stack) -> list[str]:
     """The services of the stack that get no requests on a route while `old` serves it."""
     routes = httplabels.routes(old.labels)
     return [
         service.spec.name
         for service in stack.services
-        if any(rank < route.priority for route in routes for rank in _ranks(route, [service.spec]))
+        if any(rank < route.priority for route in routes for rank in _route_priorities(route, [service.spec]))
     ]
 
 
 def shares_route(one: ServiceSpec, other: ServiceSpec) -> bool:
-    return any(list(_ranks(route, [other])) for route in httplabels.routes(one.labels))
+    return any(list(_route_priorities(route, [other])) for route in httplabels.routes(one.labels))
 
 
-def _ranks(route: HttpLabels, specs: Sequence[ServiceSpec]) -> Iterator[int]:
+def _route_priorities(route: HttpLabels, specs: Sequence[ServiceSpec]) -> Iterator[int]:
     """The priorities that these services have for a host and path of the route."""
     for spec in specs:
         for other in httplabels.routes(spec.labels):
@@ -169,19 +169,22 @@ def _ranks(route: HttpLabels, specs: Sequence[ServiceSpec]) -> Iterator[int]:
                 yield other.priority
 
 
-def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:
+def _published_ports(spec: ServiceSpec) -> set[tuple[str, int]]:
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     return {(port.protocol, port.published_port) for port in ports if port.published_port}
 
 
-def _entrances(spec: ServiceSpec) -> set[object]:
-    return {*_ports(spec), *((route.hosts, route.paths, route.priority) for route in httplabels.routes(spec.labels))}
+def _ports_and_routes_of(spec: ServiceSpec) -> set[object]:
+    return {
+        *_published_ports(spec),
+        *((route.hosts, route.paths, route.priority) for route in httplabels.routes(spec.labels)),
+    }
 
 
 def _stops_first(spec: ServiceSpec) -> bool:
     return spec.update_config is None or spec.update_config.order != "start-first"
 
 
-def _reserves(spec: ServiceSpec) -> bool:
+def _has_reservations(spec: ServiceSpec) -> bool:
     resources = spec.task_template.resources
     return resources is not None and resources.reservations not in (None, Resources())

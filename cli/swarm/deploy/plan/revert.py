@@ -24,9 +24,9 @@ from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, mounts_of, written
+from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, mounts_of, written_sources_by_path
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
-from cli.swarm.deploy.selection import only
+from cli.swarm.deploy.selection import select_services
 
 _COUNTED_BY_THE_SWARM: Final = {SCALE, SCHEDULE}
 
@@ -70,7 +70,10 @@ def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
             spec = replace(spec, mode=now.mode)
         if (LOCATION_LABEL in spec.labels) != (LOCATION_LABEL in now.labels):
             spec = _with_present_data(spec, now)
-        if _template(spec) != _template(now) or replace(spec, task_template=now.task_template) != now:
+        if (
+            _normalize_template(spec) != _normalize_template(now)
+            or replace(spec, task_template=now.task_template) != now
+        ):
             return False
     return True
 
@@ -138,7 +141,7 @@ def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present:
     """Whether it would begin to write beside another service. Some may share their data, as a web service and its
     worker do: they do so now, if under another name on its route, or a deployment has run them together."""
     wanted_names = {other.name for other in wanted}
-    for data in written(spec).values():
+    for data in written_sources_by_path(spec).values():
         writers = _writers_of(data, present.specs.values())
         added = (present.specs[name] for name in writers - wanted_names)
         has_successor = spec.name not in present.specs and any(shares_route(spec, other) for other in added)
@@ -152,7 +155,9 @@ def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present:
 
 
 def _writers_of(data: str, specs: Iterable[ServiceSpec]) -> set[str]:
-    return {spec.name for spec in specs if not _has_no_replicas(spec) and data in written(spec).values()}
+    return {
+        spec.name for spec in specs if not _has_no_replicas(spec) and data in written_sources_by_path(spec).values()
+    }
 
 
 def _has_no_replicas(spec: ServiceSpec) -> bool:
@@ -180,12 +185,12 @@ def updated_by_hand(stack: str, history: StackHistory, target: RevisionView) -> 
     last = history.revisions[-1]
     if not last.result.is_good or last.number == target.number:
         return []
-    recorded = {spec.name: _template(spec) for spec in last.services}
+    recorded = {spec.name: _normalize_template(spec) for spec in last.services}
     return [
         f"{spec.name}: was updated by another command after revision {last.number}, and the rollback undoes both. "
         f"To undo only that update, run shoal rollback {stack} {last.number}"
         for spec in history.present
-        if spec.name in recorded and recorded[spec.name] != _template(spec)
+        if spec.name in recorded and recorded[spec.name] != _normalize_template(spec)
     ]
 
 
@@ -215,16 +220,16 @@ class Revert:
         self._earlier = earlier = {spec.name: spec for spec in specs}
         self._jobs = {name for name, spec in earlier.items() if self._runs_once(spec)}
         for job in sorted(self._jobs):
-            if job not in present.specs or _template(present.specs[job]) != _template(earlier[job]):
+            if job not in present.specs or _normalize_template(present.specs[job]) != _normalize_template(earlier[job]):
                 self.notes.append(f"{job}: is not rolled back, because that would run it again")
-        wanted = [self._adapted(spec) for spec in specs if spec.name not in self._jobs]
+        wanted = [self._adapt_to_present(spec) for spec in specs if spec.name not in self._jobs]
         for index, spec in enumerate(wanted):
             # A service may have had no replicas because another one used its data. Then it cannot keep its count.
             if _has_no_replicas(earlier[spec.name]) and _is_second_writer(spec, wanted, present):
                 wanted[index] = replace(spec, mode=earlier[spec.name].mode)
         for spec in wanted:
             now = present.specs.get(spec.name) or _with_same_route(spec, present.specs.values())
-            self.notes += [f"{spec.name}: {note}" for note in accesscontrol.notes(now, spec)]
+            self.notes += [f"{spec.name}: {note}" for note in accesscontrol.describe_rollback_losses(now, spec)]
             if spec.name in present.running and _has_no_replicas(spec) and not _has_no_replicas(now):
                 self.notes.append(f"{spec.name}: is stopped, because that revision has no replicas of it")
             if spec.name not in present.specs and _has_no_replicas(spec):
@@ -233,12 +238,14 @@ class Revert:
                 self.notes.append(f"{spec.name}: had no replicas then, and gets those of the service that it replaces")
             if BACKUP in now.labels and BACKUP not in spec.labels:
                 self.notes.append(f"{spec.name}: is no longer backed up, because that revision lacks {BACKUP}")
-        whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
+        whole = self._build_stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
         differing = [spec.name for spec in wanted if spec != present.specs.get(spec.name)]
-        self.stack = only(whole, [*differing, *(spec.name for spec in wanted if spec.name in present.changing)])
+        self.stack = select_services(
+            whole, [*differing, *(spec.name for spec in wanted if spec.name in present.changing)]
+        )
         """Only the services that differ, and those whose tasks do not have their spec yet."""
         # The others do not wait for an update that was under way, which may be slow or fail.
-        dependencies = {service.spec.name: service.after for service in only(whole, differing).services}
+        dependencies = {service.spec.name: service.after for service in select_services(whole, differing).services}
         for service in self.stack.services:
             service.after = dependencies.get(service.spec.name, [])
         for spec in wanted:
@@ -265,16 +272,16 @@ class Revert:
         policy = spec.task_template.restart_policy
         condition = policy.condition if policy is not None else "any"
         ended = condition == "none" or (condition == "on-failure" and spec.name in self._present.completed)
-        return ended and spec.name not in self._present.running and not _entrances(spec)
+        return ended and spec.name not in self._present.running and not _ports_and_routes_of(spec)
 
     def _may_conflict(self, added: ServiceSpec) -> bool:
         """Whether a service that returns may need its ports or host names. The plan adds those whose data it needs."""
-        return any(_entrances(added) & _entrances(service.spec) for service in self.stack.services)
+        return any(_ports_and_routes_of(added) & _ports_and_routes_of(service.spec) for service in self.stack.services)
 
-    def _adapted(self, spec: ServiceSpec) -> ServiceSpec:
+    def _adapt_to_present(self, spec: ServiceSpec) -> ServiceSpec:
         spec, now = self._without_waiting_for_jobs(spec), self._present.specs.get(spec.name)
         if now is None:  # it may have been renamed since
-            successor = self._successor(spec)
+            successor = self._find_successor(spec)
             is_stopped_by_hand = spec.name in self._present.scaled and _has_no_replicas(spec)
             if is_stopped_by_hand and successor is not None and successor.mode.name == spec.mode.name:
                 spec = replace(spec, mode=successor.mode)
@@ -286,14 +293,14 @@ class Revert:
         task = replace(spec.task_template, force_update=now.task_template.force_update)
         return _with_present_data(replace(spec, mode=mode, task_template=task), now)
 
-    def _successor(self, spec: ServiceSpec) -> ServiceSpec | None:
+    def _find_successor(self, spec: ServiceSpec) -> ServiceSpec | None:
         """For a service that returns: the one that does its work now, and that the rollback removes."""
         added = [other for name, other in self._present.specs.items() if name not in self._earlier]
         added = [other for other in added if not is_periodic_or_job(other) and not _has_no_replicas(other)]
         for other in added:
             if shares_entrance(spec, other):
                 return other
-        if written(spec):
+        if written_sources_by_path(spec):
             return _with_same_data(spec, added) or _with_same_data(spec, self._present.specs.values())
         # Without data, any other new service may be its successor. To run it is safer than to leave its work undone.
         returning = [other for name, other in self._earlier.items() if name not in self._present.specs]
@@ -302,7 +309,7 @@ class Revert:
     def _without_waiting_for_jobs(self, spec: ServiceSpec) -> ServiceSpec:
         """Tasks would wait forever for a job that has failed or is gone."""
         unfinished = self._jobs - {*self._present.completed}
-        entries = _after(spec)
+        entries = _dependencies_of(spec)
         remaining = [entry for entry in entries if self._service_in(entry) not in unfinished]
         if remaining == entries:
             return spec
@@ -313,9 +320,12 @@ class Revert:
         name = entry.partition(":")[0].strip()
         return name if name in self._jobs or name in self._present.specs else f"{self._name}_{name}"
 
-    def _stack(self, specs: Sequence[ServiceSpec], earlier: Mapping[str, ServiceSpec]) -> Stack:
+    def _build_stack(self, specs: Sequence[ServiceSpec], earlier: Mapping[str, ServiceSpec]) -> Stack:
         named = {spec.name: spec for spec in specs}
-        after = {name: [n for n in map(self._service_in, _after(spec)) if n in named] for name, spec in earlier.items()}
+        after = {
+            name: [n for n in map(self._service_in, _dependencies_of(spec)) if n in named]
+            for name, spec in earlier.items()
+        }
         try:
             order = list(TopologicalSorter(after).static_order())
         except CycleError as error:
@@ -327,7 +337,7 @@ class Revert:
             name=self._name,
             is_rollback=True,
             running=set(self._present.running),
-            services=[_service(named[name], after[name]) for name in order],
+            services=[_build_service(named[name], after[name]) for name in order],
             external_networks=sorted({network.target for task in tasks for network in task.networks} - NODE_NETWORKS),
             files=[
                 *(File("secret", DependencySpec(name=name), external=True) for name in sorted(secrets)),
@@ -351,12 +361,12 @@ def _with_same_data(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> Service
 
 def _is_unclaimed(added: ServiceSpec, returning: Collection[ServiceSpec]) -> bool:
     """Whether it has no data, and is the successor of none of these on a route."""
-    return not written(added) and not any(shares_route(added, spec) for spec in returning)
+    return not written_sources_by_path(added) and not any(shares_route(added, spec) for spec in returning)
 
 
 def _with_same_route(spec: ServiceSpec, present: Collection[ServiceSpec]) -> ServiceSpec:
     """The service that has taken the place of a renamed one; else one without labels."""
-    heirs = (other for other in present if next(accesscontrol.losses(other.labels, spec.labels), None))
+    heirs = (other for other in present if next(accesscontrol.find_losses(other.labels, spec.labels), None))
     return next(heirs, ServiceSpec())
 
 
@@ -365,7 +375,7 @@ def is_migration(spec: ServiceSpec) -> bool:
     return spec.mode.is_job and SCHEDULE not in spec.labels
 
 
-def _service(spec: ServiceSpec, after: list[str]) -> StackService:
+def _build_service(spec: ServiceSpec, after: list[str]) -> StackService:
     """The label makes the manager pin that image, whatever its name stands for by now."""
     task, container = spec.task_template, spec.task_template.container_spec
     if task.pinned_image is not None:
@@ -408,11 +418,11 @@ def _with_location_of(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
     return replace(spec, labels=labels)
 
 
-def _after(spec: ServiceSpec) -> list[str]:
+def _dependencies_of(spec: ServiceSpec) -> list[str]:
     return [entry for entry in spec.labels.get(AFTER, "").split(",") if entry.strip()]
 
 
-def _template(spec: ServiceSpec) -> object:
+def _normalize_template(spec: ServiceSpec) -> object:
     """In the normal form, because the docker CLI sends an unchanged template back in another one."""
     return replace(normal_task(spec.task_template), force_update=0)
 
@@ -425,9 +435,11 @@ def has_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
 
 def _task_version(spec: ServiceSpec) -> object:
     """The history keeps the secret variables of the tasks only as labels."""
-    return _template(spec), {name: value for name, value in spec.labels.items() if name.startswith(secretenv.PREFIX)}
+    return _normalize_template(spec), {
+        name: value for name, value in spec.labels.items() if name.startswith(secretenv.PREFIX)
+    }
 
 
-def _entrances(spec: ServiceSpec) -> set[object]:
+def _ports_and_routes_of(spec: ServiceSpec) -> set[object]:
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     return {*(port.published_port for port in ports), *([httplabels.HOST] if httplabels.HOST in spec.labels else [])}

@@ -13,7 +13,7 @@ from api.rules import httplabels
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.apply.verdict import Address, name_port
-from cli.swarm.deploy.model import written
+from cli.swarm.deploy.model import written_sources_by_path
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,7 +27,7 @@ class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
     def plan_line(self) -> str:
         return f"{self.subject} will no longer be {self.what}"
 
-    def works(self, working: Iterable[Address]) -> bool:
+    def is_working(self, working: Iterable[Address]) -> bool:
         host = self.subject.partition("/")[0]
         return any(address.host == host or address.name == self.subject for address in working)
 
@@ -43,7 +43,9 @@ def find(
         for host, prefix in _list_prefixes(spec):
             prefixes.setdefault(host, []).append(prefix)
     ports = {port for spec in planned.values() for port in _ports_of(spec)}
-    backed_up = {data for spec in planned.values() if BACKUP in spec.labels for data in written(spec).values()}
+    backed_up = {
+        data for spec in planned.values() if BACKUP in spec.labels for data in written_sources_by_path(spec).values()
+    }
     withdrawals: dict[str, Withdrawal] = {}
     for name, spec in sorted(present.items()):
         for host, prefix in _list_prefixes(spec):
@@ -55,7 +57,9 @@ def find(
             if port not in ports:
                 withdrawals[port] = Withdrawal(subject=port, service=name, what="published")
         keeps_schedule = name in planned and BACKUP in planned[name].labels
-        has_successor = bool(written(spec)) and backed_up.issuperset(written(spec).values())
+        has_successor = bool(written_sources_by_path(spec)) and backed_up.issuperset(
+            written_sources_by_path(spec).values()
+        )
         if BACKUP in spec.labels and not keeps_schedule and not has_successor:
             withdrawals[name] = Withdrawal(subject=name, service=name, what="backed up")
     return list(withdrawals.values())

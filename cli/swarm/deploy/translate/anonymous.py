@@ -48,15 +48,19 @@ def keep(
     spec = service.spec
     if spec.mode.is_job:
         return
-    declared = {_path(mount.target): mount for mount in mounts_of(spec)}
+    declared = {_normalize_path(mount.target): mount for mount in mounts_of(spec)}
     before = current.spec if current is not None else last
-    named = {_path(mount.target): mount.source for mount in mounts_of(before) if is_anonymous(mount)} if before else {}
-    in_use = _in_use(client, current) if current is not None else {}
+    named = (
+        {_normalize_path(mount.target): mount.source for mount in mounts_of(before) if is_anonymous(mount)}
+        if before
+        else {}
+    )
+    in_use = _find_volumes_in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     if current is None or _may_differ(current.spec, spec):
         try:
-            paths = set(map(_path, lookups.instructions(spec).volumes))
+            paths = set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
         except ShoalError as error:
             text = f"{UNREAD}: {error.message}"
             # Only a single replica gets lasting volumes, so no other service loses anything.
@@ -66,7 +70,9 @@ def keep(
                 yield f"{spec.name}: {text}"
     anonymous = {path for path, mount in declared.items() if mount.type == "volume" and not mount.source}
     copied = {
-        _path(secret.file.name) for secret in spec.task_template.container_spec.secrets if secret.file is not None
+        _normalize_path(secret.file.name)
+        for secret in spec.task_template.container_spec.secrets
+        if secret.file is not None
     }
     paths = {path for path in paths - declared.keys() - copied if holds_data(path)}
     if before is None and (paths or anonymous):
@@ -76,7 +82,7 @@ def keep(
         if path in named:
             sources[path] = named[path]
         elif single and in_use is not None:
-            sources[path] = in_use.get(path) or _name(spec.name, path)
+            sources[path] = in_use.get(path) or _make_volume_name(spec.name, path)
             stays = "stays on its node and " if spec.labels.get(VOLUMES, "stay") == "stay" else ""
             service.plan_lines.append(f"keep {path} of {spec.name} in a volume, so it {stays}stops for each update")
         else:
@@ -95,17 +101,17 @@ def _left_in_compose(lookups: ImageLookups, spec: ServiceSpec, paths: set[str]) 
     stack = spec.labels[STACK]
     filters = json.dumps({"label": [f"{_COMPOSE}.project={stack}"]})
     list_containers = partial(lookups.client.get, "/containers/json", list[_Container], all=True, filters=filters)
-    for container in lookups.once("containers", stack, list_containers):
+    for container in lookups.ask_once("containers", stack, list_containers):
         if service_name(stack, container.labels.get(f"{_COMPOSE}.service", "")) == spec.name:
             for mount in container.mounts:
-                if _path(mount.destination) in paths and _GENERATED_NAME.fullmatch(mount.name or ""):
+                if _normalize_path(mount.destination) in paths and _GENERATED_NAME.fullmatch(mount.name or ""):
                     yield (
                         f"container {container.names[0].lstrip('/')} has {mount.destination} in the anonymous volume "
                         f"{mount.name}. To keep the data, mount it as an external volume before docker compose down"
                     )
 
 
-def _in_use(client: Client, current: Deployed) -> dict[str, str] | None:
+def _find_volumes_in_use(client: Client, current: Deployed) -> dict[str, str] | None:
     """The anonymous volumes of the newest task that has run, by path. None if its node does not respond."""
     tasks = [
         task
@@ -122,15 +128,17 @@ def _in_use(client: Client, current: Deployed) -> dict[str, str] | None:
         except ShoalError:
             return None
         named = {
-            _path(entry["Target"]) for entry in task.spec["ContainerSpec"].get("Mounts", ()) if entry.get("Source")
+            _normalize_path(entry["Target"])
+            for entry in task.spec["ContainerSpec"].get("Mounts", ())
+            if entry.get("Source")
         }
-        found = {_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
+        found = {_normalize_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
         # A placeholder in a target hides that the spec names its volume.
         return {path: name for path, name in found.items() if path not in named and _GENERATED_NAME.fullmatch(name)}
     return {}
 
 
-def _path(target: str) -> str:
+def _normalize_path(target: str) -> str:
     return posixpath.normpath(posixpath.join("/", target))
 
 
@@ -141,7 +149,7 @@ def _may_differ(before: ServiceSpec, spec: ServiceSpec) -> bool:
     return unmounted or image_and_build(before) != image_and_build(spec)
 
 
-def _name(service: str, path: str) -> str:
+def _make_volume_name(service: str, path: str) -> str:
     """Each replica has its own."""
     word, digest = re.sub(r"[^A-Za-z0-9]+", "-", path).strip("-")[-40:], hashlib.sha256(path.encode()).hexdigest()[:6]
     return f"{service}_{word}-{digest}-{{{{.Task.Slot}}}}"

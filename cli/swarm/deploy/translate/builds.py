@@ -17,12 +17,12 @@ from api.client.client import Client
 from api.errors import ShoalError
 from api.types.swarm import BUILD_REPOSITORY
 from cli.swarm.common.compose import Project
-from cli.swarm.deploy.model import tagged
+from cli.swarm.deploy.model import with_default_tag
 from cli.swarm.deploy.translate.lookups import local_image
 
 
 @contextlib.contextmanager
-def built(
+def build_images(
     client: Client, project: Project, stack: str, services: Mapping[str, Any], options: Sequence[str], *, dry_run: bool
 ) -> Iterator[dict[str, str]]:
     """`services`: as in the file. `options`: of `docker compose build`. Yields the private name for each image's name
@@ -31,7 +31,7 @@ def built(
     for name, service in services.items():
         if service.get("build") is None:
             continue
-        image = tagged(service.get("image") or f"{stack}-{name}")
+        image = with_default_tag(service.get("image") or f"{stack}-{name}")
         own = private.setdefault(image, f"{BUILD_REPOSITORY}:{token}-{len(private)}")
         if dry_run:
             changes[name] = f"{{image: {json.dumps(own)}, build: {{tags: !reset [], cache_to: !reset []}}}}"

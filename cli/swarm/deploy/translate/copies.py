@@ -23,7 +23,7 @@ def copy_of(path: str) -> Copy | None:
     try:
         found = os.stat(path)
         if stat.S_ISDIR(found.st_mode):
-            return _archive(os.path.realpath(path))
+            return _archive_directory(os.path.realpath(path))
         if not stat.S_ISREG(found.st_mode) or not 0 < found.st_size < SECRET_BYTES:
             return None
         with open(path, "rb") as file:
@@ -32,7 +32,7 @@ def copy_of(path: str) -> Copy | None:
         return None
 
 
-def _archive(directory: str) -> Copy | None:
+def _archive_directory(directory: str) -> Copy | None:
     """Web servers make ETags from modification times, so the archive has them. They are not part of its version,
     because each checkout has other ones."""
     plain, version = io.BytesIO(), hashlib.sha256()

@@ -50,81 +50,81 @@ class Section:
     def text(self, key: str, default: str = "") -> str:
         return str(self.get(key, default))
 
-    def flag(self, key: str, default: bool = False) -> bool:
+    def get_flag(self, key: str, default: bool = False) -> bool:
         return self.get(key, default) in (True, "true")
 
-    def texts(self, key: str) -> list[str]:
+    def get_texts(self, key: str) -> list[str]:
         value = self.get(key, [])
         return [str(item) for item in value] if isinstance(value, list) else [str(value)]
 
-    def pairs(self, key: str) -> dict[str, str]:
+    def get_pairs(self, key: str) -> dict[str, str]:
         """Without the entries that have no value."""
         return {name: str(value) for name, value in self.get(key, {}).items() if value is not None}
 
-    def number(self, key: str, default: float = 0) -> float:
+    def get_number(self, key: str, default: float = 0) -> float:
         try:
             return float(self.get(key, default))
         except (TypeError, ValueError):
-            raise self.invalid(key, "it must be a number") from None
+            raise self.invalid_key_error(key, "it must be a number") from None
 
-    def integer(self, key: str, default: int = 0) -> int:
-        return int(self.number(key, default))
+    def get_integer(self, key: str, default: int = 0) -> int:
+        return int(self.get_number(key, default))
 
     def optional_integer(self, key: str) -> int | None:
-        return self.integer(key) if key in self else None
+        return self.get_integer(key) if key in self else None
 
     def size(self, key: str) -> int:
         text = self.text(key, "0")
         if (found := -1 if text == "-1" else size(text)) is None:
-            raise self.invalid(key, "it must be a size such as 64m")
+            raise self.invalid_key_error(key, "it must be a size such as 64m")
         return found
 
-    def duration(self, key: str) -> int | None:
+    def get_duration(self, key: str) -> int | None:
         """In nanoseconds."""
         try:
             return parse_duration(self.text(key)) if key in self else None
         except ValueError:
-            raise self.invalid(key, "it must be a duration such as 1m30s") from None
+            raise self.invalid_key_error(key, "it must be a duration such as 1m30s") from None
 
-    def mode(self, key: str, default: int) -> int:
+    def get_mode(self, key: str, default: int) -> int:
         """File permissions. Compose writes a number or, since 2.34, octal text."""
         value = self.get(key, default)
         try:
             return int(value, 8) if isinstance(value, str) else int(value)
         except ValueError:
-            raise self.invalid(key, "it must be permissions such as 0440") from None
+            raise self.invalid_key_error(key, "it must be permissions such as 0440") from None
 
-    def section(self, key: str) -> Section:
-        return self._child(key, self.get(key))
+    def get_section(self, key: str) -> Section:
+        return self._get_child(key, self.get(key))
 
-    def sections(self, key: str) -> list[Section]:
-        return [self._child(f"{key}[{at}]", item) for at, item in enumerate(self.get(key, []))]
+    def get_sections(self, key: str) -> list[Section]:
+        return [self._get_child(f"{key}[{at}]", item) for at, item in enumerate(self.get(key, []))]
 
-    def named(self, key: str) -> dict[str, Section]:
-        return {name: self._child(f"{key}.{name}", item) for name, item in self.get(key, {}).items()}
+    def get_named_sections(self, key: str) -> dict[str, Section]:
+        return {name: self._get_child(f"{key}.{name}", item) for name, item in self.get(key, {}).items()}
 
     def section_of(self, key: str, name: str) -> Section:
-        """One entry of `named`. The others are not checked for unread keys."""
-        return self._child(f"{key}.{name}", self.get(key, {}).get(name))
+        """One entry of `get_named_sections`. The others are not checked for unread keys."""
+        return self._get_child(f"{key}.{name}", self.get(key, {}).get(name))
 
-    def _child(self, key: str, values: Any) -> Section:
+    def _get_child(self, key: str, values: Any) -> Section:
         if values is not None and not isinstance(values, Mapping):
-            raise self.invalid(key, "it must be a mapping")
-        return self._children.setdefault(key, Section(values, self.findings, self._path(key)))
+            raise self.invalid_key_error(key, "it must be a mapping")
+        return self._children.setdefault(key, Section(values, self.findings, self._key_path(key)))
 
-    def _path(self, key: str) -> str:
+    def _key_path(self, key: str) -> str:
         return ".".join(filter(None, (self.path, key)))
 
-    def invalid(self, key: str, reason: str) -> InvalidArgument:
-        return InvalidArgument(f"cannot deploy {self._path(key)}: {reason}")
+    def invalid_key_error(self, key: str, reason: str) -> InvalidArgument:
+        return InvalidArgument(f"cannot deploy {self._key_path(key)}: {reason}")
 
     def note(self, key: str, text: str) -> None:
         self._read.add(key)
-        self.findings.notes.append(f"{self._path(key)}: {text}")
+        self.findings.notes.append(f"{self._key_path(key)}: {text}")
 
     def refuse(self, key: str, reason: str, *, has_data: bool = False) -> None:
         self._read.add(key)
-        (self.findings.data_loss if has_data else self.findings.unsupported).append(f"{self._path(key)}: {reason}")
+        (self.findings.data_loss if has_data else self.findings.unsupported).append(f"{self._key_path(key)}: {reason}")
 
     def ignore_rest(self) -> None:
         """No key of this mapping counts as unread."""
@@ -134,6 +134,6 @@ class Section:
         """The paths of keys that nobody has read, here and below. Extensions (`x-`) are the user's own."""
         for key, value in self._values.items():
             if key not in self._read and not key.startswith("x-") and value not in (None, {}, []):
-                yield self._path(key)
+                yield self._key_path(key)
         for child in self._children.values():
             yield from child.unread()

@@ -97,7 +97,7 @@ def _set_container_labels(service: StackService, labels: dict[str, str]) -> None
     service.spec = with_container(service.spec, container)
 
 
-def volumes(
+def name_anonymous_volumes(
     lookups: ImageLookups,
     service: StackService,
     current: Deployed | None,
@@ -176,7 +176,7 @@ def _holds_data(mount: Mount) -> bool:
 def _is_new_data(lookups: ImageLookups, paths: set[str], current: Deployed) -> bool:
     """Whether the service has not run as a single replica with all these volumes."""
     try:
-        known = {path.rstrip("/") for path in lookups.instructions(current.spec).volumes}
+        known = {path.rstrip("/") for path in lookups.fetch_instructions(current.spec).volumes}
     except ShoalError:
         return False
     known |= {mount.target.rstrip("/") for mount in mounts_of(current.spec) if mount.type == "volume"}

@@ -20,7 +20,7 @@ from api.types.labels import BUILD_KEY, VOLUMES
 from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
 from base.clock import rfc3339nano
-from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
+from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, with_default_tag
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.deploy.translate.lookups import ImageLookups
 
@@ -36,7 +36,11 @@ def look_up(
     by_image: dict[str, StackService] = {}
     for service in stack.services:
         name = service.spec.labels[IMAGE]
-        if not service.build and tagged(name) not in builds and (pull or service.pull or lookups.local(name) is None):
+        if (
+            not service.build
+            and with_default_tag(name) not in builds
+            and (pull or service.pull or lookups.find_local_image(name) is None)
+        ):
             by_image.setdefault(name, service)
 
     def try_out(service: StackService) -> None:
@@ -45,7 +49,7 @@ def look_up(
         with lookups.for_thread() as own, suppress(ShoalError):  # the real pinning reports the error
             pin(own, trial, before, builds, pull=pull)
             if before is None or pinned_image(before.spec) != pinned_image(trial.spec):
-                own.instructions(trial.spec)
+                own.fetch_instructions(trial.spec)
 
     if len(by_image) > 1:
         threads = ThreadPoolExecutor(_PARALLEL)
@@ -66,7 +70,7 @@ def look_up(
 def pin(
     lookups: ImageLookups, service: StackService, current: Deployed | None, builds: Mapping[str, str], *, pull: bool
 ) -> str:
-    """Change the service's spec. Returns a warning, or "". `builds`: from `builds.built`.
+    """Change the service's spec. Returns a warning, or "". `builds`: from `builds.build_images`.
 
     An image that was built or loaded on the manager is identified by its ID. A tag of a registry keeps the digest that
     the service has, so that deploying an application does not upgrade its database, unless `pull` asks for that.
@@ -74,7 +78,7 @@ def pin(
     name = service.spec.labels[IMAGE]
     if "@" in name:
         return ""
-    local = lookups.local(builds.get(tagged(name), name))
+    local = lookups.find_local_image(builds.get(with_default_tag(name), name))
     if service.build and local is None:
         raise InvalidArgument(
             f"cannot deploy {service.spec.name}: the manager has no image {name}. Deploy without --no-build"
@@ -87,7 +91,7 @@ def pin(
     if local is not None and current is not None and not pull and _was_pulled_for(current, name, local):
         _set(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
         return ""  # as for any tag of a registry, only --pull changes the service
-    known = _pinned(current.spec, name) if current is not None else ""
+    known = _pinned_reference(current.spec, name) if current is not None else ""
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:
         _set(service, known)
@@ -108,7 +112,7 @@ def pin(
 def _check_limit(lookups: ImageLookups, spec: ServiceSpec, image: str) -> None:
     """Raises ShoalError if a registry's limit hides the configuration of an image."""
     try:
-        lookups.instructions(with_container(spec, replace(spec.task_template.container_spec, image=image)))
+        lookups.fetch_instructions(with_container(spec, replace(spec.task_template.container_spec, image=image)))
     except ShoalError as error:
         if LIMIT_REACHED in error.message:
             raise
@@ -178,7 +182,7 @@ def health_checks(lookups: ImageLookups, stack: Stack, current: Mapping[str, Dep
     checks = {}
     for image, spec in specs.items():
         with suppress(ShoalError):  # the search for its volumes has reported that
-            check = lookups.instructions(spec).healthcheck
+            check = lookups.fetch_instructions(spec).healthcheck
             if check is not None:
                 checks[image] = check
     return checks
@@ -196,12 +200,16 @@ def _was_pulled_for(current: Deployed, name: str, local: ImageBrief) -> bool:
     """Whether the name has changed its meaning only because the service's tasks pulled it. They do if the last
     deployment found a local image whose name is also in a registry. A build or push would have set a tag time."""
     container = current.spec.task_template.container_spec
-    if current.is_pinned or IMAGE_ID not in container.labels or tagged(container.image) != tagged(name):
+    if (
+        current.is_pinned
+        or IMAGE_ID not in container.labels
+        or with_default_tag(container.image) != with_default_tag(name)
+    ):
         return False
     return local.metadata is not None and local.metadata.last_tag_time == rfc3339nano(0)
 
 
-def _pinned(spec: ServiceSpec, name: str) -> str:
+def _pinned_reference(spec: ServiceSpec, name: str) -> str:
     container = spec.task_template.container_spec
     repository = container.image.partition("@")[0]
     same = repository in (name, f"{name}:latest") and IMAGE_ID not in container.labels

@@ -39,33 +39,35 @@ class ImageLookups:
         finally:
             client.disconnect()
 
-    def local(self, name: str) -> ImageBrief | None:
+    def find_local_image(self, name: str) -> ImageBrief | None:
         """The manager's image."""
-        return self.once("local", name, lambda: local_image(self.client, name))
+        return self.ask_once("local", name, lambda: local_image(self.client, name))
 
     def digest(self, name: str) -> str:
         """What a name stands for in its registry. Raises ShoalError."""
 
         def ask() -> Distribution:
-            return self.client.get(_path(name, "json"), Distribution, auth_header(name), digestonly=True)
+            return self.client.get(_distribution_path(name, "json"), Distribution, auth_header(name), digestonly=True)
 
-        return self.once("digest", name, ask).descriptor.digest
+        return self.ask_once("digest", name, ask).descriptor.digest
 
-    def instructions(self, spec: ServiceSpec) -> ImageVolumes:
+    def fetch_instructions(self, spec: ServiceSpec) -> ImageVolumes:
         """The `VOLUME` and `HEALTHCHECK` of a pinned spec's image. Raises ShoalError."""
         name = spec.task_template.container_spec.image
-        if (local := self.local(pinned_image(spec))) is not None:
+        if (local := self.find_local_image(pinned_image(spec))) is not None:
             return ImageVolumes.of(local.config)
         if isinstance(refusal := self._answers.get(("digest", name)), ShoalError):
             raise refusal
-        return self.once(
-            "volumes", name, lambda: self.client.get(_path(name, "volumes"), ImageVolumes, auth_header(name))
+        return self.ask_once(
+            "volumes",
+            name,
+            lambda: self.client.get(_distribution_path(name, "volumes"), ImageVolumes, auth_header(name)),
         )
 
     def is_on_a_node(self, image: str) -> bool:
         """Whether a node has the image. Raises ShoalError."""
         request = Images(images=[image])
-        return not self.once(
+        return not self.ask_once(
             "missing", image, lambda: self.client.post("/swarm/missing-images", Images, request)
         ).images
 
@@ -87,7 +89,7 @@ class ImageLookups:
             and name in (key[1], key[1].partition("@")[0])
         ]
 
-    def once(self, question: str, name: str, ask: Callable[[], T]) -> T:
+    def ask_once(self, question: str, name: str, ask: Callable[[], T]) -> T:
         """The result or the error of the first `ask` for this question about this name."""
         key = (question, name)
         if key not in self._answers:
@@ -108,5 +110,5 @@ def local_image(client: Client, name: str) -> ImageBrief | None:
         return None
 
 
-def _path(name: str, part: str) -> str:
+def _distribution_path(name: str, part: str) -> str:
     return f"/distribution/{quote(name, safe='/:@')}/{part}"

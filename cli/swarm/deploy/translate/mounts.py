@@ -32,7 +32,7 @@ class Mounts:
     def __init__(self, stack: str, document: Section, service: Section, files: Files, workstation: Workstation) -> None:
         self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
         mounted = [*service.get("volumes", []), *service.get("secrets", []), *service.get("configs", [])]
-        self._targets = [mount.get("target") or "" for mount in mounted] + service.texts("tmpfs")
+        self._targets = [mount.get("target") or "" for mount in mounted] + service.get_texts("tmpfs")
         self.mounts: list[Mount] = []
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
@@ -40,51 +40,51 @@ class Mounts:
         self.project_paths: list[str] = []
         self.directories: list[str] = []
         self.external_volumes: list[str] = []
-        kinds = {"volume": self._volume, "bind": self._bind, "tmpfs": self._tmpfs}
-        for entry in service.sections("volumes"):
+        kinds = {"volume": self._add_volume, "bind": self._bind, "tmpfs": self._add_tmpfs}
+        for entry in service.get_sections("volumes"):
             entry.get("consistency")  # has an effect on macOS only
             mount = Mount(
                 type=entry.text("type"),
                 source=entry.text("source"),
                 target=entry.text("target"),
-                read_only=entry.flag("read_only"),
+                read_only=entry.get_flag("read_only"),
             )
             if mount.type in kinds:
                 kinds[mount.type](entry, mount)
             else:
                 entry.refuse("type", f"services have no mounts of type {mount.type}", has_data=not mount.read_only)
-        self.mounts += [_short_tmpfs(service, text) for text in service.texts("tmpfs")]
+        self.mounts += [_short_tmpfs(service, text) for text in service.get_texts("tmpfs")]
         if shm := service.size("shm_size"):
             self.mounts.append(Mount(type="tmpfs", target="/dev/shm", tmpfs_options=TmpfsOptions(size_bytes=shm)))
 
-    def _volume(self, entry: Section, mount: Mount) -> None:
-        options = entry.section("volume")
-        _ignore_selinux(entry.section("bind"))
-        name, labels, driver = "", options.pairs("labels"), None
+    def _add_volume(self, entry: Section, mount: Mount) -> None:
+        options = entry.get_section("volume")
+        _ignore_selinux(entry.get_section("bind"))
+        name, labels, driver = "", options.get_pairs("labels"), None
         if mount.source:
             declared = self._document.section_of("volumes", mount.source)
             name = declared.text("name", mount.source)
             if declared.get("external"):
                 self.external_volumes.append(name)
             else:
-                labels |= declared.pairs("labels") | {STACK: self._stack}
+                labels |= declared.get_pairs("labels") | {STACK: self._stack}
             if "driver" in declared or "driver_opts" in declared:
-                driver = Driver(name=declared.text("driver", "local"), options=declared.pairs("driver_opts"))
+                driver = Driver(name=declared.text("driver", "local"), options=declared.get_pairs("driver_opts"))
                 device = driver.options.get("device", "")
                 if "bind" in driver.options.get("o", "").split(",") and not self._use_path(entry, device, mount):
                     return
         settings = VolumeOptions(
-            no_copy=options.flag("nocopy"), subpath=options.text("subpath"), labels=labels, driver_config=driver
+            no_copy=options.get_flag("nocopy"), subpath=options.text("subpath"), labels=labels, driver_config=driver
         )
         self.mounts.append(Mount(source=name, target=mount.target, read_only=mount.read_only, volume_options=settings))
 
     def _bind(self, entry: Section, mount: Mount) -> None:
-        options = entry.section("bind")
+        options = entry.get_section("bind")
         _ignore_selinux(options)
         recursive = options.text("recursive")
         settings = BindOptions(
             propagation=options.text("propagation"),
-            create_mountpoint=options.flag("create_host_path", "bind" in entry),
+            create_mountpoint=options.get_flag("create_host_path", "bind" in entry),
             non_recursive=recursive == "disabled",
             read_only_non_recursive=recursive == "writable",
             read_only_force_recursive=recursive == "readonly",
@@ -133,7 +133,9 @@ class Mounts:
             return True
         source = PurePosixPath(mount.source)
         written = (
-            PurePosixPath(source) for source in _written(self._document) if self._workstation.is_project_path(source)
+            PurePosixPath(source)
+            for source in _writable_host_paths(self._document)
+            if self._workstation.is_project_path(source)
         )
         return not any(source.is_relative_to(directory) or directory.is_relative_to(source) for directory in written)
 
@@ -152,9 +154,9 @@ class Mounts:
                 SecretReference(secret_name=self._files.of_path("secret", mount.source, copy), file=target)
             )
 
-    def _tmpfs(self, entry: Section, mount: Mount) -> None:
-        options = entry.section("tmpfs")
-        settings = TmpfsOptions(size_bytes=options.size("size"), mode=options.mode("mode", 0))
+    def _add_tmpfs(self, entry: Section, mount: Mount) -> None:
+        options = entry.get_section("tmpfs")
+        settings = TmpfsOptions(size_bytes=options.size("size"), mode=options.get_mode("mode", 0))
         self.mounts.append(Mount(type="tmpfs", target=mount.target, read_only=mount.read_only, tmpfs_options=settings))
 
 
@@ -163,7 +165,7 @@ def _ignore_selinux(options: Section) -> None:
     options.get("selinux")
 
 
-def _written(document: Section) -> Iterator[str]:
+def _writable_host_paths(document: Section) -> Iterator[str]:
     """The paths of hosts to which the file's services can write."""
     for service in document.get("services", {}).values():
         for mount in service.get("volumes") or []:

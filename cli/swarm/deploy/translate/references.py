@@ -13,21 +13,21 @@ from cli.swarm.deploy.translate.document import Section
 from cli.swarm.deploy.translate.files import Files
 
 
-def resolved(stack: str, labels: Mapping[str, str], document: Section, files: Files) -> dict[str, str]:
+def resolve_labels(stack: str, labels: Mapping[str, str], document: Section, files: Files) -> dict[str, str]:
     """The labels with the full and versioned names of the file's objects. Other names stay as they are."""
     found = dict(labels)
-    for reference in references.in_labels(labels):
+    for reference in references.find_in_labels(labels):
         if reference.kind == "service":
             if reference.name in document.get("services", {}):
                 found[reference.label] = reference.value_with(service_name(stack, reference.name))
             continue
         kind: Kind = "secret" if reference.kind == "secret" else "config"
-        if key := _key(reference.name, document.get(f"{kind}s", {})):
+        if key := _find_key(reference.name, document.get(f"{kind}s", {})):
             found[reference.label] = reference.value_with(files.of_key(kind, key))
     return found
 
 
-def _key(name: str, declared: Mapping[str, Any]) -> str:
+def _find_key(name: str, declared: Mapping[str, Any]) -> str:
     """A label may use the object's key, or the name that `docker stack deploy` would give it."""
     if name in declared:
         return name
@@ -38,7 +38,7 @@ def of_other_stack(stack: str, reference: Reference, config: Mapping[str, Any]) 
     """For a name such as `shop_admins` in a file that has its own `admins`, but is deployed as `staging`: the other
     stack and the key. Both are empty for any other name."""
     declared = config.get(f"{reference.kind}s", {})
-    if _key(reference.name, declared):
+    if _find_key(reference.name, declared):
         return "", ""
     for key, keys in declared.items():
         other = reference.name.removesuffix(f"_{key}")

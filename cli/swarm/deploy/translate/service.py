@@ -69,12 +69,14 @@ class Relations(NamedTuple):
 
 
 def read_relations(document: Section) -> Relations:
-    services = document.named("services")
+    services = document.get_named_sections("services")
     awaited: set[str] = set()
     link_aliases: dict[str, list[str]] = {}
     for service in services.values():
-        awaited.update(name for name, has_to_complete in _dependencies(service, services).items() if has_to_complete)
-        for link in service.texts("links"):
+        awaited.update(
+            name for name, has_to_complete in _translate_dependencies(service, services).items() if has_to_complete
+        )
+        for link in service.get_texts("links"):
             linked, _, alias = link.partition(":")
             link_aliases.setdefault(linked, []).append(alias)
     return Relations(services, awaited, link_aliases)
@@ -85,13 +87,13 @@ def translate(
 ) -> StackService:
     services = relations.services
     service = services[name]
-    deploy = service.section("deploy")
+    deploy = service.get_section("deploy")
     _report(service)
     container, run_labels = container_spec(service, workstation)
     mounts = Mounts(stack, document, service, files, workstation)
     secrets, configs = files.of_service(service)
     image = service.text("image") or f"{stack}-{name}"
-    own_labels = service.pairs("labels")
+    own_labels = service.get_pairs("labels")
     container = replace(
         container,
         image=image,
@@ -100,31 +102,31 @@ def translate(
         secrets=secrets + mounts.secrets,
         configs=configs + mounts.configs,
     )
-    endpoint, port_labels = _endpoint(service)
-    after = _dependencies(service, services)
-    mode = _mode(service, awaited=name in relations.awaited)
+    endpoint, port_labels = _translate_endpoint(service)
+    after = _translate_dependencies(service, services)
+    mode = _translate_mode(service, awaited=name in relations.awaited)
     labels = run_labels | port_labels | files.variables(service)
     if after:
         entries = (other.replace(".", "-") + (":completed" if completed else "") for other, completed in after.items())
         labels[AFTER] = ",".join(entries)
-    networks = _networks(name, document, relations)
+    networks = _translate_networks(name, document, relations)
     if not mode.is_job and _checks_own_name(container, service_name(stack, name), networks):
         labels[DNS] = "self"
     if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
     given = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
-    given |= deploy.pairs("labels")
-    labels |= references.resolved(stack, given, document, files)
+    given |= deploy.get_pairs("labels")
+    labels |= references.resolve_labels(stack, given, document, files)
     labels |= {STACK: stack, IMAGE: image, DEPLOYED_BY: "shoal"}
     if after and AFTER not in given:
         labels[DEPENDS_ON] = labels[AFTER]
     template = TaskSpec(
         container_spec=container,
-        resources=_resources(service),
+        resources=_translate_resources(service),
         restart_policy=_restart_policy(service, is_job=mode.is_job),
-        placement=_placement(service),
+        placement=_translate_placement(service),
         networks=networks,
-        log_driver=_log_driver(service.section("logging")),
+        log_driver=_log_driver(service.get_section("logging")),
     )
     spec = ServiceSpec(
         name=service_name(stack, name), labels=labels, task_template=template, mode=mode, endpoint_spec=endpoint
@@ -141,7 +143,7 @@ def translate(
         build=service.get("build") is not None,
         builds_afresh=any(service.get("build", {}).get(key) for key in ("no_cache", "pull")),
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
-        has_order="order" in deploy.section("update_config"),
+        has_order="order" in deploy.get_section("update_config"),
         project_paths=sorted(set(mounts.project_paths)),
         directories=mounts.directories,
         external_volumes=mounts.external_volumes,
@@ -156,7 +158,7 @@ def _checks_own_name(container: ContainerSpec, name: str, networks: list[Network
 
 def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
     """It has no restart policy, so Compose would leave it stopped. It has a command, and nothing of a server."""
-    told = "restart" in service or service.section("deploy").section("restart_policy") or spec.mode.is_job
+    told = "restart" in service or service.get_section("deploy").get_section("restart_policy") or spec.mode.is_job
     serves = httplabels.HOST in spec.labels or any(key in service for key in ("ports", "expose", "healthcheck"))
     return not told and not serves and ("command" in service or "entrypoint" in service)
 
@@ -170,20 +172,20 @@ def _report(service: Section) -> None:
     for key, hint in _UNSUPPORTED.items():
         if key in service:
             service.refuse(key, f"services have no such setting: {hint}")
-    if sources := service.texts("volumes_from"):
+    if sources := service.get_texts("volumes_from"):
         reason = "services have no such setting: mount the same named volume in both services"
         service.refuse("volumes_from", reason, has_data=not all(source.endswith(":ro") for source in sources))
 
 
-def _dependencies(service: Section, services: Mapping[str, Section]) -> dict[str, bool]:
+def _translate_dependencies(service: Section, services: Mapping[str, Section]) -> dict[str, bool]:
     """For each dependency, whether it has to complete. An optional one may be in a profile that is not enabled."""
     declared = sorted(service.get("depends_on", {}).items())
     return {name: dependency.get("condition") == COMPLETED for name, dependency in declared if name in services}
 
 
-def _mode(service: Section, *, awaited: bool) -> ServiceMode:
+def _translate_mode(service: Section, *, awaited: bool) -> ServiceMode:
     """`awaited`: another service waits for its completion, so it is a job."""
-    deploy = service.section("deploy")
+    deploy = service.get_section("deploy")
     scale, replicas = service.optional_integer("scale"), deploy.optional_integer("replicas")
     replicas = scale if replicas is None else replicas
     match deploy.text("mode", "replicated"), awaited:
@@ -195,45 +197,51 @@ def _mode(service: Section, *, awaited: bool) -> ServiceMode:
             return ServiceMode(replicated_job=ReplicatedJob(max_concurrent=replicas, total_completions=replicas))
         case (("global" | "global-job"), _):
             return ServiceMode(global_job=GlobalJob())
-    raise deploy.invalid("mode", "it must be replicated, global, replicated-job or global-job")
+    raise deploy.invalid_key_error("mode", "it must be replicated, global, replicated-job or global-job")
 
 
 def _restart_policy(service: Section, *, is_job: bool) -> RestartPolicy:
     word, _, attempts = service.text("restart").partition(":")
     conditions = {"no": "none", "on-failure": "on-failure", "always": "any", "unless-stopped": "any"}
     if word not in ("", *conditions) or (attempts and not attempts.isdecimal()):
-        raise service.invalid("restart", 'it must be "no", always, unless-stopped, on-failure or on-failure:COUNT')
-    policy = service.section("deploy").section("restart_policy")
+        raise service.invalid_key_error(
+            "restart", 'it must be "no", always, unless-stopped, on-failure or on-failure:COUNT'
+        )
+    policy = service.get_section("deploy").get_section("restart_policy")
     condition = policy.text("condition", conditions.get(word, "none" if is_job and not policy else "any"))
     condition = conditions.get(condition, condition)  # Compose accepts the words of `restart` here too
     if condition not in ("", "none", "on-failure", "any"):
-        raise policy.invalid("condition", "it must be none, on-failure or any")
+        raise policy.invalid_key_error("condition", "it must be none, on-failure or any")
     return RestartPolicy(
         condition=condition,
-        delay=policy.duration("delay"),
-        max_attempts=policy.integer("max_attempts", int(attempts or 0)),
-        window=policy.duration("window"),
+        delay=policy.get_duration("delay"),
+        max_attempts=policy.get_integer("max_attempts", int(attempts or 0)),
+        window=policy.get_duration("window"),
     )
 
 
-def _resources(service: Section) -> ResourceRequirements:
-    resources = service.section("deploy").section("resources")
-    limits, reservations = resources.section("limits"), resources.section("reservations")
-    quota = max(service.number("cpu_quota"), 0) / (service.number("cpu_period") or 100_000)
-    generic = [section.section("discrete_resource_spec") for section in reservations.sections("generic_resources")]
+def _translate_resources(service: Section) -> ResourceRequirements:
+    resources = service.get_section("deploy").get_section("resources")
+    limits, reservations = resources.get_section("limits"), resources.get_section("reservations")
+    quota = max(service.get_number("cpu_quota"), 0) / (service.get_number("cpu_period") or 100_000)
+    generic = [
+        section.get_section("discrete_resource_spec") for section in reservations.get_sections("generic_resources")
+    ]
     return ResourceRequirements(
         memory_swappiness=service.optional_integer("mem_swappiness"),
         limits=Resources(
-            nano_cpus=round(limits.number("cpus", service.number("cpus", quota)) * NS),
+            nano_cpus=round(limits.get_number("cpus", service.get_number("cpus", quota)) * NS),
             memory_bytes=max(limits.size("memory"), service.size("mem_limit")),
-            pids=limits.integer("pids") or service.integer("pids_limit"),
+            pids=limits.get_integer("pids") or service.get_integer("pids_limit"),
         ),
         reservations=Resources(
-            nano_cpus=round(reservations.number("cpus") * NS),
+            nano_cpus=round(reservations.get_number("cpus") * NS),
             memory_bytes=max(reservations.size("memory"), service.size("mem_reservation")),
             generic_resources=[
                 GenericResource(
-                    discrete_resource_spec=DiscreteResource(kind=resource.text("kind"), value=resource.integer("value"))
+                    discrete_resource_spec=DiscreteResource(
+                        kind=resource.text("kind"), value=resource.get_integer("value")
+                    )
                 )
                 for resource in generic
             ],
@@ -241,25 +249,25 @@ def _resources(service: Section) -> ResourceRequirements:
     )
 
 
-def _placement(service: Section) -> Placement:
-    placement = service.section("deploy").section("placement")
+def _translate_placement(service: Section) -> Placement:
+    placement = service.get_section("deploy").get_section("placement")
     system, architecture, *_ = [*service.text("platform").split("/"), ""]
     spreads = [
-        SpreadOver(spread_descriptor=preference.text("spread")) for preference in placement.sections("preferences")
+        SpreadOver(spread_descriptor=preference.text("spread")) for preference in placement.get_sections("preferences")
     ]
     return Placement(
-        constraints=placement.texts("constraints"),
+        constraints=placement.get_texts("constraints"),
         preferences=[PlacementPreference(spread=spread) for spread in spreads],
-        max_replicas=placement.integer("max_replicas_per_node"),
+        max_replicas=placement.get_integer("max_replicas_per_node"),
         platforms=[Platform(os=system, architecture=architecture)] if system else [],
     )
 
 
 def _log_driver(logging: Section) -> Driver | None:
-    return Driver(name=logging.text("driver"), options=logging.pairs("options")) if logging else None
+    return Driver(name=logging.text("driver"), options=logging.get_pairs("options")) if logging else None
 
 
-def _networks(name: str, document: Section, relations: Relations) -> list[NetworkAttachmentConfig]:
+def _translate_networks(name: str, document: Section, relations: Relations) -> list[NetworkAttachmentConfig]:
     service = relations.services[name]
     names = [name, service.text("container_name"), service.text("hostname")]
     names += relations.link_aliases.get(name, [])
@@ -268,12 +276,12 @@ def _networks(name: str, document: Section, relations: Relations) -> list[Networ
             return [NetworkAttachmentConfig(target=mode)]
         service.refuse("network_mode", f"a task cannot use {mode}: {_instead_of(mode)}")
     found = []
-    for key, attachment in service.named("networks").items():
+    for key, attachment in service.get_named_sections("networks").items():
         for address in ("ipv4_address", "ipv6_address"):
             if address in attachment:
                 attachment.refuse(address, "the swarm assigns addresses: connect to the service by its name")
-        aliases = [alias for alias in (*names, *attachment.texts("aliases")) if alias and "{{" not in alias]
-        options = attachment.pairs("driver_opts")
+        aliases = [alias for alias in (*names, *attachment.get_texts("aliases")) if alias and "{{" not in alias]
+        options = attachment.get_pairs("driver_opts")
         if "interface_name" in attachment:
             options["com.docker.network.endpoint.ifname"] = attachment.text("interface_name")
         target = document.section_of("networks", key).text("name", key)
@@ -290,21 +298,21 @@ def _instead_of(network_mode: str) -> str:
     )
 
 
-def _endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]:
+def _translate_endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]:
     """Also returns the labels that restrict ports to addresses."""
     ports: list[PortConfig] = []
     addresses: dict[int, list[str]] = {}
-    for entry in service.sections("ports"):
+    for entry in service.get_sections("ports"):
         entry.get("app_protocol")  # documentation only
         first, _, last = entry.text("published", "0").partition("-")
         if not (first or "0").isdecimal():
-            raise entry.invalid("published", "it must be a port number")
+            raise entry.invalid_key_error("published", "it must be a port number")
         if last:
             entry.note("published", f"the swarm publishes port {first} for all tasks, not a range")
         port = PortConfig(
             name=entry.text("name"),
             protocol=entry.text("protocol", "tcp"),
-            target_port=entry.integer("target"),
+            target_port=entry.get_integer("target"),
             published_port=int(first or 0),
             publish_mode=entry.text("mode", "ingress"),
         )
@@ -320,8 +328,8 @@ def _endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]:
         if all(wanted):
             labels[f"{publishing.PREFIX}{number}"] = ",".join(dict.fromkeys(wanted))
         elif any(wanted):
-            raise service.invalid("ports", f"port {number} is published both with and without an address")
-    return EndpointSpec(mode=service.section("deploy").text("endpoint_mode", "vip"), ports=ports), labels
+            raise service.invalid_key_error("ports", f"port {number} is published both with and without an address")
+    return EndpointSpec(mode=service.get_section("deploy").text("endpoint_mode", "vip"), ports=ports), labels
 
 
 def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:
@@ -333,8 +341,8 @@ def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:
     policy = spec.task_template.restart_policy
     ends = policy is not None and policy.condition == "none"  # a task that exits with 0 would cause a rollback
     order = "start-first" if _can_overlap(spec) else "stop-first"
-    update = _update_config(deploy.section("update_config"), "pause" if ends else "rollback", order)
-    rollback = _update_config(deploy.section("rollback_config"), "pause", update.order)
+    update = _update_config(deploy.get_section("update_config"), "pause" if ends else "rollback", order)
+    rollback = _update_config(deploy.get_section("rollback_config"), "pause", update.order)
     return replace(spec, update_config=update, rollback_config=rollback)
 
 
@@ -353,7 +361,7 @@ def _can_overlap(spec: ServiceSpec) -> bool:
     exclusive = (
         any(is_persistent(mount) and not mount.read_only for mount in task.container_spec.mounts)
         or spec.host_ports
-        or runoptions.wanted(spec.labels)
+        or runoptions.options_in(spec.labels)
         or (task.placement is not None and task.placement.max_replicas)
     )
     return (spec.on_mesh or httplabels.HOST in spec.labels) and not exclusive
@@ -361,10 +369,10 @@ def _can_overlap(spec: ServiceSpec) -> bool:
 
 def _update_config(config: Section, failure_action: str, order: str) -> UpdateConfig:
     return UpdateConfig(
-        parallelism=config.integer("parallelism", 1),
-        delay=config.duration("delay") or 0,
+        parallelism=config.get_integer("parallelism", 1),
+        delay=config.get_duration("delay") or 0,
         failure_action=config.text("failure_action", failure_action),
-        monitor=config.duration("monitor") or 0,
-        max_failure_ratio=config.number("max_failure_ratio"),
+        monitor=config.get_duration("monitor") or 0,
+        max_failure_ratio=config.get_number("max_failure_ratio"),
         order=config.text("order", order),
     )

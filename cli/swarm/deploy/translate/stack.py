@@ -9,7 +9,7 @@ from typing import Any
 from api.errors import InvalidArgument
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from api.types.swarm import NODE_NETWORKS
-from cli.swarm.deploy.model import IMAGE, STACK, Stack, StackService, Workstation, tagged
+from cli.swarm.deploy.model import IMAGE, STACK, Stack, StackService, Workstation, with_default_tag
 from cli.swarm.deploy.translate import service
 from cli.swarm.deploy.translate.document import Findings, Section
 from cli.swarm.deploy.translate.files import Files
@@ -27,12 +27,12 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
     services = [service.translate(name, key, document, relations, files, workstation) for key in relations.services]
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
-    built = {tagged(translated.spec.labels[IMAGE]) for translated in services if translated.build}
-    afresh = {tagged(translated.spec.labels[IMAGE]) for translated in services if translated.builds_afresh}
+    built = {with_default_tag(translated.spec.labels[IMAGE]) for translated in services if translated.build}
+    afresh = {with_default_tag(translated.spec.labels[IMAGE]) for translated in services if translated.builds_afresh}
     for member in services:
-        member.builds_afresh = tagged(member.spec.labels[IMAGE]) in afresh
-        member.build = tagged(member.spec.labels[IMAGE]) in built
-    stack = Stack(name=name, services=_ordered(services))
+        member.builds_afresh = with_default_tag(member.spec.labels[IMAGE]) in afresh
+        member.build = with_default_tag(member.spec.labels[IMAGE]) in built
+    stack = Stack(name=name, services=_sort_by_dependency(services))
     stack.files = list({(file.kind, file.spec.name): file for file in files.used.values()}.values())
     used = {attachment.target for member in services for attachment in member.spec.task_template.networks}
     for key, declared in document.get("networks", {}).items():
@@ -42,12 +42,12 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
                 section.ignore_rest()  # it exists already, so its other keys have no effect, under Compose either
                 stack.external_networks.append(network)
             else:
-                stack.networks.append(_network(name, network, section))
+                stack.networks.append(_translate_network(name, network, section))
     findings.unsupported += [f"{path}: a swarm has no such setting" for path in document.unread()]
     return stack, findings
 
 
-def _ordered(services: list[StackService]) -> list[StackService]:
+def _sort_by_dependency(services: list[StackService]) -> list[StackService]:
     named = {member.spec.name: member for member in services}
     if len(named) < len(services):
         raise InvalidArgument("cannot deploy: the names of two services differ only in . and -, so rename one")
@@ -59,34 +59,34 @@ def _ordered(services: list[StackService]) -> list[StackService]:
         raise InvalidArgument(f"cannot deploy: depends_on has a cycle: {' -> '.join(error.args[1])}") from None
 
 
-def _network(stack: str, name: str, network: Section) -> NetworkCreate:
-    driver, options = network.text("driver", "overlay"), network.pairs("driver_opts")
+def _translate_network(stack: str, name: str, network: Section) -> NetworkCreate:
+    driver, options = network.text("driver", "overlay"), network.get_pairs("driver_opts")
     if driver == "bridge":
         driver = "overlay"
         for option in [option for option in options if option.startswith("com.docker.network.bridge.")]:
             network.note(f"driver_opts.{option}", "has no effect on an overlay network")
             del options[option]
-    if network.flag("enable_ipv6") and not network.flag("internal"):
+    if network.get_flag("enable_ipv6") and not network.get_flag("internal"):
         network.note("enable_ipv6", "tasks use IPv6 among themselves, but cannot connect to the internet over it")
-    ipam = network.section("ipam")
+    ipam = network.get_section("ipam")
     pools = [
         IPAMConfig(
             subnet=pool.text("subnet"),
             ip_range=pool.text("ip_range"),
             gateway=pool.text("gateway"),
-            auxiliary_addresses=pool.pairs("aux_addresses") or None,
+            auxiliary_addresses=pool.get_pairs("aux_addresses") or None,
         )
-        for pool in ipam.sections("config")
+        for pool in ipam.get_sections("config")
     ]
     return NetworkCreate(
         name=name,
         driver=driver,
         scope="swarm",
-        internal=network.flag("internal"),
-        attachable=network.flag("attachable"),
-        ipam=IPAM(driver=ipam.text("driver", "default"), options=ipam.pairs("options") or None, config=pools),
+        internal=network.get_flag("internal"),
+        attachable=network.get_flag("attachable"),
+        ipam=IPAM(driver=ipam.text("driver", "default"), options=ipam.get_pairs("options") or None, config=pools),
         enable_ipv4=network.get("enable_ipv4"),
         enable_ipv6=network.get("enable_ipv6"),
         options=options,
-        labels=network.pairs("labels") | {STACK: stack},
+        labels=network.get_pairs("labels") | {STACK: stack},
     )

@@ -8,14 +8,14 @@ from api.client.client import Client
 from api.rules.references import unkeyed_names
 from api.types.access import VersionKey
 from api.types.swarm_views import SpecView
-from cli.swarm.common.retry import retried
+from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.model import SOURCE, Versioning
 
 
 def versioning_of(client: Client, stack: str) -> Versioning:
-    response = retried(partial(client.post, "/swarm/version-key", VersionKey, stack=stack))
+    response = call_with_retries(partial(client.post, "/swarm/version-key", VersionKey, stack=stack))
     unkeyed = set()
     for kind in ("secret", "config"):
-        stored = retried(partial(client.get, f"/{kind}s", list[SpecView], filters={"label": [SOURCE]}))
+        stored = call_with_retries(partial(client.get, f"/{kind}s", list[SpecView], filters={"label": [SOURCE]}))
         unkeyed |= {(kind, name) for name in unkeyed_names(stored)}
     return Versioning(key=response.key, names=response.names, unkeyed=frozenset(unkeyed))

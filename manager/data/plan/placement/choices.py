@@ -22,7 +22,7 @@ from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import share_a_node
 from manager.labels.definitions import stays_with_data
-from manager.labels.volumelabels import moves
+from manager.labels.volumelabels import has_move_policy
 
 REACH: Final = "Change deploy.placement.constraints, or bring the data to one node on which the service can run"
 
@@ -92,11 +92,11 @@ class Choices:
             return
         spec, present, shared_volume = service.spec, self.present_location(service), self.shared_volume(service)
         # With `move`, the user says that other nodes have the directories too.
-        paths = [*service.given.project_paths, *([] if moves(spec.labels) else directories(service))]
+        paths = [*service.given.project_paths, *([] if has_move_policy(spec.labels) else directories(service))]
         name = next(filter(None, [*paths, shared_volume, *volumes(service), *directories(service), spec.name]))
         is_shared = bool(service.given.project_paths or shared_volume or not written_places(spec))
         is_shared = is_shared or spec.mode.is_job or SCHEDULE in spec.labels or self._replicas_are_together(service)
-        if present is not None and is_path(present.name) and not moves(spec.labels):
+        if present is not None and is_path(present.name) and not has_move_policy(spec.labels):
             names = {location_name(place.name, owner) for place in service.places for owner in ("", spec.name)}
             if present.name in names:
                 name, is_shared = present.name, present.shared or bool(shared_volume)

@@ -13,7 +13,7 @@ from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.placement.choices import Choices
 from manager.data.plan.state import Planned
 from manager.labels.definitions import PREFER
-from manager.labels.volumelabels import moves
+from manager.labels.volumelabels import has_move_policy
 
 _MOVE: Final = "To take the volumes to the new node, set the label shoal.volumes: move"
 _COPY: Final = "To change the node, copy the directory to the same path on the new node, and deploy again"
@@ -29,7 +29,7 @@ def keep_node(choices: Choices, service: Planned) -> None:
     stored = location_of(choices.plan.view, earlier.labels)
     if stored is not None and (stored.shared or earlier.labels.get(VOLUMES) != PREFER):
         choices.locations[service.name] = copies.as_location(stored)
-    if service.before is None or (moves(earlier.labels) and not directories(service)):
+    if service.before is None or (has_move_policy(earlier.labels) and not directories(service)):
         return
     if _excluded_homes(choices, service):
         service.spec = with_constraints(earlier, constraints_of(service.before.spec))
@@ -50,7 +50,7 @@ def check(choices: Choices, service: Planned) -> None:
         plan.refuse(service, RefusalCode.NO_NODE, "no node meets its placement constraints")
         return
     old = plan.node_names(excluded)
-    if moves(service.spec.labels):
+    if has_move_policy(service.spec.labels):
         # Only its volumes move, and the managers choose any of the allowed nodes for them.
         prepared = nodes.intersection(*(copies.has_directories_of(plan, service, home, nodes) for home in excluded))
         if nodes != prepared:

@@ -16,7 +16,7 @@ from manager.data.plan.copies import directories, volumes
 from manager.data.plan.placement.choices import REACH, Choices
 from manager.data.plan.state import Planned
 from manager.labels.definitions import PREFER, STAY, stays_with_data, volume_policy
-from manager.labels.volumelabels import moves
+from manager.labels.volumelabels import has_move_policy
 
 _CHOOSE: Final = "Among several copies, choose one with deploy.placement.constraints, or remove the others"
 _MOVE_LATER: Final = (
@@ -45,7 +45,7 @@ def find_groups(choices: Choices) -> list[list[Planned]]:
 def assign_group(choices: Choices, group: list[Planned]) -> None:
     plan = choices.plan
     has_project = any(service.given.project_paths for service in group)
-    together = has_project or (len(group) > 1 and not all(moves(service.spec.labels) for service in group))
+    together = has_project or (len(group) > 1 and not all(has_move_policy(service.spec.labels) for service in group))
     needs = _needs(choices, group)
     if _waits_for_lost_data(choices, group):
         return
@@ -132,7 +132,7 @@ def _stay(choices: Choices, service: Planned, *, together: bool) -> None:
                 service, "each node has its own copy of its data; check that its placement fits", is_standing=True
             )
     # A location follows a volume that moves, which the constraint of an earlier release does not.
-    elif together or policy == STAY or (moves(service.spec.labels) and present.name):
+    elif together or policy == STAY or (has_move_policy(service.spec.labels) and present.name):
         choices.locate(service, present.node_id)
 
 
@@ -175,7 +175,9 @@ def _choose(choices: Choices, group: Sequence[Planned], needs: Mapping[str, set[
         return ""
     remedies = [_CHOOSE if any(len(nodes & eligible) > 1 for nodes in needs.values()) else REACH]
     # The managers move only the volumes of a service that has run on them.
-    if not with_data <= eligible and any(moves(service.spec.labels) and service.before is None for service in group):
+    if not with_data <= eligible and any(
+        has_move_policy(service.spec.labels) and service.before is None for service in group
+    ):
         remedies.append(_MOVE_LATER)
     if any(map(directories, group)):
         remedies.append(_SHARED_STORAGE)

@@ -36,7 +36,7 @@ from manager.data.plan.placement import constraints, groups, services
 from manager.data.plan.placement.choices import Choices, mounts_in
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, share_a_node
-from manager.labels.volumelabels import is_protected, moves
+from manager.labels.volumelabels import has_move_policy, is_protected
 
 
 def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
@@ -97,7 +97,7 @@ def _keeps_sharing_label(choices: Choices, service: Planned) -> bool:
     if not is_protected(spec.labels) or is_exclusive(spec.labels) or not volumes_of_all_replicas(mounts_in(spec)):
         return False
     location = choices.locations.get(service.name)
-    is_together = location is not None and location.shared and not moves(spec.labels)
+    is_together = location is not None and location.shared and not has_move_policy(spec.labels)
     return is_together or len(allowed(choices.plan, [service])) == 1
 
 

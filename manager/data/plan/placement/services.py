@@ -17,14 +17,14 @@ from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.placement.choices import REACH, Choices, mounts_in
 from manager.data.plan.state import Planned
 from manager.labels.definitions import STAY, is_replicated, stays_with_data, volume_policy
-from manager.labels.volumelabels import is_protected, moves
+from manager.labels.volumelabels import has_move_policy, is_protected
 
 
 def assign_reader(choices: Choices, service: Planned, path: str) -> None:
     """A node without the path would mount an empty directory."""
     plan, eligible = choices.plan, choices.homes(service) or choices.eligible([service])
     writers = [other for other in plan.services if path in directories(other) and stays_with_data(other.spec.labels)]
-    writers = [other for other in writers if not moves(other.spec.labels)]
+    writers = [other for other in writers if not has_move_policy(other.spec.labels)]
     nodes = copies.nodes_with_files(plan, path).union(*map(choices.homes, writers))
     nodes = nodes or {node for writer in writers for node in choices.eligible([writer])}
     is_own_data = path in service.read_only_data and not volume_policy(service.spec.labels)

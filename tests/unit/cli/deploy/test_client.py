@@ -11,7 +11,7 @@ import pytest
 from api.types.auth import decode_auth
 from api.types.swarm import ContainerSpec, EndpointSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
 from cli.swarm.common.logins import auth_header
-from cli.swarm.oneoff.spec import Overrides, one_off
+from cli.swarm.oneoff.spec import Overrides, make_one_off_spec
 from manager.controlapi.validate import service_spec
 
 
@@ -52,7 +52,7 @@ def test_no_request_reaches_a_one_off_task() -> None:
         ),
         endpoint_spec=EndpointSpec(ports=[PortConfig(target_port=80)]),
     )
-    spec = service_spec(one_off(service, Overrides(args=["migrate"], env=["B=3"]), "abc123", "node"))
+    spec = service_spec(make_one_off_spec(service, Overrides(args=["migrate"], env=["B=3"]), "abc123", "node"))
     assert sorted(spec.labels) == ["com.docker.compose.oneoff", "shoal.run.privileged"]
     assert (spec.endpoint_spec, spec.task_template.networks[0].aliases) == (None, [])
     made = spec.task_template.container_spec
@@ -60,5 +60,7 @@ def test_no_request_reaches_a_one_off_task() -> None:
     assert made.args == ["migrate"]
     assert made.env == ["A=1", "B=3"]
     assert "proxy" not in made.labels
-    made = one_off(service, Overrides(entrypoint="", args=["sh", "-x"]), "abc123", "").task_template.container_spec
+    made = make_one_off_spec(
+        service, Overrides(entrypoint="", args=["sh", "-x"]), "abc123", ""
+    ).task_template.container_spec
     assert (made.command, made.args) == (["sh"], ["-x"])

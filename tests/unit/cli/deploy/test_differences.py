@@ -9,7 +9,7 @@ from api.types.network import IPAM, IPAMConfig
 from api.types.swarm import HealthCheck, Placement, ResourceRequirements, Resources
 from base.clock import NS
 from cli.swarm.deploy.checks import differences, hostnetworks
-from cli.swarm.deploy.notes import grouped
+from cli.swarm.deploy.notes import group_notes
 from cli.swarm.deploy.swarm import Deployed
 from manager.spec.runnable import why_no_node
 from tests.unit.cli.deploy.test_translation import bind, spec_of, stack_of
@@ -24,8 +24,8 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
     """Also checks that a second deployment has none."""
     stack, _ = stack_of(services, **top)
     current = {service.spec.name: Deployed("id", 1, service.spec) for service in stack.services}
-    assert not list(differences.notes(stack, current, nodes, {}))
-    return list(differences.notes(stack, {}, nodes, {}))
+    assert not list(differences.find_warnings(stack, current, nodes, {}))
+    return list(differences.find_warnings(stack, {}, nodes, {}))
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_a_late_first_health_check_is_named_with_its_time() -> None:
 def test_a_common_warning_is_one_line_for_the_stack() -> None:
     keys = {"volumes": [bind("/p/public", read_only=True)]}
     target = keys["volumes"][0]["target"]
-    assert grouped(notes({"a": keys, "b": keys})) == [f"s_a ({target}), s_b ({target}): {differences.COPIED}"]
+    assert group_notes(notes({"a": keys, "b": keys})) == [f"s_a ({target}), s_b ({target}): {differences.COPIED}"]
 
 
 @pytest.mark.parametrize(
@@ -211,7 +211,7 @@ def test_the_health_check_of_an_image_is_named_once_with_its_delay():
     def notes_for(image, present_image=None, **keys):
         stack, _ = stack_of({"a": {"image": image, **keys}})
         current = {"s_a": Deployed("id", 1, spec_of(image=present_image))} if present_image else {}
-        return [note.removeprefix("s_a: ") for note in differences.notes(stack, current, 1, checks)]
+        return [note.removeprefix("s_a: ") for note in differences.find_warnings(stack, current, 1, checks)]
 
     (note,) = notes_for("new")
     assert "no connections for 300 s" in note

@@ -21,7 +21,7 @@ from api.types.secret import DependencySpec
 from api.types.swarm import ReplicatedJob, ReplicatedService, ServiceMode, ServiceSpec, UpdateConfig
 from cli.progress import Progress
 from cli.swarm.deploy.apply.rollout import Rollout
-from cli.swarm.deploy.lock import locked
+from cli.swarm.deploy.lock import hold_lock
 from cli.swarm.deploy.model import STACK, File, Stack, StackService
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.swarm import services_of
@@ -194,7 +194,7 @@ def test_managers_before_release_0_4_0_are_refused_before_any_change() -> None:
 
     with (
         pytest.raises(NotSupported, match=r"Install 0\.4\.0 on all nodes first"),
-        locked(OldManager(), "shop", timeout_s=1, dry_run=False),
+        hold_lock(OldManager(), "shop", timeout_s=1, dry_run=False),
     ):
         pass
     assert methods == ["GET"]

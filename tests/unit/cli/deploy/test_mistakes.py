@@ -93,7 +93,7 @@ class Manager:
 def test_detects_a_port_that_a_program_of_any_node_listens_on(port, listener, is_refused):
     stack, _ = stack_of({"a": {"ports": [{"target": 22, "published": "22"} | port]}})
     expected = [f"s_a: a program listens on port 22/{listener[0]} on w1"]
-    assert usedports.refusals(Manager(listener), stack, {}) == (expected if is_refused else [])
+    assert usedports.find_refusals(Manager(listener), stack, {}) == (expected if is_refused else [])
 
 
 def test_a_flag_allows_a_used_port():
@@ -109,9 +109,9 @@ def test_a_flag_allows_a_used_port():
 def test_a_port_that_is_published_already_or_taken_on_purpose_passes():
     manager, ports = Manager(("tcp", "0.0.0.0")), [{"target": 22, "published": "22"}]
     renamed = {"s_old": Deployed("id", 1, spec_of(ports=ports))}
-    assert usedports.refusals(manager, stack_of({"a": {"ports": ports}})[0], renamed) == []
+    assert usedports.find_refusals(manager, stack_of({"a": {"ports": ports}})[0], renamed) == []
     labeled, _ = stack_of({"a": {"ports": ports, "labels": {"shoal.take-ports": "53, 22"}}})
-    assert usedports.refusals(manager, labeled, {}) == []
+    assert usedports.find_refusals(manager, labeled, {}) == []
 
 
 @pytest.mark.parametrize(
@@ -128,4 +128,7 @@ def test_the_displayed_state_of_a_url(status, state, error, text):
     certificates = [CertificateReport(host="shop.test", state=state, error=error, **times)]
     counts = {"port": 80, "requests": 0, "errors": 0}
     route = RouteReport(service="a", urls=[], tls="", certificates=certificates, unavailable="no task runs", **counts)
-    assert addresses.state(UrlResponse(url="https://shop.test", host="shop.test", status=status), route) == text
+    assert (
+        addresses.describe_response(UrlResponse(url="https://shop.test", host="shop.test", status=status), route)
+        == text
+    )

@@ -146,11 +146,11 @@ def build(digit):
 
 
 def test_another_build_is_one_line_without_digests():
-    (change,) = revisiondiff.changes([build("a")], [build("b")], show_values=False)
+    (change,) = revisiondiff.list_changes([build("a")], [build("b")], show_values=False)
     assert change.differences == ["Image: another build of app"]
-    assert any("b" * 64 in line for line in specdiff.differences(build("a"), build("b"), show_values=True))
+    assert any("b" * 64 in line for line in specdiff.describe_differences(build("a"), build("b"), show_values=True))
     assert any("b" * 64 in line for line in specdiff.logged_differences(build("a"), build("b")))
-    assert list(specdiff.differences(build("a"), build("a"))) == []
+    assert list(specdiff.describe_differences(build("a"), build("a"))) == []
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_another_build_is_one_line_without_digests():
 def test_a_digest_is_shown_only_if_the_name_stays(tag, text):
     before = service_with({"image": f"pg:16@sha256:{'a' * 64}"}).spec
     after = replace(service_with({"image": f"pg:{tag}@sha256:{'b' * 64}"}).spec, labels=before.labels)
-    assert list(specdiff.differences(before, after)) == [f"    Image: {text}"]
+    assert list(specdiff.describe_differences(before, after)) == [f"    Image: {text}"]
 
 
 ON_MANAGER = Location(name="/srv", node_id="id-m1")

@@ -10,8 +10,8 @@ from api.errors import InvalidArgument
 from api.rules import templates
 from api.types.swarm import DIRECTORY, ServiceSpec
 from cli.swarm.deploy.model import Copy, Stack, Workstation
-from cli.swarm.deploy.notes import grouped
-from cli.swarm.deploy.selection import only, with_dependencies
+from cli.swarm.deploy.notes import group_notes
+from cli.swarm.deploy.selection import select_services, with_dependencies
 from cli.swarm.deploy.translate.document import Findings
 from cli.swarm.deploy.translate.stack import translate
 from manager.controlapi.validate import service_spec
@@ -111,7 +111,10 @@ def test_options_of_docker_run() -> None:
 @pytest.mark.parametrize("value", ["{{ title }}", "{{", "{{{a}}}", '{"a":{"b":1}}', "{{.Name}} {{end}}"])
 def test_literal_braces_reach_the_application_unexpanded(value: str) -> None:
     container = spec_of(environment={"A": value, "SLOT": "{{.Task.Slot}}", "UNSET": None}).task_template.container_spec
-    assert templates.container(container, templates.names(labels={}, slot=2)).env == [f"A={value}", "SLOT=2"]
+    assert templates.expand_container(container, templates.make_context(labels={}, slot=2)).env == [
+        f"A={value}",
+        "SLOT=2",
+    ]
 
 
 def test_a_port_on_one_address_is_not_opened_on_others() -> None:
@@ -249,14 +252,14 @@ def test_selected_services_come_with_their_dependencies_and_files() -> None:
         }
     )
     assert with_dependencies(stack, ["s_web"]) == {"s_web", "s_db", "s_disk"}
-    part = only(stack, ["s_web"])
+    part = select_services(stack, ["s_web"])
     assert [(service.after, service.restarts_with) for service in part.services] == [([], ["s_db"])]
     assert [file.spec.data for file in part.files] == [b"a"]
 
 
 def test_repeated_warnings_become_one_line_before_the_rare_one() -> None:
     notes = ["db: starts empty", *(f"s{n}: no effect: really" for n in (*range(7), 0)), "", "plain"]
-    assert grouped(notes) == ["s0, s1, s2, s3, s4 and 2 more: no effect: really", "db: starts empty", "plain"]
+    assert group_notes(notes) == ["s0, s1, s2, s3, s4 and 2 more: no effect: really", "db: starts empty", "plain"]
 
 
 def test_a_tmpfs_has_a_numeric_owner() -> None:

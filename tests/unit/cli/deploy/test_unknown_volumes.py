@@ -69,7 +69,7 @@ def update(monkeypatch, before, after, *, directories=(), order="stop-first"):
 
     service = StackService(spec=make_spec(after), after=[], directories=list(directories))
     current = SimpleNamespace(id="id", spec=make_spec(before))
-    notes = earlierdefaults.volumes(ImageLookups(LimitedManager()), service, current, dict)
+    notes = earlierdefaults.name_anonymous_volumes(ImageLookups(LimitedManager()), service, current, dict)
     return service.risks, notes
 
 

@@ -77,8 +77,8 @@ def test_a_host_name_that_a_wildcard_covers_stays():
 
 def test_only_the_removal_of_a_working_address_asks_for_confirmation():
     (withdrawal,) = withdrawals.find(specs_of({"a": routed("a.test")}), specs_of({"a": {}}).values(), [])
-    assert withdrawal.works([Address(name="https://a.test/shop", host="a.test", service="s_a", works=True)])
-    assert not withdrawal.works([Address(name="https://b.test", host="b.test", service="s_a", works=True)])
+    assert withdrawal.is_working([Address(name="https://a.test/shop", host="a.test", service="s_a", works=True)])
+    assert not withdrawal.is_working([Address(name="https://b.test", host="b.test", service="s_a", works=True)])
 
 
 def returning(services, changed, removed=()):

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from cli.host.dockerimport.boltfile import fnv
+from cli.host.dockerimport.boltfile import fnv_hash
 from worker.engine.images.platforms import HOST
 
 PAGE = 4096
@@ -43,7 +43,7 @@ def large_bolt(bucket: bytes, pairs: Mapping[bytes, bytes]) -> bytes:
 def meta(number: int, transaction: int, root: int) -> bytes:
     """Of the older transaction the root leads nowhere."""
     content = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, PAGE, 0, root, 0, 0, 9, transaction)
-    return (struct.pack("<QHHI", number, 4, 0, 0) + content + struct.pack("<Q", fnv(content))).ljust(PAGE, b"\0")
+    return (struct.pack("<QHHI", number, 4, 0, 0) + content + struct.pack("<Q", fnv_hash(content))).ljust(PAGE, b"\0")
 
 
 def leaf(number: int, items: Tree, flags: int = 0) -> bytes:

@@ -15,9 +15,9 @@ import pytest
 
 from api.errors import Conflict, NotFound
 from cli.host.dockerimport import apply
-from cli.host.dockerimport.apply import HALF_MADE, Importer, alone, look
+from cli.host.dockerimport.apply import HALF_MADE, Importer, hold_import_lock, look
 from cli.host.dockerimport.dataroot import DataRoot
-from cli.host.dockerimport.plan import planned
+from cli.host.dockerimport.plan import plan_import
 from cli.host.dockerimport.report import Reporter
 from cli.host.dockerimport.source import KINDS
 from tests.unit.cli.dockerimport import root as docker
@@ -113,7 +113,7 @@ def carried(
 ) -> Importer:
     found, there = source.read(), look(engine)
     carrier = Importer(engine, found, there, source.layers, tell or Reporter(io.StringIO(), 0), lambda: interfaces)
-    carrier.carry(planned(found, there, KINDS))
+    carrier.carry(plan_import(found, there, KINDS))
     return carrier
 
 
@@ -195,7 +195,7 @@ def test_a_subnet_that_dockerd_still_has_is_not_taken(engine: Engine, tmp_path: 
 
 
 def test_two_imports_cannot_run_at_once(engine: Any) -> None:
-    with alone(engine), pytest.raises(Conflict), alone(engine):
+    with hold_import_lock(engine), pytest.raises(Conflict), hold_import_lock(engine):
         pass
-    with alone(engine):
+    with hold_import_lock(engine):
         pass

@@ -10,7 +10,7 @@ import pytest
 
 from api.errors import NotFound
 from cli.host.dockerimport.dataroot import DataRoot
-from cli.host.dockerimport.plan import Existing, planned
+from cli.host.dockerimport.plan import Existing, plan_import
 from cli.host.dockerimport.source import MountPoint
 from tests.unit.cli.dockerimport import root as docker
 
@@ -43,7 +43,7 @@ def test_a_volume_behind_a_link_is_shown_with_its_real_place(tmp_path: Path) -> 
     (tmp_path / "disk").mkdir()
     (tmp_path / "docker/volumes/db/_data").rmdir()
     (tmp_path / "docker/volumes/db/_data").symlink_to(tmp_path / "disk")
-    plan = planned(DataRoot(tmp_path / "docker").read(), Existing(), ["volume"])
+    plan = plan_import(DataRoot(tmp_path / "docker").read(), Existing(), ["volume"])
     assert plan.lines() == [f"volume db, from {tmp_path}/disk", "volume near"]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cli.host.dockerimport.owners import moved, root_of
+from cli.host.dockerimport.owners import make_owner_mapper, root_of
 
 
 @pytest.mark.parametrize(
@@ -21,7 +21,7 @@ def test_the_remapped_root_of_the_source_is_detected(data_root: str, root: tuple
 
 
 def test_remapped_ids_are_shifted_and_host_ids_stay() -> None:
-    down, across = moved((100000, 200000)), moved((100000, 200000), (300000, 300000))
+    down, across = make_owner_mapper((100000, 200000)), make_owner_mapper((100000, 200000), (300000, 300000))
     assert (down(100005, 200006), down(0, 33)) == ((5, 6), (0, 33))
     assert across(100005, 200006) == (300005, 300006)
-    assert moved((0, 0), (300000, 300000))(5, 6) == (300005, 300006)
+    assert make_owner_mapper((0, 0), (300000, 300000))(5, 6) == (300005, 300006)

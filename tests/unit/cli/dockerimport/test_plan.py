@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from cli.host.dockerimport import networks
 from cli.host.dockerimport.containers import create_request
-from cli.host.dockerimport.plan import Existing, planned
-from cli.host.dockerimport.report import summary
+from cli.host.dockerimport.plan import Existing, plan_import
+from cli.host.dockerimport.report import format_summary
 from cli.host.dockerimport.source import KINDS, Container, Image, MountPoint, Network, Source, Volume
 from tests.unit.cli.dockerimport import root as docker
 
@@ -37,33 +37,33 @@ def a_container(name: str = "web", letter: str = "c", host: dict[str, Any] | Non
 
 def test_existing_objects_are_skipped_and_images_keep_their_names() -> None:
     source = Source([APP, OLD], [VOLUME], (), [a_container()])
-    plan = planned(source, Existing(), KINDS)
+    plan = plan_import(source, Existing(), KINDS)
     assert plan.lines() == ["image app:1", "volume db", "container web"]
     there = Existing(images={APP.id}, tags={"app:1": APP.id, "app:latest": OLD.id}, volumes={"db"}, containers={"web"})
-    plan = planned(source, there, KINDS)
+    plan = plan_import(source, there, KINDS)
     assert plan.lines() == []
-    assert summary([], plan.left).splitlines() == [
+    assert format_summary([], plan.left).splitlines() == [
         "imported: nothing",
         "skipped: image app:latest: another image already has this name",
         "skipped: image app:1, volume db, container web: it already exists",
         "skipped: image 1 without a name: no container uses them",
     ]
-    assert planned(source, Existing(), ["volume"]).lines() == ["volume db"]
+    assert plan_import(source, Existing(), ["volume"]).lines() == ["volume db"]
 
 
 def test_an_empty_target_volume_is_filled_if_the_source_has_data() -> None:
     there = Existing(volumes={"db"}, empty={"db"})
-    assert planned(Source((), [VOLUME]), there, KINDS).lines() == ["volume db"]
-    assert planned(Source((), [replace(VOLUME, empty=True)]), there, KINDS).lines() == []
+    assert plan_import(Source((), [VOLUME]), there, KINDS).lines() == ["volume db"]
+    assert plan_import(Source((), [replace(VOLUME, empty=True)]), there, KINDS).lines() == []
 
 
 def test_an_image_that_is_there_gets_the_names_that_it_lacks() -> None:
-    plan = planned(Source([APP]), Existing(images={APP.id}, tags={"app:1": APP.id}), KINDS)
+    plan = plan_import(Source([APP]), Existing(images={APP.id}, tags={"app:1": APP.id}), KINDS)
     assert [tags for _, tags in plan.images] == [["app:latest"]]
 
 
 def test_an_image_without_a_name_comes_for_its_container() -> None:
-    plan = planned(Source([OLD], (), (), [a_container(image=OLD.id)]), Existing(), KINDS)
+    plan = plan_import(Source([OLD], (), (), [a_container(image=OLD.id)]), Existing(), KINDS)
     assert plan.lines() == [f"image {OLD.id}", "container web"]
 
 
@@ -71,7 +71,7 @@ def test_containers_come_after_those_they_join() -> None:
     first = a_container("a", "1", {"NetworkMode": "container:" + "3" * 64})
     second = a_container("b", "2", {"Links": ["a:alias"], "PidMode": "container:d"})
     circle = [a_container("c", "3", {"IpcMode": "container:d"}), a_container("d", "4", {"PidMode": "container:c"})]
-    plan = planned(Source((), (), (), [first, second, *circle]), Existing(), ["container"])
+    plan = plan_import(Source((), (), (), [first, second, *circle]), Existing(), ["container"])
     assert [container.name for container in plan.containers] == ["d", "c", "a", "b"]
 
 

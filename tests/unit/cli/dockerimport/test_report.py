@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 
-from cli.host.dockerimport.report import INTERVAL_S, Reporter, summary
+from cli.host.dockerimport.report import INTERVAL_S, Reporter, format_summary
 from cli.host.dockerimport.source import Skipped
 
 
@@ -18,7 +18,7 @@ def test_large_copies_report_progress_periodically() -> None:
         tell.count(10_000_000)
     tell.note("a word")
     tell.begin("image", "app")
-    assert list(tell.counted([b"x", b"y"])) == [b"x", b"y"]
+    assert list(tell.count_bytes([b"x", b"y"])) == [b"x", b"y"]
     lines = ["[1/2] volume db", "    20 MB", "    40 MB", "    60 MB", "    note: a word", "[2/2] image app"]
     assert out.getvalue().splitlines() == lines
 
@@ -26,7 +26,7 @@ def test_large_copies_report_progress_periodically() -> None:
 def test_the_summary_has_a_line_for_each_reason() -> None:
     left = [Skipped("volume", f"{number}", "there") for number in range(10)]
     left.append(Skipped("container", "web", "no room", damaged=True))
-    assert summary([("image", "a"), ("container", "x"), ("container", "y")], left).splitlines() == [
+    assert format_summary([("image", "a"), ("container", "x"), ("container", "y")], left).splitlines() == [
         "imported: 1 image, 2 containers",
         f"skipped: {', '.join(f'volume {number}' for number in range(8))} and 2 more: there",
         "failed: container web: no room",

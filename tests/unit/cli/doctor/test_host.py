@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cli.host.doctor.findings import Finding, Level, as_text, wrong
+from cli.host.doctor.findings import Finding, Level, as_text, has_fault
 from cli.host.doctor.host import DAY_NS, GIB, Certificate, Cgroups, Disk, HostFacts, Port, Runtime, judge
 
 NOW = 1000 * DAY_NS
@@ -32,7 +32,7 @@ def bad(host: HostFacts, *, running: bool = True) -> list[Finding]:
 
 def test_a_healthy_host_has_no_findings() -> None:
     assert bad(WELL) == []
-    assert not wrong(list(judge(WELL, running=True)))
+    assert not has_fault(list(judge(WELL, running=True)))
 
 
 @pytest.mark.parametrize(

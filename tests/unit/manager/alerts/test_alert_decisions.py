@@ -15,7 +15,7 @@ from api.errors import InvalidArgument
 from api.types.alerts import FIRING, Destination, Incident, Mailbox, ReceiverBody, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import UpdateStatus
-from api.types.overview import Problem, flattened
+from api.types.overview import Problem, flatten_problems
 from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
 from manager.problems.starttimes import StartTimes
@@ -41,14 +41,16 @@ class Leader:
         for _ in range(seconds):
             self.now += NS
             self.times.count(problems, self.now)
-            faults = decide.unsilenced(self.view, self.silences, problems, self.now)
+            faults = decide.select_unsilenced_faults(self.view, self.silences, problems, self.now)
             starts = decide.update_starts(self.view, faults)
-            self.mailbox = decide.planned(
+            self.mailbox = decide.queue_due_messages(
                 self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts, self.left_to_leader
             )
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
-        return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]
+        return [
+            (message.status, *(problem.what for problem in flatten_problems(message.problems))) for message in queue
+        ]
 
 
 def test_a_fault_is_sent_once_after_the_delay_and_resolved_once() -> None:
@@ -81,7 +83,7 @@ def test_a_site_that_goes_down_is_sent_although_a_milder_fault_is_open(check: st
     leader, mild = Leader(), service_problem(check, make.service(), "mild")
     assert leader.sees(120, mild) == [("firing", "mild")]
     assert leader.sees(31, replace(CRASH, consequences=[mild, SITE])) == [("firing", CRASH.what, SITE.what, "mild")]
-    assert formats.title(leader.sent[-1]) == "[prod] Fault: The site is down; web crashes"
+    assert formats.format_title(leader.sent[-1]) == "[prod] Fault: The site is down; web crashes"
     assert leader.sees(61, mild) == [("resolved", CRASH.what, SITE.what)]
     assert leader.sees(31, replace(mild, consequences=[SITE])) == [("firing", "mild", SITE.what)]
 
@@ -90,7 +92,7 @@ def test_a_rise_is_sent_at_once_and_again_after_a_lasting_improvement() -> None:
     leader, expired = Leader(), as_down(replace(CRASH, what="worse"))
     assert leader.sees(100, CRASH) == [("firing", CRASH.what)]
     assert leader.sees(1, expired) == [("firing", "worse")]
-    assert "Level: down" in formats.text(leader.sent[-1])
+    assert "Level: down" in formats.format_text(leader.sent[-1])
     assert [leader.sees(20, CRASH) + leader.sees(20, expired) for _ in range(5)] == [[]] * 5
     assert leader.sees(70, CRASH) == []
     assert leader.sees(1, expired) == [("firing", "worse")]
@@ -132,10 +134,13 @@ def test_a_resolution_names_the_faults_that_are_still_open() -> None:
     leader = Leader()
     leader.sees(31, DOWN, CRASH, SITE)
     assert leader.sees(61, DOWN, SITE) == [("resolved", CRASH.what)]
-    assert formats.title(leader.sent[-1]) == "[prod] Resolved: web crashes. Still open: The site is down (and others)"
-    assert "Still open: The site is down\nStill open: Node w1 is down\n" in formats.text(leader.sent[-1])
+    assert (
+        formats.format_title(leader.sent[-1])
+        == "[prod] Resolved: web crashes. Still open: The site is down (and others)"
+    )
+    assert "Still open: The site is down\nStill open: Node w1 is down\n" in formats.format_text(leader.sent[-1])
     leader.sees(61)
-    assert "Still open" not in formats.title(leader.sent[-1]) + formats.text(leader.sent[-1])
+    assert "Still open" not in formats.format_title(leader.sent[-1]) + formats.format_text(leader.sent[-1])
 
 
 @pytest.mark.parametrize("absence", ["silenced", "briefly gone"])
@@ -156,7 +161,7 @@ def test_the_text_of_a_resolution_names_three_open_faults() -> None:
     others = [node_problem("disk", make.node(f"n{number}"), f"Disk {number} is full") for number in range(8)]
     leader.sees(31, CRASH, *others)
     leader.sees(61, *others)
-    lines = [line for line in formats.text(leader.sent[-1]).splitlines() if line.startswith("Still open")]
+    lines = [line for line in formats.format_text(leader.sent[-1]).splitlines() if line.startswith("Still open")]
     assert lines[2:] == ["Still open: Disk 2 is full", "Still open: further faults, which shoal alerts lists"]
     assert len(leader.sent[-1].still_open) == 8
 
@@ -165,7 +170,7 @@ def test_a_message_names_its_checks_and_the_first_failure() -> None:
     leader = Leader()
     outage = replace(SITE, since="2027-01-01T10:00:00Z")
     leader.sees(31, replace(DOWN, since="2027-01-01T10:00:20Z", consequences=[outage]))
-    assert "  Check: node-down, site-down\n  Began: 2027-01-01 10:00:00 UTC\n" in formats.text(leader.sent[-1])
+    assert "  Check: node-down, site-down\n  Began: 2027-01-01 10:00:00 UTC\n" in formats.format_text(leader.sent[-1])
 
 
 @pytest.mark.parametrize(
@@ -183,8 +188,8 @@ def test_a_resolution_says_so_if_nothing_was_repaired(fault: Problem, left: list
     leader.sees(31, fault)
     leader.view = view(*left)
     leader.sees(61)
-    assert formats.title(leader.sent[-1]) == f"[prod] Resolved: {said}"
-    assert formats.text(leader.sent[-1]).startswith(f"Resolved: {said}\n")
+    assert formats.format_title(leader.sent[-1]) == f"[prod] Resolved: {said}"
+    assert formats.format_text(leader.sent[-1]).startswith(f"Resolved: {said}\n")
 
 
 def test_each_failed_update_is_sent_once() -> None:
@@ -264,7 +269,7 @@ def test_user_text_is_not_interpreted_as_markup() -> None:
     assert title.decode() == "[prod] Fault: " + what.replace("\r\n", "  ")
 
     to = Destination(type="smtp", url="", sender="a@example.com", recipients=["b@example.com"])
-    mail = email.message_from_bytes(formats.email(to, message).as_bytes(), policy=email.policy.default)
+    mail = email.message_from_bytes(formats.build_email(to, message).as_bytes(), policy=email.policy.default)
     assert mail["Bcc"] is None
     assert "\n" not in mail["Subject"]
     assert mail.get_content_type() == "text/plain"
@@ -290,13 +295,13 @@ MAIL = ReceiverBody(type="smtp", url="smtp://u:hidden@host", sender="a@example.c
     ],
 )
 def test_a_bad_receiver_is_refused_without_quoting_its_address(body: ReceiverBody) -> None:
-    assert "hidden" not in repr(validate.destination(MAIL))
+    assert "hidden" not in repr(validate.parse_destination(MAIL))
     with pytest.raises(InvalidArgument) as refused:
-        validate.destination(body)
+        validate.parse_destination(body)
     assert "hidden" not in refused.value.message
 
 
 def test_credentials_in_an_error_are_not_sent() -> None:
     fault = replace(CRASH, why="starting container failed: mount //nas, user=a%hunter2: permission denied")
-    (message,) = decide.planned(view(), Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW, {}).queue
+    (message,) = decide.queue_due_messages(view(), Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW, {}).queue
     assert message.problems[0].why == "starting container failed: <hidden> (permission denied)"

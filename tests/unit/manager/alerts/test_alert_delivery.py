@@ -212,7 +212,7 @@ def test_a_private_ca_is_accepted_as_for_pulls(monkeypatch: pytest.MonkeyPatch) 
     strict = ssl.create_default_context()
     strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
     monkeypatch.setattr(ssl, "create_default_context", lambda cadata: strict)
-    assert not senders._tls(Destination(url="")).verify_flags & ssl.VERIFY_X509_STRICT
+    assert not senders._make_tls_context(Destination(url="")).verify_flags & ssl.VERIFY_X509_STRICT
 
 
 @pytest.mark.real_time
@@ -316,7 +316,7 @@ async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: P
         await api.remove("ops")
         with pytest.raises(NotFound):
             await api.remove("ops")
-        assert all(map(swarm.control_store().view().empty, (ALERT_RECEIVERS, ALERT_SETTINGS)))
+        assert all(map(swarm.control_store().view().is_empty, (ALERT_RECEIVERS, ALERT_SETTINGS)))
 
 
 @pytest.mark.real_time

@@ -90,7 +90,7 @@ async def test_the_manager_whose_address_is_accepted_sends_the_next_message_at_o
         await alerts(swarm.first).add("ops", ReceiverBody(url="http://127.0.0.1:1/"))
         leader = swarm.first.manager
         receiver = leader.store.view().get(AlertReceiver, "ops")
-        sender = relay.Relay(leader.store, leader._identity.node_id, leader._channel)
+        sender = relay.Relay(leader.store, leader._identity.node_id, leader._open_channel)
         await sender.deliver(receiver, MESSAGE)
         assert attempts == ["m1", "m1", "m1", "m3"]
         await sender.deliver(receiver, MESSAGE)

@@ -225,15 +225,15 @@ def test_the_history_forgets_old_addresses_that_no_node_may_know() -> None:
 
 def test_a_node_has_applied_what_it_has_acknowledged_or_was_not_concerned_by() -> None:
     draining = Draining(begun_s=0)
-    assert draining.applied("n1", 10, 3) == (0, 3)
+    assert draining.applied_index("n1", 10, 3) == (0, 3)
     with Wakeups().open("n1") as signal:
         progress = draining.open("n1", signal)
         signal.take()
         progress.looked = progress.sent = 10
-        assert draining.applied("n1", 12, 4) == (0, 4)
+        assert draining.applied_index("n1", 12, 4) == (0, 4)
         draining.acknowledge("n1", 10, 0)
-        assert draining.applied("n1", 12, 5) == (12, 0)
+        assert draining.applied_index("n1", 12, 5) == (12, 0)
         progress.looked = progress.removed = 13
-        assert draining.applied("n1", 13, 6) == (12, 1)
+        assert draining.applied_index("n1", 13, 6) == (12, 1)
         draining.close("n1", progress)
-    assert draining.applied("n1", 20, 9) == (12, 4)
+    assert draining.applied_index("n1", 20, 9) == (12, 4)

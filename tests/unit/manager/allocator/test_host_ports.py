@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api import errors
-from api.rules.hints import hint
+from api.rules.hints import hint_for_task
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
 from manager import operations as ops
@@ -17,7 +17,7 @@ from manager.allocator.networks import wanted_networks
 from manager.allocator.ports import allocate, is_allocated
 from manager.dispatcher.networks import entries_of
 from manager.scheduler.decide import decide
-from manager.scheduler.loop import _decided
+from manager.scheduler.loop import _apply_decision
 from tests.support.controlapi import api, spec
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
@@ -59,12 +59,12 @@ def test_a_port_on_a_labelled_address_needs_a_node_with_the_label() -> None:
     wish = replace(task(1, 8080), labels={"shoal.publish.8080": "node.labels.public"})
     (waiting,) = decide([wish], [make.node("n1")], [])
     assert waiting.reason == "no suitable node (no label with an address for the published port on 1 node)"
-    assert hint(replace(wish, status=TaskStatus(err=waiting.reason))) == (
+    assert hint_for_task(replace(wish, status=TaskStatus(err=waiting.reason))) == (
         "docker node update --label-add public=ADDRESS NODE"
     )
     labelled = make.node("n2", labels={"public": "192.0.2.1"})
     (found,) = decide([wish], [make.node("n1"), labelled], [])
-    placed = _decided(found, labelled, 5)
+    placed = _apply_decision(found, labelled, 5)
     assert placed is not None
     assert (placed.node_id, placed.labels) == ("n2", {"shoal.publish.8080": "192.0.2.1"})
 

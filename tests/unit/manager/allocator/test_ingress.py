@@ -20,7 +20,7 @@ from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.allocator.networks import INGRESS
 from manager.controlapi.mutations import Mutations
-from manager.convergence import Convergence, node_settled
+from manager.convergence import Convergence, is_node_settled
 from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
 from tests.support.controlapi import FakeMembers, api, spec
@@ -75,7 +75,7 @@ async def test_ingress_can_be_removed_while_the_mesh_publishes_nothing() -> None
     await Allocator(store).allocate()  # a new leader's, which knows nothing but the store
     assert store.view().all(SwarmNetwork) == []
     assert ingress_endpoints(store) == set()
-    assert all(node_settled(store.view(), node) for node in store.view().all(Node))
+    assert all(is_node_settled(store.view(), node) for node in store.view().all(Node))
 
 
 async def test_without_ingress_only_services_of_the_mesh_are_refused() -> None:
@@ -152,7 +152,7 @@ async def test_nodes_receive_the_ingress_settings() -> None:
     await Allocator(store).allocate()
     truth = NetworkState()
     truth.refresh(store.view(), None)
-    (told,) = truth.wanted(store.view(), truth.needs(store.view(), "n1")).networks.values()
+    (told,) = truth.build_node_networks(store.view(), truth.needs(store.view(), "n1")).networks.values()
     assert (told.id, told.ingress, told.mtu) == (made, True, 1150)
     assert [(pool.subnet, pool.gateway) for pool in told.pools] == [("10.11.0.0/16", "10.11.0.2")]
     assert told.gate.startswith("10.11.0.")

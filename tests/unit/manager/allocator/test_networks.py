@@ -411,26 +411,26 @@ def test_an_order_to_stop_waits_until_every_node_has_the_change() -> None:
     running = task("t", "10.1.0.3")
     for progress in (first, second):
         progress.looked, progress.sent = 20, 20
-    assert draining.holds(running, stop(running), 0.0, ["n1", "n2"])
+    assert draining.must_hold_order(running, stop(running), 0.0, ["n1", "n2"])
     draining.acknowledge("n1", 20, 0.1)
-    assert draining.holds(running, stop(running), 0.1, ["n1", "n2"])
+    assert draining.must_hold_order(running, stop(running), 0.1, ["n1", "n2"])
     draining.acknowledge("n2", 25, 0.2)
-    assert draining.holds(running, stop(running), 0.2, ["n1", "n2"]), "packets are on their way"
-    assert not draining.holds(running, stop(running), 0.2 + LINGER_S, ["n1", "n2"])
+    assert draining.must_hold_order(running, stop(running), 0.2, ["n1", "n2"]), "packets are on their way"
+    assert not draining.must_hold_order(running, stop(running), 0.2 + LINGER_S, ["n1", "n2"])
 
 
 def test_a_node_that_hangs_or_leaves_is_not_waited_for_long() -> None:
     draining = Draining(0.0)
     progress = draining.open("n1")
     running = task("t", "10.1.0.3")
-    assert draining.holds(running, stop(running), 10.0, ["n1"])
-    assert not draining.holds(running, stop(running), 10.0 + HOLD_S, ["n1"])
+    assert draining.must_hold_order(running, stop(running), 10.0, ["n1"])
+    assert not draining.must_hold_order(running, stop(running), 10.0 + HOLD_S, ["n1"])
     other = task("u", "10.1.0.4")
-    assert draining.holds(other, stop(other), 20.0, ["n1"])
+    assert draining.must_hold_order(other, stop(other), 20.0, ["n1"])
     draining.close("n1", progress)
-    assert draining.holds(other, stop(other), 20.0, ["n1"]), "it may be back at once"
-    assert draining.holds(other, stop(other), 20.1, []), "it is down"
-    assert not draining.holds(other, stop(other), 20.1 + LINGER_S, [])
+    assert draining.must_hold_order(other, stop(other), 20.0, ["n1"]), "it may be back at once"
+    assert draining.must_hold_order(other, stop(other), 20.1, []), "it is down"
+    assert not draining.must_hold_order(other, stop(other), 20.1 + LINGER_S, [])
 
 
 @pytest.mark.parametrize(
@@ -451,7 +451,7 @@ def test_an_order_to_stop_waits_for_a_node_that_applies_earlier_changes(acknowle
     def holds(now_s: int) -> bool:
         draining.acknowledge("slow", acknowledged(now_s), now_s)
         draining.acknowledge("fast", 20 + now_s, now_s)
-        return draining.holds(running, stop(running), now_s, ["slow", "fast"])
+        return draining.must_hold_order(running, stop(running), now_s, ["slow", "fast"])
 
     assert next(now_s for now_s in range(100) if not holds(now_s)) == released_s
     assert caplog.text.endswith("task=t nodes=slow\n") is (acknowledged(released_s) < 20)
@@ -462,16 +462,16 @@ def test_a_new_leader_waits_for_the_nodes_to_come_to_it() -> None:
     here = draining.open("n1")
     here.looked = here.sent = here.acknowledged = 20
     running = task("t", "10.1.0.3")
-    assert draining.holds(running, stop(running), 100.1, ["n1", "n2"])
+    assert draining.must_hold_order(running, stop(running), 100.1, ["n1", "n2"])
     came = draining.open("n2")
     came.looked = came.sent = 21
-    assert draining.holds(running, stop(running), 102.0, ["n1", "n2"])
+    assert draining.must_hold_order(running, stop(running), 102.0, ["n1", "n2"])
     draining.acknowledge("n2", 21, 102.1)
-    assert draining.holds(running, stop(running), 102.1, ["n1", "n2"])
-    assert not draining.holds(running, stop(running), 102.1 + LINGER_S, ["n1", "n2"])
+    assert draining.must_hold_order(running, stop(running), 102.1, ["n1", "n2"])
+    assert not draining.must_hold_order(running, stop(running), 102.1 + LINGER_S, ["n1", "n2"])
     other = task("u", "10.1.0.4")
-    assert draining.holds(other, stop(other), 100.0, ["n1", "n2", "n3"])
-    assert not draining.holds(other, stop(other), 100.0 + SETTLE_S, ["n1", "n2", "n3"]), "n3 is dead"
+    assert draining.must_hold_order(other, stop(other), 100.0, ["n1", "n2", "n3"])
+    assert not draining.must_hold_order(other, stop(other), 100.0 + SETTLE_S, ["n1", "n2", "n3"]), "n3 is dead"
 
 
 def test_tasks_that_serve_nobody_are_stopped_at_once() -> None:
@@ -479,9 +479,9 @@ def test_tasks_that_serve_nobody_are_stopped_at_once() -> None:
     draining.open("n1")
     alone = msgspec.structs.replace(task("t", "10.1.0.3"), networks=[])
     starting = task("t", "10.1.0.3", state=TaskState.STARTING)
-    assert not draining.holds(alone, stop(alone), 0.0, ["n1"])
-    assert not draining.holds(starting, stop(starting), 0.0, ["n1"])
-    assert not draining.holds(None, stop(starting), 0.0, ["n1"])
+    assert not draining.must_hold_order(alone, stop(alone), 0.0, ["n1"])
+    assert not draining.must_hold_order(starting, stop(starting), 0.0, ["n1"])
+    assert not draining.must_hold_order(None, stop(starting), 0.0, ["n1"])
 
 
 async def test_the_first_message_holds_orders_to_stop_back_too() -> None:

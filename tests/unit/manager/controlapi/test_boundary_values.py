@@ -109,7 +109,7 @@ class World:
         for path in ("/swarm/troubles", "/swarm/status"):
             assert "cannot process" not in (text := str(await self.get(path))), f"{what}: {text}"
         list(volume_metrics(manager.store.view()))
-        async with aclosing(manager._running().overview_watch.read()) as messages:
+        async with aclosing(manager._running_parts().overview_watch.read()) as messages:
             while b'"Whole":true' not in await anext(messages):
                 pass
 
@@ -122,7 +122,7 @@ async def world(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> AsyncIterat
         app, path = App([*routes, *service.routes(found.first, NoLocalImages())], server_name="test"), tmp_path / "s"
         app.add_listener(await asyncio.get_running_loop().create_unix_server(app.protocol_factory(), str(path)))
         try:
-            yield World(found, Client(path, f"v{versions.text(versions.NEWEST)}"), caplog)
+            yield World(found, Client(path, f"v{versions.format_version(versions.NEWEST)}"), caplog)
         finally:
             await app.close()
 

@@ -6,7 +6,7 @@ import msgspec
 
 from api.types.objects import Task, TaskState
 from base.clock import NS
-from manager.controlapi.pendingreasons import waiting
+from manager.controlapi.pendingreasons import list_waiting_tasks
 from tests.unit.manager import make
 
 
@@ -21,7 +21,7 @@ def test_each_task_that_waits_says_why_and_since_when() -> None:
     failed = saying("task: non-zero exit (1)", make.task(service, 3, state=TaskState.FAILED, on="n1", at=7))
     again = make.task(service, 3, state=TaskState.ASSIGNED, on="n1", at=8)
     pulls = make.task(service, 4, state=TaskState.PREPARING, on="n2", at=9)
-    found = waiting([runs, nowhere, failed, again, pulls])
+    found = list_waiting_tasks([runs, nowhere, failed, again, pulls])
     assert [(waiting_task.slot, waiting_task.reason) for waiting_task in found] == [
         (2, "no suitable node (x on 2 nodes)"),
         (3, "the previous task ended: task: non-zero exit (1); waiting for its node to accept it"),
@@ -40,7 +40,7 @@ def test_a_task_that_is_started_no_more_says_so() -> None:
     failed = ended(1, TaskState.FAILED, TaskState.SHUTDOWN)
     done = ended(2, TaskState.COMPLETE, TaskState.SHUTDOWN)
     scaled_away = ended(3, TaskState.FAILED, TaskState.REMOVE)
-    (only,) = waiting([failed, done, scaled_away])
+    (only,) = list_waiting_tasks([failed, done, scaled_away])
     assert (only.task_id, only.reason) == (
         failed.id,
         "its restart policy allows no further restart: task: non-zero exit (1)",
@@ -55,7 +55,7 @@ def test_a_task_that_fails_repeatedly_is_counted_from_its_first_failure() -> Non
     )
     again = make.task(service, 1, state=TaskState.READY, on="n1", at=1_301, created=1_300)
     again = msgspec.structs.replace(again, failures=14, failing_since=100 * NS)
-    (found,) = waiting([failed, again])
+    (found,) = list_waiting_tasks([failed, again])
     assert found.reason == "task: non-zero exit (3); restarted 14 times in 20 min"
     assert found.since == 100 * NS
 
@@ -65,11 +65,11 @@ def test_an_old_failure_is_not_reported_as_the_reason() -> None:
     old = saying("unhealthy container", make.task(service, state=TaskState.FAILED, desired=TaskState.SHUTDOWN, at=5))
     on_dead_node = make.task(service, desired=TaskState.SHUTDOWN, at=6)
     new = make.task(service, state=TaskState.PENDING, on="", created=600)
-    (found,) = waiting([old, on_dead_node, new])
+    (found,) = list_waiting_tasks([old, on_dead_node, new])
     assert (found.reason, found.since, found.hint) == ("waiting to be scheduled", 600 * NS, "")
 
 
 def test_the_hint_to_restart_keeps_a_task_with_its_local_volume() -> None:
     service = make.service(task=make.template(driver="local"))
-    (found,) = waiting([make.task(service, state=TaskState.FAILED, desired=TaskState.SHUTDOWN)])
+    (found,) = list_waiting_tasks([make.task(service, state=TaskState.FAILED, desired=TaskState.SHUTDOWN)])
     assert "--force --label-add shoal.volumes=stay web" in found.hint

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api import errors
-from api.server.routers.secret import view
+from api.server.routers.secret import to_view
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import TaskState
 from api.types.secret import Dependency, DependencySpec, Kind, SecretBody
@@ -27,8 +27,8 @@ from api.types.swarm import (
 from manager import operations as ops
 from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.secrets import DATA_BYTES, DependencyMutations, find, select
-from manager.dispatcher.chunks import parts
-from manager.dispatcher.secrets import difference, needed
+from manager.dispatcher.chunks import split_message
+from manager.dispatcher.secrets import diff_dependencies, find_needed_dependencies
 from manager.store.store import Store
 from manager.store.tables import SECRETS, TABLES
 from tests.support.controlapi import api
@@ -83,7 +83,7 @@ async def test_the_largest_secret_and_config_fit_into_the_raft_log() -> None:
     store, _ = new_store()
     for kind, size in DATA_BYTES.items():
         await create(store, kind, kept(data=b"x" * (size - 1), labels={"l": "y" * 99_000}))
-    assert [len(store.view().dependencies(kind)) for kind in DATA_BYTES] == [1, 1]
+    assert [len(store.view().list_dependencies(kind)) for kind in DATA_BYTES] == [1, 1]
 
 
 async def test_a_name_is_taken_once_by_each_kind_and_in_any_case() -> None:
@@ -139,12 +139,12 @@ async def test_data_is_in_no_repr_and_secret_data_in_no_response() -> None:
     body = msgspec.json.decode(msgspec.json.encode({"Name": "key", "Data": DATA}), type=SecretBody)
     operation = ops.CreateDependency(kind="secret", spec=body)
     message = AssignmentsMessage(complete=True, sequence=0, index=1, update_dependencies=[secret])
-    shown = msgspec.json.encode(view(secret)).decode()
+    shown = msgspec.json.encode(to_view(secret)).decode()
     for text in (*map(repr, (secret, config, body, operation, message)), shown):
         assert "hunter2" not in text
         assert base64.b64encode(DATA).decode() not in text
-    assert view(secret).spec == {"Name": "key", "Labels": {}}
-    assert base64.b64decode(view(config).spec["Data"]) == DATA
+    assert to_view(secret).spec == {"Name": "key", "Labels": {}}
+    assert base64.b64decode(to_view(config).spec["Data"]) == DATA
 
 
 # --- services --------------------------------------------------------------------------------------------------------
@@ -164,7 +164,7 @@ async def test_a_secret_in_use_cannot_be_removed() -> None:
         await DependencyMutations(store).remove(remove)
     await writes.remove_service(ops.RemoveService(ref="web"))
     await DependencyMutations(store).remove(remove)
-    assert store.view().dependencies("secret") == []
+    assert store.view().list_dependencies("secret") == []
 
 
 async def test_invalid_references_are_refused() -> None:
@@ -216,14 +216,14 @@ async def test_a_node_has_secrets_only_while_its_tasks_need_them() -> None:
     made = await create(store, "secret", kept(labels={"a": "b"}))
     service = make.service(task=using("a", secret_id=made).task_template)
     task = make.task(service, state=TaskState.ASSIGNED)
-    now = needed([task, make.task(make.service())], store.view())
-    assert difference([], now) == ([Dependency(id=made, spec=kept())], [])
-    assert difference([made], now) == ([], [])
+    now = find_needed_dependencies([task, make.task(make.service())], store.view())
+    assert diff_dependencies([], now) == ([Dependency(id=made, spec=kept())], [])
+    assert diff_dependencies([made], now) == ([], [])
     for over in (
         msgspec.structs.replace(task, desired_state=TaskState.SHUTDOWN),
         make.task(service, state=TaskState.FAILED),
     ):
-        assert difference([made], needed([over], store.view())) == ([], [made])
+        assert diff_dependencies([made], find_needed_dependencies([over], store.view())) == ([], [made])
 
 
 @settings(max_examples=30, deadline=None)
@@ -239,6 +239,6 @@ def test_chunked_assignments_deliver_each_secret_once(sizes: list[int]) -> None:
         update_dependencies=dependencies,
         remove_dependencies=["gone"],
     )
-    cut = list(parts(whole, 2000))
+    cut = list(split_message(whole, 2000))
     assert joined(cut) == whole
     assert all(len(msgspec.msgpack.encode(part)) < 2000 + 3500 for part in cut)

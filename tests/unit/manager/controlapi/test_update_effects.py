@@ -18,7 +18,9 @@ async def test_a_constraint_replaces_only_the_tasks_that_it_excludes() -> None:
     before = make.service(task=make.template(constraints=["node.id==n1"]))
     store._memory.rows["tasks"].put(make.task(before))  # the store lets tasks in only as new ones
     effects = [
-        revisions.effect(store.view(), before, make.service(task=make.template(constraints=constraints)))
+        revisions.describe_update_effect(
+            store.view(), before, make.service(task=make.template(constraints=constraints))
+        )
         for constraints in ([], ["node.id==n2"])
     ]
     assert effects == ["", "its tasks would be replaced"]
@@ -26,8 +28,8 @@ async def test_a_constraint_replaces_only_the_tasks_that_it_excludes() -> None:
 
 def test_a_canary_that_is_the_whole_service_gets_a_warning() -> None:
     one, two = (replace(make.service(count).spec, labels={"shoal.canary": "1"}) for count in (1, 2))
-    assert "covers all replicas" in validate.warnings(one)[0]
-    assert validate.warnings(two) == []
+    assert "covers all replicas" in validate.find_warnings(one)[0]
+    assert validate.find_warnings(two) == []
 
 
 @pytest.mark.parametrize(("networks", "effect"), [([], "its tasks would be replaced"), (["ingress"], "")])
@@ -38,4 +40,4 @@ async def test_a_first_published_port_replaces_the_tasks_that_are_not_on_the_ing
     store._memory.rows["tasks"].put(replace(make.task(before), networks=attachments))
     endpoint = EndpointSpec(ports=[PortConfig(target_port=80, published_port=8080)])
     after = replace(before, spec=replace(before.spec, endpoint_spec=endpoint))
-    assert revisions.effect(store.view(), before, after) == effect
+    assert revisions.describe_update_effect(store.view(), before, after) == effect

@@ -8,7 +8,7 @@ import pytest
 from api.errors import Internal
 from api.types.dispatch import AssignmentsMessage
 from api.types.swarm import ContainerSpec, TaskSpec
-from manager.dispatcher.chunks import parts
+from manager.dispatcher.chunks import split_message
 from tests.unit.manager import make
 from worker.agent.assignments import joined
 
@@ -22,7 +22,7 @@ def message(count: int, size: int) -> AssignmentsMessage:
 @pytest.mark.parametrize(("count", "size"), [(0, 0), (3, 10), (40, 1_000), (7, 20_000)])
 def test_a_message_is_split_into_small_chunks_and_reassembled(count: int, size: int) -> None:
     whole = message(count, size)
-    cut = list(parts(whole, 10_000))
+    cut = list(split_message(whole, 10_000))
     assert joined(cut) == whole
     assert [part.more for part in cut] == [True] * (len(cut) - 1) + [False]
     largest = max((len(msgspec.msgpack.encode(task)) for task in whole.update_tasks), default=0)
@@ -31,6 +31,6 @@ def test_a_message_is_split_into_small_chunks_and_reassembled(count: int, size: 
 
 
 def test_parts_of_different_messages_do_not_join() -> None:
-    first = next(iter(parts(message(40, 1_000), 10_000)))
+    first = next(iter(split_message(message(40, 1_000), 10_000)))
     with pytest.raises(Internal, match="several messages"):
         joined([first, AssignmentsMessage(complete=False, sequence=1, index=8)])

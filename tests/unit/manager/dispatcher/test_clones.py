@@ -35,7 +35,7 @@ def test_a_known_clone_waits_until_the_first_host_is_down() -> None:
         clones.admit(cloned, None, SECOND, "", 0)
     assert clones.admit(cloned, None, FIRST, "", 0) == ""
     assert clones.admit(replace(cloned, status=NodeStatus(state=NodeState.DOWN, addr=FIRST)), None, SECOND, "", 0) == ""
-    assert (clones.gone("n", FORGET_S - 1), clones.gone("n", FORGET_S)) == (False, True)
+    assert (clones.is_gone("n", FORGET_S - 1), clones.is_gone("n", FORGET_S)) == (False, True)
 
 
 def test_two_hosts_behind_one_address_exchange_the_session_only_once() -> None:

@@ -24,10 +24,10 @@ from api.types.dispatch import (
 from api.types.levels import LEVEL
 from api.types.objects import Node, NodeDescription, NodeState, Task, TaskState, TaskStatus
 from base.supervise import TaskOwner
-from manager.dispatcher.assignments import difference, is_wanted, same_order
+from manager.dispatcher.assignments import diff_tasks, is_same_order, is_wanted
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.liveness import Liveness
-from manager.dispatcher.statuses import merged
+from manager.dispatcher.statuses import merge_status
 from manager.store.store import Store
 from manager.store.transitions import Component
 from tests.support.manager_store import new_store
@@ -51,7 +51,7 @@ def test_applying_the_diff_to_the_sent_state_gives_the_desired_state() -> None:
     sent = wanted([stays, changes, goes])
     ended = replace(changes, desired_state=S.SHUTDOWN)
     now = wanted([stays, ended, comes])
-    update, remove = difference(sent, now)
+    update, remove = diff_tasks(sent, now)
     assert (update, remove) == ([ended, comes], [goes.id])
     for task in update:
         sent[task.id] = task
@@ -63,8 +63,8 @@ def test_applying_the_diff_to_the_sent_state_gives_the_desired_state() -> None:
 def test_a_nodes_own_report_is_not_sent_back() -> None:
     task = make.task(make.service())
     reported = replace(task, status=TaskStatus(state=S.FAILED), meta=replace(task.meta, version=99))
-    assert same_order(task, reported)
-    assert difference(wanted([task]), wanted([reported])) == ([], [])
+    assert is_same_order(task, reported)
+    assert diff_tasks(wanted([task]), wanted([reported])) == ([], [])
 
 
 def test_tasks_without_a_node_are_not_sent_and_ended_ones_are() -> None:
@@ -76,26 +76,26 @@ def test_tasks_without_a_node_are_not_sent_and_ended_ones_are() -> None:
 
 def test_three_missed_heartbeats_mark_a_node_as_down() -> None:
     liveness = Liveness()
-    liveness.heard("a", now=100, period_s=5)
-    assert liveness.overdue(["a", "new"], 114.9, 5) == []
-    assert liveness.overdue(["a", "new"], 115, 5) == ["a"]
+    liveness.record_heartbeat("a", now=100, period_s=5)
+    assert liveness.find_overdue(["a", "new"], 114.9, 5) == []
+    assert liveness.find_overdue(["a", "new"], 115, 5) == ["a"]
     liveness.forget("a")
     now = 115.0
     while (now := now + 0.5) < 129.9:
-        assert liveness.overdue(["new"], now, 5) == []
-    assert liveness.overdue(["new"], 129.9, 5) == ["new"], "one never heard of gets one full grace"
+        assert liveness.find_overdue(["new"], now, 5) == []
+    assert liveness.find_overdue(["new"], 129.9, 5) == ["new"], "one never heard of gets one full grace"
 
 
 def test_a_manager_that_was_paused_marks_no_node_as_down() -> None:
     liveness = Liveness()
-    assert liveness.overdue([], 100, 5) == []
-    liveness.heard("a", now=100, period_s=5)
-    assert liveness.overdue(["a"], 160, 5) == []
-    assert liveness.overdue(["a"], 161, 5) == []
+    assert liveness.find_overdue([], 100, 5) == []
+    liveness.record_heartbeat("a", now=100, period_s=5)
+    assert liveness.find_overdue(["a"], 160, 5) == []
+    assert liveness.find_overdue(["a"], 161, 5) == []
     now = 161.0
     while (now := now + 0.5) < 175:
-        assert liveness.overdue(["a"], now, 5) == []
-    assert liveness.overdue(["a"], 175, 5) == ["a"], "its own silence counts, before and after"
+        assert liveness.find_overdue(["a"], now, 5) == []
+    assert liveness.find_overdue(["a"], 175, 5) == ["a"], "its own silence counts, before and after"
 
 
 @pytest.mark.parametrize(
@@ -115,28 +115,28 @@ def test_a_manager_that_was_paused_marks_no_node_as_down() -> None:
 )
 def test_reports_only_move_a_task_forward(before: TaskState, report: TaskState, kept: bool) -> None:
     task = make.task(make.service(), state=before)
-    assert (merged(task, TaskStatus(state=report)) is not None) is kept
+    assert (merge_status(task, TaskStatus(state=report)) is not None) is kept
 
 
 def test_the_end_of_a_task_tells_when_it_ran_if_nothing_else_has() -> None:
     """Or else a task that ran for hours while its node was cut off would count as one that never did."""
     task = make.task(make.service(), state=S.STARTING)
-    ended = merged(task, TaskStatus(state=S.FAILED, timestamp=9, ran_at=5))
+    ended = merge_status(task, TaskStatus(state=S.FAILED, timestamp=9, ran_at=5))
     assert ended is not None
     assert ended.status.ran_at == 5
 
 
 def test_the_same_report_twice_changes_nothing() -> None:
     task = make.task(make.service())
-    new = merged(task, TaskStatus(state=S.RUNNING, container_id="c"))
+    new = merge_status(task, TaskStatus(state=S.RUNNING, container_id="c"))
     assert new is not None
-    assert merged(new, new.status) is None
+    assert merge_status(new, new.status) is None
 
 
 def test_the_time_of_the_first_run_is_kept() -> None:
     task = make.task(make.service(), state=S.STARTING)
     for state, at in ((S.RUNNING, 5), (S.RUNNING, 6), (S.FAILED, 9)):
-        task = merged(task, TaskStatus(state=state, timestamp=at)) or task
+        task = merge_status(task, TaskStatus(state=state, timestamp=at)) or task
         assert (task.status.timestamp, task.status.ran_at) == (at, 5)
 
 

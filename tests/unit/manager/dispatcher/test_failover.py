@@ -80,6 +80,6 @@ def test_an_invalid_stop_delay_is_refused_with_an_example(text: str) -> None:
 def test_a_new_leader_continues_the_timeout_of_the_previous_one(silent_s: int, down_after_s: int) -> None:
     liveness = Liveness()
     liveness.silent_for("previous", silent_s, 0.0, 5.0)
-    down = [liveness.overdue(["previous", "other"], second, 5.0) for second in range(16)]
+    down = [liveness.find_overdue(["previous", "other"], second, 5.0) for second in range(16)]
     assert down[down_after_s - 1] == []
     assert (down[down_after_s][0], down[15]) == ("previous", ["previous", "other"])

@@ -258,7 +258,7 @@ def test_retry_after_has_seconds_or_a_date() -> None:
 def test_failures_back_off(refused: bool, delays_s: list[int], url: str) -> None:
     order = AcmeOrder(directory="https://a.test/", url="open")
     for delay_s in delays_s:
-        order = renewal.failed(order, "failed", 0, refused=refused)
+        order = renewal.record_order_failure(order, "failed", 0, refused=refused)
         assert renewal.due_at(HttpCertificate(id=HOST, order=order), order.directory) == delay_s * NS
     assert order.url == url
     assert renewal.due_at(HttpCertificate(id=HOST, order=order), "https://b.test/") == 0
@@ -267,8 +267,8 @@ def test_failures_back_off(refused: bool, delays_s: list[int], url: str) -> None
 def test_an_acme_certificate_outlasts_its_route() -> None:
     certificate = HttpCertificate(id=HOST, source="https://a.test/", not_before=0, not_after=90 * DAY_NS)
     assert renewal.due_at(certificate, "https://a.test/") == 60 * DAY_NS
-    assert renewal.removed_at(certificate) == 90 * DAY_NS
-    assert renewal.removed_at(replace(certificate, source="secret:id")) == 0
+    assert renewal.removal_time_of(certificate) == 90 * DAY_NS
+    assert renewal.removal_time_of(replace(certificate, source="secret:id")) == 0
 
 
 @pytest.mark.parametrize("answered_before", [0, 1])

@@ -51,7 +51,7 @@ def test_a_further_route_has_the_options_of_the_main_one_unless_it_sets_them() -
     assert (second.policy.users_secret, second.policy.headers, second.policy.body_limit) == ("", (("x-a", "2"),), 2**20)
     assert second.policy.allow == ("10.0.0.0/8", "::1/128")
     assert second.policy.rate_limit == RateLimit(requests=5, period_s=60)
-    assert not names.warnings(service)
+    assert not names.find_warnings(service)
 
 
 @pytest.mark.parametrize(

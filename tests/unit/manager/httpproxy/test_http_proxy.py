@@ -20,7 +20,7 @@ from manager.dispatcher.networks import NetworkState
 from manager.httpproxy import settings, x509
 from manager.httpproxy.report import proxy_problems
 from manager.httpproxy.routes import route_of
-from manager.labels.validate import warnings
+from manager.labels.validate import find_warnings
 from manager.orchestrator.slots import is_dirty
 from tests.support import manager_networks as nets
 from tests.support.certificates import self_signed
@@ -41,7 +41,9 @@ def publishing(service: ServiceSpec, port: int, mode: str = "ingress") -> Servic
 
 
 def test_labels_are_normalized() -> None:
-    labels = httplabels.of(routed(host="Shop.test, *.b.test,shop.test", path="/api, /a/b/", tls="off").labels)
+    labels = httplabels.parse_main_route(
+        routed(host="Shop.test, *.b.test,shop.test", path="/api, /a/b/", tls="off").labels
+    )
     assert (labels.hosts, labels.paths) == (("shop.test", "*.b.test"), ("/api/", "/a/b/"))
 
 
@@ -83,7 +85,7 @@ def test_labels_are_normalized() -> None:
 def test_invalid_labels_are_refused_and_give_no_route(labels: dict[str, str], reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         httplabels.check(routed(**labels))
-    assert httplabels.of(routed(**labels).labels) is None
+    assert httplabels.parse_main_route(routed(**labels).labels) is None
 
 
 def test_incomplete_and_unknown_labels_are_refused() -> None:
@@ -133,10 +135,10 @@ async def test_labels_on_containers_are_reported() -> None:
         spec(), task_template=replace(task, container_spec=replace(task.container_spec, labels=routed().labels))
     )
     await writes.create_service(ops.CreateService(spec=misplaced))
-    (problem,), (warning,) = proxy_problems(store.view(), {}), warnings(misplaced)
+    (problem,), (warning,) = proxy_problems(store.view(), {}), find_warnings(misplaced)
     assert "under deploy" in problem.hint
     assert "under deploy" in warning
-    assert not warnings(replace(misplaced, labels=routed().labels))
+    assert not find_warnings(replace(misplaced, labels=routed().labels))
 
 
 async def test_the_proxy_and_a_service_do_not_share_a_port() -> None:
@@ -212,7 +214,7 @@ async def test_an_expired_certificate_is_refused_unless_the_service_has_it_alrea
 )
 def test_invalid_settings_are_refused(change: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
-        settings.changed(HttpConfig(id=CONFIG_ID), HttpSettingsChange(**change))
+        settings.apply_change(HttpConfig(id=CONFIG_ID), HttpSettingsChange(**change))
 
 
 async def test_the_proxy_protocol_is_refused_from_the_addresses_of_nodes() -> None:
@@ -231,9 +233,9 @@ async def test_the_proxy_protocol_is_refused_from_the_addresses_of_nodes() -> No
 
 def test_accepted_terms_do_not_carry_over_to_another_ca() -> None:
     first = HttpSettingsChange(acme_directory="https://a.test/", acme_accept_terms=True)
-    config = settings.changed(HttpConfig(id=CONFIG_ID), first)
-    assert settings.changed(config, HttpSettingsChange(acme_email="ops@a.test")).acme.terms_accepted
-    assert not settings.changed(config, HttpSettingsChange(acme_directory="https://b.test/")).acme.terms_accepted
+    config = settings.apply_change(HttpConfig(id=CONFIG_ID), first)
+    assert settings.apply_change(config, HttpSettingsChange(acme_email="ops@a.test")).acme.terms_accepted
+    assert not settings.apply_change(config, HttpSettingsChange(acme_directory="https://b.test/")).acme.terms_accepted
 
 
 async def test_only_nodes_with_a_proxy_get_routes_and_keys() -> None:

@@ -39,21 +39,21 @@ BACKUP = {"shoal.backup.repository": "/srv", "shoal.backup.secret": "key"}
 )
 def test_a_misspelled_label_gets_the_nearest_name(wrong: str, right: str) -> None:
     spec = replace(service_spec(), labels={wrong: "x", "shoal.mesh": "local", "shoaling": "x"})
-    assert names.warnings(spec) == [f"unknown label '{wrong}' has no effect: did you mean {right}?"]
+    assert names.find_warnings(spec) == [f"unknown label '{wrong}' has no effect: did you mean {right}?"]
 
 
 def test_a_service_label_on_the_container_gets_a_warning_unless_the_service_has_it_too() -> None:
     spec = service_spec(labels={"shoal.volumes": "move"})
-    (warning,) = names.warnings(spec)
+    (warning,) = names.find_warnings(spec)
     assert "shoal.volumes" in warning
     assert "deploy.labels" in warning
-    assert not names.warnings(replace(spec, labels={"shoal.volumes": "move"}))
+    assert not names.find_warnings(replace(spec, labels={"shoal.volumes": "move"}))
 
 
 def test_a_service_label_on_a_mounted_volume_gets_a_warning() -> None:
     options = VolumeOptions(labels={"shoal.backup": "@daily"})
     spec = service_spec(mounts=[Mount(type="volume", source="data", target="/data", volume_options=options)])
-    assert names.warnings(spec) == ["label shoal.backup has no effect on a volume: it is a label of services"]
+    assert names.find_warnings(spec) == ["label shoal.backup has no effect on a volume: it is a label of services"]
 
 
 async def test_labels_of_secrets_and_nodes_are_problems_unless_something_reads_them() -> None:

@@ -37,10 +37,14 @@ def test_only_a_version_that_has_not_run_must_accept_connections():
     updated = service_of({"image": "app:2", "deploy": {"labels": ROUTE}}, previous_spec=site.spec)
     other_port = service_of({"image": "app", "deploy": {"labels": ROUTE | {"shoal.http.port": "81"}}})
     unproven = [first, next_task(site, first), next_task(updated, old), next_task(other_port, old)]
-    unproven.append(next_task(replace(updated, served_digest=served.digest(site.spec)), number=2))
+    unproven.append(next_task(replace(updated, served_digest=served.compute_digest(site.spec)), number=2))
     assert [task.requires_ports for task in unproven] == [True] * 5
     rolling_back = replace(updated, update_status=UpdateStatus(state="rollback_started"))
-    proven = [next_task(site, old), next_task(served.recorded(site, [old]), number=2), next_task(rolling_back, old)]
+    proven = [
+        next_task(site, old),
+        next_task(served.record_served_version(site, [old]), number=2),
+        next_task(rolling_back, old),
+    ]
     assert [task.requires_ports for task in proven] == [False] * 3
 
 
@@ -59,7 +63,7 @@ def test_a_running_replica_keeps_its_container_id_as_host_name():
 
 
 def test_other_tasks_resolve_the_kept_host_name():
-    assert networks._hostname(next_task(service_of(at("data"))), make.node("n1")) == "s-db-1"
+    assert networks._container_hostname(next_task(service_of(at("data"))), make.node("n1")) == "s-db-1"
 
 
 @pytest.mark.parametrize("entry", [{"image": "app"}, at("data", replicas=2)])

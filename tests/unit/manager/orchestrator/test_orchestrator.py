@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from api.server.convert.swarm import task_view
-from api.types.genericresource import counted
+from api.types.genericresource import counted_resource
 from api.types.objects import Meta, Node, NodeState, Service, Task, TaskState, TaskStatus, UpdateStatus
 from api.types.swarm import GlobalService, RestartPolicy, ServiceMode, UpdateConfig
 from base.clock import NS
-from manager.dispatcher.statuses import merged
+from manager.dispatcher.statuses import merge_status
 from manager.orchestrator.plan import plan_removal
 from manager.orchestrator.reaper import reap
 from tests.support.orchestrator import S, plan, replaced_slots, summary
@@ -226,7 +226,7 @@ def test_a_node_that_no_longer_meets_the_constraints_loses_its_tasks() -> None:
     assert plan(service, [running], make.node("n1", labels={"zone": "a"})).groups == []
     ((moved, _),) = plan(service, [running], make.node("n1", labels={"zone": "b"})).groups
     assert moved.status.err == "assigned node no longer meets constraints"
-    stopped = merged(moved, TaskStatus(state=S.SHUTDOWN))
+    stopped = merge_status(moved, TaskStatus(state=S.SHUTDOWN))
     assert stopped is not None
     assert stopped.status.err == moved.status.err, "the node's report leaves the reason"
     assert [task_view(task).status.state for task in (moved, stopped)] == ["running", "rejected"], "as dockerd shows it"
@@ -241,7 +241,7 @@ def test_a_drained_tasks_successor_waits_until_it_has_stopped() -> None:
     assert (early.groups, early.wake_at) == ([], 10_050 * NS)
     late = plan(service, [stopping, waiting], drained, make.node("n2"), now=10_050)
     assert summary(late) == [[(waiting.id, 1, "running")]], "a grace period of an hour leaves no slot empty"
-    needs = msgspec.structs.replace(waiting, node_id="n1", generic_resources=[counted("gpu", 1)])
+    needs = msgspec.structs.replace(waiting, node_id="n1", generic_resources=[counted_resource("gpu", 1)])
     assert plan(service, [stopping, needs], make.node("n1"), now=10_050).groups == [], "the earlier task still has it"
     stopped = msgspec.structs.replace(stopping, status=msgspec.structs.replace(stopping.status, state=S.SHUTDOWN))
     found = plan(service, [stopped, waiting], drained, make.node("n2"))

@@ -14,7 +14,7 @@ from base.clock import NS
 from manager.controlapi.validate import service_spec, swarm_spec
 from manager.labels.definitions import REBALANCE
 from manager.orchestrator import balance
-from manager.orchestrator.rebalancer import preview
+from manager.orchestrator.rebalancer import preview_moves
 from tests.support.convergence import rebalanced_service, service
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
@@ -90,10 +90,10 @@ async def test_the_budget_is_kept_by_every_leader() -> None:
 
 async def test_the_swarms_label_counts_for_all_services_and_a_services_own_goes_before_it() -> None:
     cluster = Cluster(id="c", spec=SwarmSpec(name="default", labels={REBALANCE: "3"}))
-    assert balance.budget(service("web", 1), cluster) == 3
-    assert balance.budget(rebalanced_service(service("web", 1), "0"), cluster) == 0
-    assert balance.budget(rebalanced_service(service("web", 1), "7"), None) == 7
-    assert balance.budget(service("web", 1), None) == 0
+    assert balance.moves_per_minute(service("web", 1), cluster) == 3
+    assert balance.moves_per_minute(rebalanced_service(service("web", 1), "0"), cluster) == 0
+    assert balance.moves_per_minute(rebalanced_service(service("web", 1), "7"), None) == 7
+    assert balance.moves_per_minute(service("web", 1), None) == 0
 
 
 @pytest.mark.parametrize("text", ["", "often", "-1", "1.5", "²", "9999999"])
@@ -122,7 +122,7 @@ async def test_single_task_services_are_balanced_by_total_load_and_then_stop_mov
 async def test_the_dry_run_lists_the_moves_of_services_that_are_off_too() -> None:
     model = Model()
     await uneven(model, "")
-    found = preview(model.store.view(), model.clock.now_ns())
+    found = preview_moves(model.store.view(), model.clock.now_ns())
     assert [(move.service.id, move.moves_a_minute, len(move.moves)) for move in found] == [("web", 0, 2)]
     assert [(move.source, move.target) for move in found[0].moves] == [("n0", "n2"), ("n1", "n2")]
     assert spread(model) == [3, 3, 0]
@@ -168,7 +168,7 @@ def test_the_dry_run_says_why_nothing_moves() -> None:
     three, nodes = [running(slot, "a") for slot in (1, 2, 3)], {"a": make.node("a"), "b": make.node("b")}
 
     def why(tasks: list[Task], of: Service) -> str:
-        return balance.hindrance(of, tasks, nodes, 20 * NS)
+        return balance.why_blocked(of, tasks, nodes, 20 * NS)
 
     assert why(three, make.service(3)) == ""
     assert why([*three[:2], running(3, "b")], make.service(3)) == "", "it is even"

@@ -19,8 +19,10 @@ from tests.unit.manager import make
 from tests.unit.manager.problems.test_problems import NOW
 
 WEB = replace(make.service(), spec=replace(make.service().spec, labels={STACK_LABEL: "shop"}))
-FIRST = history.new("shop", 1, NOW - 86400 * NS, Result.SUCCEEDED)
-LAST = replace(history.new("shop", 2, NOW, Result.SUCCEEDED), planned=["db"], meta=Meta(updated_at=NOW + 600 * NS))
+FIRST = history.new_revision("shop", 1, NOW - 86400 * NS, Result.SUCCEEDED)
+LAST = replace(
+    history.new_revision("shop", 2, NOW, Result.SUCCEEDED), planned=["db"], meta=Meta(updated_at=NOW + 600 * NS)
+)
 
 
 def view(*rows):

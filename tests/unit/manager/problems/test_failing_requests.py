@@ -9,11 +9,11 @@ from typing import NamedTuple
 import pytest
 
 from api.types.alerts import FIRING, Mailbox, Silence
-from api.types.overview import flattened
+from api.types.overview import flatten_problems
 from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts, RouteTraffic
 from base.clock import NS, parse_time
 from manager.alerts import decide
-from manager.problems.causes import grouped
+from manager.problems.causes import group_by_cause
 from manager.problems.requests import FailingRequests
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
@@ -69,7 +69,9 @@ class Site:
                         self.responses[client.route] = Responses(answered + 1, errors)
             self._serve()
             for message in self._look():
-                sent |= {problem.what: second for problem in flattened(message.problems) if problem.what not in sent}
+                sent |= {
+                    problem.what: second for problem in flatten_problems(message.problems) if problem.what not in sent
+                }
         return sent
 
     def release(self):
@@ -119,12 +121,15 @@ class Site:
         now = NOW + self.second * NS
         if self.second % 3 == 0:
             self.rule.read(self.view, {"n1": NodeUsage(http_proxy=self.usage)}, now)
-        problems = grouped(self.view, self.times.stamped(self.rule.problems, now), now)
-        problems = self.times.backdated(problems, lambda problem: self.rule.first_failures.get(problem.key), now)
+        problems = group_by_cause(self.view, self.times.add_start_times(self.rule.problems, now), now)
+        problems = self.times.backdate(problems, lambda problem: self.rule.first_failures.get(problem.key), now)
         self.times.count(problems, now)
-        faults, before = decide.unsilenced(self.view, self.silences, problems, now), len(self.mailbox.queue)
+        faults, before = (
+            decide.select_unsilenced_faults(self.view, self.silences, problems, now),
+            len(self.mailbox.queue),
+        )
         origin = decide.Origin("prod", "m1")
-        self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, origin, 30 * NS, now, {})
+        self.mailbox = decide.queue_due_messages(self.view, self.mailbox, faults, self.times, origin, 30 * NS, now, {})
         return [message for message in self.mailbox.queue[before:] if message.status == FIRING]
 
 
@@ -167,7 +172,7 @@ def test_an_outage_begins_with_its_first_failed_request(clients):
     site.run(100, PAGES)
     began = NOW + site.second * NS
     site.run(120, *clients)
-    first_sent = min(parse_time(problem.since) for problem in flattened(site.mailbox.queue[0].problems))
+    first_sent = min(parse_time(problem.since) for problem in flatten_problems(site.mailbox.queue[0].problems))
     assert 0 <= first_sent - began <= 20 * NS
 
 

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from api.types.auth import login_digest
 from api.types.labelstate import ScheduledRun, ScheduleStatus
 from api.types.objects import JobStatus, ManagerStatus, Node, NodeState, Service, Task, TaskState, UpdateStatus
-from api.types.overview import FAULT, WARNING, Problem, flattened
+from api.types.overview import FAULT, WARNING, Problem, flatten_problems
 from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
 from api.types.usage import NodeUsage, ProxyUsage
 from base.clock import NS
 from daemon.features.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
-from manager.problems.causes import grouped
+from manager.problems.causes import group_by_cause
 from manager.problems.rules import Observations, is_sound, judge
 from tests.unit.manager import make
 from tests.unit.manager.problems.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
@@ -32,11 +32,11 @@ EXIT = "task: non-zero exit (3)"
 
 def listed(*items: Node | Service | Task, now: int = NOW, **observations: Any) -> list[Problem]:
     store = view(N1, *items)
-    return grouped(store, judge(store, store.all(Service), Observations("n1", **observations), now))
+    return group_by_cause(store, judge(store, store.all(Service), Observations("n1", **observations), now))
 
 
 def faults(*items: Node | Service | Task, **more: Any) -> list[str]:
-    return [problem.what for problem in flattened(listed(*items, **more)) if problem.severity == FAULT]
+    return [problem.what for problem in flatten_problems(listed(*items, **more)) if problem.severity == FAULT]
 
 
 def with_labels(service: Service, labels: dict[str, str]) -> Service:
@@ -108,7 +108,7 @@ def test_a_site_without_a_task_is_down_after_a_failure_but_not_during_its_first_
     assert faults(web, last, changed(task, state=TaskState.STARTING)) == ["The site shop.test is down"]
     last, task = after_crashes(web, 2, 90)
     (found,) = listed(web, last, changed(task, state=TaskState.STARTING))
-    assert [problem.key for problem in flattened([found])] == ["crash-loop/svc", "site-down/svc"]
+    assert [problem.key for problem in flatten_problems([found])] == ["crash-loop/svc", "site-down/svc"]
 
 
 def test_an_automatic_rollback_is_a_fault_and_a_requested_one_is_not() -> None:
@@ -143,15 +143,15 @@ GONE = make.task(PINNED, on="n2", desired=TaskState.SHUTDOWN, created=NOW_S - 10
 
 
 def test_a_reboot_is_planned_until_the_node_is_overdue() -> None:
-    node = absences.announced(make.node("n2"), 300, NOW)
-    assert absences.announced(node, 300, NOW + NS) is node
-    node = changed(absences.lost(node, NOW + 16 * NS), state=NodeState.DOWN)
+    node = absences.record_announced_absence(make.node("n2"), 300, NOW)
+    assert absences.record_announced_absence(node, 300, NOW + NS) is node
+    node = changed(absences.record_loss(node, NOW + 16 * NS), state=NodeState.DOWN)
     assert node.losses == []
     assert faults(node, PINNED, GONE, WAITS, now=NOW + 200 * NS) == []
     (found,) = listed(node, PINNED, GONE, WAITS, now=NOW + 301 * NS, since={"node-down/n2": NOW + 16 * NS})
     assert (found.severity, found.why) == (FAULT, "it was stopped, and has not come back")
     assert [consequence.what for consequence in found.consequences] == ["web is missing 1 task, and is down"]
-    assert absences.announced(node, 0, NOW + 30 * NS).away_until == NOW + 45 * NS
+    assert absences.record_announced_absence(node, 0, NOW + 30 * NS).away_until == NOW + 45 * NS
 
 
 @pytest.mark.parametrize("state", [NodeState.READY, NodeState.DOWN])
@@ -190,9 +190,9 @@ def test_the_findings_of_a_host_are_problems(tmp_path: Path) -> None:
     for name, text in {"max": "1000", "current": "990", "stat": "anon 900\nactive_file 5\ninactive_file 15"}.items():
         (tmp_path / f"memory.{name}").write_text(text)
     findings = [
-        *shortages.memory(cgroup_memory(Groups(2, tmp_path, "")), {}, []),
-        *rules.inodes("/data", rules.Space(1, 100, 1000, 0)),
-        *rules.inodes("/btrfs", rules.Space(1, 100, 0, 0)),
+        *shortages.check_memory(cgroup_memory(Groups(2, tmp_path, "")), {}, []),
+        *rules.check_inodes("/data", rules.Space(1, 100, 1000, 0)),
+        *rules.check_inodes("/btrfs", rules.Space(1, 100, 0, 0)),
         *rules.other_disk("/mnt/db", "volume db", rules.Space(97, 100, 1000, 900)),
         *rules.other_disk("/mnt/ok", "volume ok", rules.Space(50, 100, 1000, 900)),
     ]

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from api.types.container import HealthConfig
 from api.types.labelstate import BackupStatus, ScheduledRun, ScheduleStatus, SlotStatus
 from api.types.objects import JobStatus, ManagerStatus, NodeState, NodeStatus, TaskState, UpdateStatus
-from api.types.overview import FAULT, flattened
+from api.types.overview import FAULT, flatten_problems
 from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
 from api.types.usage import HostFinding, NodeUsage
 from api.types.volumesets import Member, Phase, Transfer, TransferKind, VolumeSet
 from base.clock import NS, rfc3339nano
 from manager.dispatcher import absences
 from manager.problems import stalls
-from manager.problems.causes import grouped
+from manager.problems.causes import group_by_cause
 from manager.problems.leaderless import Contacts
 from manager.problems.rules import Observations, is_sound, judge
 from manager.problems.starttimes import StartTimes
@@ -43,8 +43,8 @@ def after(seconds, *items, observations=None):
     store, times = view(*items), StartTimes()
     for now in range(NOW, NOW + seconds * NS + 1, 5 * NS):
         found = judge(store, store.all(type(SITE)), observations or Observations("n1"), now)
-        problems = grouped(store, times.stamped(found, now), now)
-    return [problem for problem in flattened(problems) if problem.severity == FAULT]
+        problems = group_by_cause(store, times.add_start_times(found, now), now)
+    return [problem for problem in flatten_problems(problems) if problem.severity == FAULT]
 
 
 # --- sites ------------------------------------------------------------------------------------------------------------
@@ -309,15 +309,15 @@ def test_a_removed_manager_says_so_and_reports_no_fault():
 
 
 def test_only_an_announced_stop_is_called_one_and_it_does_not_date_the_next_outage():
-    stopped = absences.announced(make.node("n2"), 300, NOW)
-    returned = absences.announced(stopped, 0, NOW + 20 * NS)
-    assert absences.announced(returned, 0, NOW + 25 * NS) is returned
-    assert not absences.announced(returned, 1, NOW + 25 * NS).has_returned
+    stopped = absences.record_announced_absence(make.node("n2"), 300, NOW)
+    returned = absences.record_announced_absence(stopped, 0, NOW + 20 * NS)
+    assert absences.record_announced_absence(returned, 0, NOW + 25 * NS) is returned
+    assert not absences.record_announced_absence(returned, 1, NOW + 25 * NS).has_returned
     times, seen = StartTimes(), {}
     for second in range(60):
         node = changed(stopped, state=NodeState.DOWN) if second < 20 else returned
         node, now = changed(node, state=NodeState.DOWN) if second >= 50 else node, NOW + second * NS
-        seen[second] = times.stamped(judge(view(N1, node), [], Observations("n1", since=times.times), now), now)
+        seen[second] = times.add_start_times(judge(view(N1, node), [], Observations("n1", since=times.times), now), now)
         times.count(seen[second], now)
     assert seen[19][0].why.startswith("it was stopped")
     assert (seen[59][0].why, seen[59][0].since) == ("it may be off, or only cut off", rfc3339nano(NOW + 50 * NS))

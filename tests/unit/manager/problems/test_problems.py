@@ -171,7 +171,7 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
 def test_a_flapping_node_is_reported_while_it_is_up() -> None:
     up = make.node("n1")
     for age_s in (500, 300, 100):
-        up = absences.lost(up, NOW - age_s * NS)
+        up = absences.record_loss(up, NOW - age_s * NS)
     (found,) = nodes(up)
     assert found.what == "Node host-n1 is flapping: down 3 times in 8 min"
     assert judge(view(up), [], Observations("n1"), NOW + 3600 * NS) == []

@@ -64,7 +64,7 @@ def test_a_failover_warns_of_further_writes_unless_the_task_is_known_to_end(stat
         id="t", kind=TransferKind.FAILOVER, target="n1", phase=Phase.STOPPING, started_at=NOW, generation=1
     )
     shown = transfer_view(view(make.node("n1"), *items), replace(volume_set(COPY), transfer=transfer))
-    assert ("host-n2 may still take writes" in volumetext.loss(shown, NOW)) == warned
+    assert ("host-n2 may still take writes" in volumetext.describe_loss(shown, NOW)) == warned
     assert "stopping" not in volumetext.transfer(shown)
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.genericresource import GenericResource, counted, environment, named, parse
+from api.types.genericresource import GenericResource, counted_resource, named_resource, parse, to_environment
 from api.types.objects import Node, Task, TaskState
 from api.types.swarm import ResourceRequirements, Resources
 from manager.controlapi.validate import service_spec
@@ -31,14 +31,14 @@ def pending(count: int, *wanted: GenericResource) -> list[Task]:
 
 
 def given(decisions: list[Decision]) -> list[tuple[str, list[str]]]:
-    return [(decision.node_id, environment(decision.task.generic_resources)) for decision in decisions]
+    return [(decision.node_id, to_environment(decision.task.generic_resources)) for decision in decisions]
 
 
 def test_what_a_node_offers_is_counted_or_named() -> None:
     assert parse(["ssd=3", "gpu=UUID1", "gpu = UUID2"]) == [
-        counted("ssd", 3),
-        named("gpu", "UUID1"),
-        named("gpu", "UUID2"),
+        counted_resource("ssd", 3),
+        named_resource("gpu", "UUID1"),
+        named_resource("gpu", "UUID2"),
     ]
 
 
@@ -59,7 +59,7 @@ def test_invalid_generic_resources_are_refused(terms: list[str], words: str) -> 
 
 def test_tasks_get_names_of_their_own_and_no_more_than_there_are() -> None:
     nodes = [offering("n1", "gpu=A", "gpu=B", "gpu=C", "ssd=2"), make.node("n2")]
-    decisions = decide(pending(3, counted("gpu", 1), counted("ssd", 1)), nodes, [])
+    decisions = decide(pending(3, counted_resource("gpu", 1), counted_resource("ssd", 1)), nodes, [])
     assert given(decisions) == [
         ("n1", ["DOCKER_RESOURCE_GPU=A", "DOCKER_RESOURCE_SSD=1"]),
         ("n1", ["DOCKER_RESOURCE_GPU=B", "DOCKER_RESOURCE_SSD=1"]),
@@ -69,21 +69,28 @@ def test_tasks_get_names_of_their_own_and_no_more_than_there_are() -> None:
     placed = [
         replace(decision.task, node_id="n1", status=make.task(make.service()).status) for decision in decisions[:2]
     ]
-    assert given(decide(pending(2, counted("gpu", 1)), nodes, placed)) == [("n1", ["DOCKER_RESOURCE_GPU=C"]), ("", [])]
-    assert given(decide(pending(1, counted("gpu", 3)), nodes, placed[:0])) == [("n1", ["DOCKER_RESOURCE_GPU=A,B,C"])]
+    assert given(decide(pending(2, counted_resource("gpu", 1)), nodes, placed)) == [
+        ("n1", ["DOCKER_RESOURCE_GPU=C"]),
+        ("", []),
+    ]
+    assert given(decide(pending(1, counted_resource("gpu", 3)), nodes, placed[:0])) == [
+        ("n1", ["DOCKER_RESOURCE_GPU=A,B,C"])
+    ]
     leaving = [replace(task, desired_state=TaskState.SHUTDOWN) for task in placed]
-    assert given(decide(pending(1, counted("gpu", 3)), nodes, leaving)) == [("", [])], "they have them until they stop"
+    assert given(decide(pending(1, counted_resource("gpu", 3)), nodes, leaving)) == [("", [])], (
+        "they have them until they stop"
+    )
 
 
 def test_tasks_may_ask_for_a_name() -> None:
     nodes = [offering("n1", "gpu=A", "gpu=B", "gpu=C"), make.node("n2")]
-    wish = pending(3, named("gpu", "A"), counted("gpu", 1))
+    wish = pending(3, named_resource("gpu", "A"), counted_resource("gpu", 1))
     assert given(decide(wish, nodes, [])) == [("n1", ["DOCKER_RESOURCE_GPU=A,B"]), ("", []), ("", [])]
 
 
 def test_a_service_asks_for_a_number_or_a_name() -> None:
-    for good in (counted("gpu", 2), named("gpu", "A")):
+    for good in (counted_resource("gpu", 2), named_resource("gpu", "A")):
         service_spec(task_spec(resources=reserving(good)))
-    for bad in (named("gpu", ""), counted("gpu", 0), counted("", 1), GenericResource()):
+    for bad in (named_resource("gpu", ""), counted_resource("gpu", 0), counted_resource("", 1), GenericResource()):
         with pytest.raises(InvalidArgument, match="GenericResources"):
             service_spec(task_spec(resources=reserving(bad)))

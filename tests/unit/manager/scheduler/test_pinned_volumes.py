@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.objects import NodeState, Service, Task, TaskState
 from manager.controlapi.validate import service_spec
-from manager.orchestrator.balance import hindrance, next_move
+from manager.orchestrator.balance import next_move, why_blocked
 from manager.orchestrator.plan import plan_service
 from manager.scheduler.decide import decide
 from tests.unit.manager import make
@@ -66,7 +66,7 @@ def test_tasks_with_their_data_are_not_moved_to_even_out_a_swarm() -> None:
     for of, moves in ((free, True), (replace(free, spec=replace(free.spec, labels=STAYS)), False)):
         tasks = [make.task(of, slot, on="n1") for slot in (1, 2, 3)]
         assert (next_move(of, tasks, nodes, 10**15) is not None) is moves
-        assert hindrance(of, tasks, nodes, 10**15) == ""
+        assert why_blocked(of, tasks, nodes, 10**15) == ""
 
 
 def test_an_unknown_volume_policy_is_refused() -> None:

@@ -257,7 +257,7 @@ def test_constraints_select_nodes(expression: str, met: bool) -> None:
     node = make.node("n1", labels={"zone": "A"})
     description = NodeDescription(hostname="host-n1", engine=EngineDescription(labels={"disk": "ssd"}))
     node = replace(node, description=description, status=NodeStatus(addr="10.99.0.7"))
-    assert constraints.satisfied(constraints.parse([expression]), node) is met
+    assert constraints.are_satisfied(constraints.parse([expression]), node) is met
 
 
 @pytest.mark.parametrize(

@@ -137,8 +137,8 @@ async def test_a_private_address_stays_while_an_old_task_serves() -> None:
         replace(spec(args=["1"]), endpoint_spec=ports, labels={"shoal.publish.8080": "127.0.0.1"})
     )
     await site.update(replace(spec(args=["2"]), endpoint_spec=ports))
-    assert protection.addresses(site.service, [site.task]) == {8080: "127.0.0.1"}
-    assert protection.addresses(site.service, [site.start()]) == {}
+    assert protection.published_addresses(site.service, [site.task]) == {8080: "127.0.0.1"}
+    assert protection.published_addresses(site.service, [site.start()]) == {}
 
 
 def test_a_private_port_stays_private_under_another_number() -> None:
@@ -149,7 +149,7 @@ def test_a_private_port_stays_private_under_another_number() -> None:
 
     old = make.task(make.service(task=make.template("old")))
     old = replace(old, labels={"shoal.publish.9000": "127.0.0.1"}, endpoint=endpoint((80, 80), (9000, 9000)))
-    found = protection.addresses(make.service(version=2, endpoint=endpoint((80, 80), (9001, 9000))), [old])
+    found = protection.published_addresses(make.service(version=2, endpoint=endpoint((80, 80), (9001, 9000))), [old])
     assert (found.get(9001), found.get(80)) == ("127.0.0.1", None)
 
 
@@ -188,7 +188,7 @@ async def test_services_on_one_host_name_change_their_certificate_one_after_the_
         await nets.fill(store, Secret(id=name, spec=DependencySpec(name=name, data=data)))
     for name, tls in (("a", "secret:older"), ("b", "secret:newer"), ("c", "secret:older"), ("d", "internal")):
         await writes.create_service(ops.CreateService(spec=routed({"path": f"/{name}", "tls": tls}, name)))
-    assert renewal.wanted(store.view()) == {"shop.test": "secret:newer"}
+    assert renewal.tls_sources_by_host(store.view()) == {"shop.test": "secret:newer"}
 
 
 @pytest.mark.parametrize(
@@ -206,9 +206,9 @@ async def test_a_misspelled_protection_is_refused(name: str) -> None:
 def test_ways_around_the_protection_get_a_warning() -> None:
     migrated = release("1", {}, **{"traefik.http.middlewares.a.ipallowlist.sourcerange": "10.0.0.0/8"})
     published = replace(release("1", LOGIN), endpoint_spec=EndpointSpec(ports=[PortConfig(target_port=80)]))
-    assert "Traefik" in next(checks.warnings(migrated))
-    assert "bypass" in next(checks.warnings(published))
-    assert not list(checks.warnings(release("1", LOGIN)))
+    assert "Traefik" in next(checks.find_warnings(migrated))
+    assert "bypass" in next(checks.find_warnings(published))
+    assert not list(checks.find_warnings(release("1", LOGIN)))
 
 
 @pytest.mark.parametrize(
@@ -327,6 +327,6 @@ async def test_routes_that_fit_into_no_message_are_not_sent(monkeypatch) -> None
 def test_a_rollback_does_not_start_over_for_a_protection_that_no_label_can_keep(monkeypatch) -> None:
     earlier = release("1", {f"route.r{number}.path": f"/r{number}" for number in range(httplabels.ROUTES_MAX - 1)})
     present = release("2", {"path": "/a,/b,/c", "allow": "10.0.0.0/24"})
-    monkeypatch.setattr(accesscontrol, "losses", Mock(wraps=accesscontrol.losses))
+    monkeypatch.setattr(accesscontrol, "find_losses", Mock(wraps=accesscontrol.find_losses))
     assert accesscontrol.with_protection(earlier, present) == earlier
-    assert accesscontrol.losses.call_count == 1
+    assert accesscontrol.find_losses.call_count == 1

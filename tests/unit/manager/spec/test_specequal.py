@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.rules.specdiff import differences
+from api.rules.specdiff import describe_differences
 from api.types.swarm import ContainerSpec, Mount, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
 from base.clock import NS
 from manager.spec.specequal import specs_equal
@@ -59,12 +59,12 @@ def test_a_changed_image_or_value_replaces_the_tasks() -> None:
 def test_a_restart_delay_of_five_seconds_is_a_change_that_replaces_no_task() -> None:
     given = replace(BARE, restart_policy=RestartPolicy(delay=5 * NS))
     assert specs_equal(BARE, given)
-    lines = differences(make.service(task=BARE).spec, make.service(task=given).spec)
+    lines = describe_differences(make.service(task=BARE).spec, make.service(task=given).spec)
     assert list(lines) == ["    RestartPolicy.Delay: none -> 5000000000"]
 
 
 def test_a_duration_of_zero_is_a_change() -> None:
     container = replace(BARE.container_spec, stop_grace_period=0)
     given = TaskSpec(container_spec=container, restart_policy=RestartPolicy(delay=0))
-    lines = differences(make.service(task=BARE).spec, make.service(task=given).spec)
+    lines = describe_differences(make.service(task=BARE).spec, make.service(task=given).spec)
     assert list(lines) == ["    RestartPolicy.Delay: none -> 0", "    StopGracePeriod: none -> 0"]

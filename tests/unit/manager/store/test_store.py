@@ -8,7 +8,7 @@ import pytest
 from api import errors
 from api.types.objects import Node, Service, Task, TaskState, TaskStatus
 from api.types.swarm import NodeSpec, ServiceSpec
-from manager.store.memory import Memory, Rejection, decided
+from manager.store.memory import Memory, Rejection, decode_transaction
 from manager.store.proposer import MemoryProposer
 from manager.store.store import Store
 from manager.store.transitions import TRANSITIONS, Component
@@ -76,7 +76,7 @@ async def test_apply_is_a_function_of_the_log() -> None:
         await put(store, a_service("b", "web"))
     await store.update(Component.CONTROL_API, lambda batch: batch.delete(batch.view.all(Node)[0]))
     other = Memory()
-    outcomes = [other.apply(index, decided(data)) for index, data in enumerate(proposer.log, 1)]
+    outcomes = [other.apply(index, decode_transaction(data)) for index, data in enumerate(proposer.log, 1)]
     assert isinstance(outcomes[1], Rejection)
     assert other.snapshot() == store.snapshot()
 

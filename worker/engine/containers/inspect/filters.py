@@ -10,7 +10,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.container import TASK_ID_LABEL, Port
-from api.wire.filters import boolean_filter, invalid, matches_labels, matches_text
+from api.wire.filters import boolean_filter, invalid_value_error, matches_labels, matches_text
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import LIVE, Status
 
@@ -35,20 +35,20 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> None:
     for value in filters.get("status", ()):
         if value not in STATUSES:
             known = "created, running, paused, restarting, removing, exited, dead"  # in dockerd's order
-            wrong = invalid("status", value)
+            wrong = invalid_value_error("status", value)
             raise InvalidArgument(
                 f"{wrong.message}: invalid value for state ({value}): must be one of {known}",
                 legacy_message=wrong.legacy_message,
             )
     for value in filters.get("exited", ()):
         if not value.lstrip("-").isdecimal():
-            wrong = invalid("exited", value)
+            wrong = invalid_value_error("exited", value)
             raise InvalidArgument(
                 f'{wrong.message}: strconv.Atoi: parsing "{value}": invalid syntax', legacy_message=wrong.legacy_message
             )
     for value in filters.get("isolation", ()):
         if value not in ("default", "process", "hyperv"):
-            raise invalid("isolation", value)
+            raise invalid_value_error("isolation", value)
     for value in filters.get("health", ()):
         if value not in HEALTHS:
             raise InvalidArgument(

@@ -7,8 +7,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 from api.errors import InvalidArgument, NotSupported
 from api.types.stream import LogOptions
-from api.wire.loglines import as_json, details_of, dressed
-from api.wire.stdcopy import frame
+from api.wire.loglines import as_json, details_of, format_line
+from api.wire.stdcopy import encode_frame
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.logshipper import about, attributes
 from worker.engine.containers.model import ContainerRecord
@@ -71,16 +71,16 @@ class Logs:
             if plain:
                 texts = [line.data for line in some]
             else:
-                texts = [dressed(x.data, x.time_ns, timestamps=options.timestamps, details=details) for x in some]
+                texts = [format_line(x.data, x.time_ns, timestamps=options.timestamps, details=details) for x in some]
             if not raw:
                 streams = (STDERR if line.stream == "stderr" else STDOUT for line in some)
-                texts = list(map(frame, streams, texts))
+                texts = list(map(encode_frame, streams, texts))
             data = b"".join(texts)
             if data:
                 yield data
         for stream, rest in (end.rests if end is not None else {}).items():
             if rest and (options.stdout if stream == STDOUT else options.stderr):
-                yield rest if raw else frame(stream, rest)
+                yield rest if raw else encode_frame(stream, rest)
 
     def _read(
         self,

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from api.wire.stdcopy import frame
+from api.wire.stdcopy import encode_frame
 from worker.engine.containers.config.detach import DetachScanner
 from worker.engine.interfaces import STDERR, STDOUT, Stream
 
@@ -67,7 +67,7 @@ class Wiring(msgspec.Struct, frozen=True):
         return (stream_id == STDOUT and self.stdout) or (stream_id == STDERR and self.stderr)
 
     def dress(self, stream_id: int, data: bytes) -> bytes:
-        return frame(stream_id, data) if self.framed else data
+        return encode_frame(stream_id, data) if self.framed else data
 
 
 async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> EndReason:

@@ -140,7 +140,7 @@ def _refuse(reason: str, status: int, message: str, rest: str = "") -> Iterator[
 
 def _allow(subnets: Sequence[str]) -> Iterator[str]:
     if subnets:
-        yield from (f"acl allowed var(txn.client) -m ip {httppolicy.subnet(subnet)}" for subnet in subnets)
+        yield from (f"acl allowed var(txn.client) -m ip {httppolicy.parse_subnet(subnet)}" for subnet in subnets)
         yield from _refuse("allow", 403, "your address is not allowed", "unless allowed")
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import msgspec
 
-from api.rules.esp import pair, pair_key
+from api.rules.esp import direction_name, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import SendingKey
 from worker.engine.networks.kernel.xfrm import ANY, GUARDS, Policy, State
@@ -132,7 +132,7 @@ def steps(
     reached = [peer for peer in said.peers if peer not in lost]
     outward = {_outward(keys.now, said.local, peer) for peer in reached}
     inward = {State(said.local, key.spi, key.node, key.key) for key in said.keys.values()}
-    used = keys.now.used | {pair(said.local, peer) for peer in reached}
+    used = keys.now.used | {direction_name(said.local, peer) for peer in reached}
     if used != keys.now.used:
         now = msgspec.structs.replace(keys.now, used=used)
         keys = msgspec.structs.replace(keys, now=now, since_ns=keys.since_ns or now_ns)
@@ -162,7 +162,7 @@ def nothing(keys: OwnKeys, kernel: Kernel, draw: Callable[[], OwnKey]) -> Steps:
 
 def _lost(key: OwnKey, local: str, peer: str, kernel: Kernel) -> bool:
     """Whether the state for this peer was lost, or was made when this host had another address."""
-    return (pair(local, peer) in key.used) != (_outward(key, local, peer) in kernel.states)
+    return (direction_name(local, peer) in key.used) != (_outward(key, local, peer) in kernel.states)
 
 
 def _outward(key: OwnKey, local: str, peer: str) -> State:
