@@ -23,7 +23,7 @@ class ShoalError(Exception):
     @property
     def message(self) -> str:
         """The text for users. If the cause is a full or failing disk, the text names the disk."""
-        return diskerrors.explained(self._message, self.__cause__ or self.__context__)
+        return diskerrors.explain_message(self._message, self.__cause__ or self.__context__)
 
 
 class NotFound(ShoalError):

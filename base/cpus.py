@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 
-def for_containers() -> set[int]:
+def cpus_for_containers() -> set[int]:
     """The affinity of process 1. It leaves out isolated CPUs, and ignores `CPUAffinity=` in the daemon's own unit."""
     try:
         return os.sched_getaffinity(1)

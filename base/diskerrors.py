@@ -27,7 +27,7 @@ def set_data_root(path: Path) -> None:
     _data_root = path
 
 
-def fails(error: BaseException) -> bool:
+def is_disk_failure(error: BaseException) -> bool:
     """Whether the error comes from the disk, not from what was asked for."""
     if isinstance(error, sqlite3.Error):
         return getattr(error, "sqlite_errorcode", 0) & 0xFF in _SQLITE_FAILS
@@ -46,7 +46,7 @@ def refuses(directory: Path, size: int) -> str:
 
 
 def describe(error: BaseException) -> str:
-    """A sentence for an error that `fails` accepts. The sentence names the directory and its free space."""
+    """A sentence for an error that `is_disk_failure` accepts. The sentence names the directory and its free space."""
     named = getattr(error, "filename", None)
     path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _data_root
     if not path.is_absolute() or path.is_relative_to(_data_root):
@@ -58,7 +58,7 @@ def describe(error: BaseException) -> str:
     if usage.f_flag & os.ST_RDONLY or getattr(error, "errno", 0) == errno.EROFS:
         return f"the disk of {path} is read-only"
     free, size = usage.f_bavail * usage.f_frsize, usage.f_blocks * usage.f_frsize
-    if getattr(error, "errno", 0) in _FULL or _code(error) == sqlite3.SQLITE_FULL or free == 0:
+    if getattr(error, "errno", 0) in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL or free == 0:
         if free and not usage.f_favail:
             return f"{NO_SPACE} {path} (no file can be added: all {usage.f_files} inodes are in use)"
         unit, name = (1e9, "GB") if size >= 1e9 else (1e6, "MB")
@@ -69,20 +69,20 @@ def describe(error: BaseException) -> str:
     return f"disk error on {path}: {getattr(error, 'strerror', None) or error}"
 
 
-def explained(message: str, cause: BaseException | None) -> str:
+def explain_message(message: str, cause: BaseException | None) -> str:
     """The message. The bare words of a failing disk among its causes are replaced by a sentence, and Python's
     `[Errno 2] text: 'path'` of any other OSError by `path: text`."""
-    for error in _chain(cause):
-        if fails(error) and str(error) in message:
+    for error in _iter_causes(cause):
+        if is_disk_failure(error) and str(error) in message:
             return message.replace(str(error), describe(error))
-    for error in _chain(cause):
+    for error in _iter_causes(cause):
         if isinstance(error, OSError) and error.strerror and str(error).startswith("[Errno "):
             paths = [os.fsdecode(each) for each in (error.filename, error.filename2) if isinstance(each, _PATH_TYPES)]
             message = message.replace(str(error), ": ".join([*paths, error.strerror]))
     return message
 
 
-def _chain(error: BaseException | None) -> Iterator[BaseException]:
+def _iter_causes(error: BaseException | None) -> Iterator[BaseException]:
     seen: list[BaseException] = []
     while error is not None and error not in seen:  # an error may be its own cause
         yield error
@@ -90,5 +90,5 @@ def _chain(error: BaseException | None) -> Iterator[BaseException]:
         error = error.__cause__
 
 
-def _code(error: BaseException) -> int:
+def _sqlite_code(error: BaseException) -> int:
     return int(getattr(error, "sqlite_errorcode", 0)) & 0xFF

@@ -30,7 +30,7 @@ class DurationHistogram:
         self.total_s += seconds
 
     @contextmanager
-    def timed(self) -> Iterator[None]:
+    def measure(self) -> Iterator[None]:
         """The work of a block."""
         began = time.monotonic()
         try:

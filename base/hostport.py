@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def joined(host: str, port: str | int) -> str:
+def join_host_port(host: str, port: str | int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

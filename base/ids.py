@@ -28,7 +28,7 @@ def with_prefix(prefix: str, ids: Iterable[str]) -> list[str]:
     return [each for each in ids if each.startswith(prefix)] if prefix else []
 
 
-def base36(number: int, width: int) -> str:
+def to_base36(number: int, width: int) -> str:
     """A non-negative number in base 36, left-padded with zeros to `width`."""
     digits = []
     while number:
@@ -39,4 +39,4 @@ def base36(number: int, width: int) -> str:
 
 def swarm_id() -> str:
     """25 characters of base 36 (128 bits): a node, service, task, cluster or session id."""
-    return base36(secrets.randbits(128), SWARM_ID_LENGTH)
+    return to_base36(secrets.randbits(128), SWARM_ID_LENGTH)

@@ -47,7 +47,7 @@ class Merged(Generic[K, V]):
         return changed
 
 
-def replaced(before: Mapping[str, V], now: Mapping[str, V]) -> list[str]:
+def find_replaced_keys(before: Mapping[str, V], now: Mapping[str, V]) -> list[str]:
     """The keys of `now` that `before` lacks, or has with another object. Runs no Python code for each key."""
     return list(compress(now, map(is_not, now.values(), map(before.get, now))))
 
@@ -63,7 +63,7 @@ class Seen(Generic[V]):
         seen = self._objects
         if now == seen:
             return {}
-        changed = {key: now[key] for key in replaced(seen, now)}
+        changed = {key: now[key] for key in find_replaced_keys(seen, now)}
         seen.update(changed)
         gone: dict[str, V | None] = dict.fromkeys(seen.keys() - now.keys() if len(seen) > len(now) else ())
         for key in gone:

@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from datetime import UTC, datetime
 from typing import Any
 
-from base.text import one_line
+from base.text import to_one_line
 
 _CHATTY = frozenset({"aiohttp", "asyncio", "grpc"})
 """Libraries whose details are left out of the log."""
@@ -46,7 +46,7 @@ class _OneLine(logging.Formatter):
     indented."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the base class's name
-        return one_line(super().formatMessage(record))
+        return to_one_line(super().formatMessage(record))
 
     def formatException(self, ei: Any) -> str:  # noqa: N802
         return "\n".join(f"  {line}" for line in super().formatException(ei).splitlines())

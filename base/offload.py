@@ -54,11 +54,11 @@ class Pool:
 
     def _begin(self) -> None:
         # A process that ends without `close` waits for no daemon thread.
-        thread = threading.Thread(target=self._work, name=f"{self._name}_{len(self._threads)}", daemon=True)
+        thread = threading.Thread(target=self._run_jobs, name=f"{self._name}_{len(self._threads)}", daemon=True)
         thread.start()
         self._threads.append(thread)
 
-    def _work(self) -> None:
+    def _run_jobs(self) -> None:
         while (job := self._jobs.get()) is not None:
             future, call = job
             result, failure = None, None

@@ -24,12 +24,12 @@ _ENCODINGS = ("ascii", "utf-16-le", "utf-16-be")
 _DER_SEQUENCE = b"\x30\x82"
 
 
-def blocks(content: bytes, kind: str) -> bytes:
+def extract_blocks(content: bytes, kind: str) -> bytes:
     """The blocks of a kind, in OpenSSL's form. Raises ValueError for a missing or damaged block."""
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         content = content.decode("utf-16", "replace").encode()
     content = content.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
-    found = [_block(content, match) for match in _BLOCK.finditer(content) if match[1].decode().endswith(kind)]
+    found = [_normalize_block(content, match) for match in _BLOCK.finditer(content) if match[1].decode().endswith(kind)]
     if not found:
         form = "it is in DER form, not PEM" if content.startswith(_DER_SEQUENCE) else f'no "-----BEGIN {kind}-----"'
         raise ValueError(f"no {kind.lower()} in it: {form}")
@@ -43,7 +43,7 @@ def each_block(path: Path, kind: str) -> list[bytes]:
     return [match[0] for match in _BLOCK.finditer(read(path, kind))]
 
 
-def contents(path: Path, kind: str) -> list[bytes]:
+def read_der_blocks(path: Path, kind: str) -> list[bytes]:
     """The DER data of each block of a kind, also under a longer label, such as `X509 CERTIFICATE`. Raises as `read`."""
     found = []
     for match in _BLOCK.finditer(read(path, kind)):
@@ -55,12 +55,12 @@ def contents(path: Path, kind: str) -> list[bytes]:
 def read(path: Path, kind: str) -> bytes:
     """The blocks of a kind in a file. Raises OSError, ValueError naming the file."""
     try:
-        return blocks(path.read_bytes(), kind)
+        return extract_blocks(path.read_bytes(), kind)
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
 
 
-def _block(content: bytes, match: re.Match[bytes]) -> bytes:
+def _normalize_block(content: bytes, match: re.Match[bytes]) -> bytes:
     label = match[1].decode()
     number = content.count(b"\n", 0, match.start()) + 1
     position = f"line {number}"
@@ -77,7 +77,7 @@ def _block(content: bytes, match: re.Match[bytes]) -> bytes:
     return b"\n".join((f"-----BEGIN {label}-----".encode(), *lines, f"-----END {label}-----\n".encode()))
 
 
-def trust(context: ssl.SSLContext, authorities: Path) -> None:
+def trust_authorities(context: ssl.SSLContext, authorities: Path) -> None:
     """Trust all certificates of a file. Raises OSError, ValueError naming the file."""
     content = read(authorities, CERTIFICATE)
     try:
@@ -88,7 +88,7 @@ def trust(context: ssl.SSLContext, authorities: Path) -> None:
 
 def show(context: ssl.SSLContext, certificate: Path, key: Path | None = None) -> None:
     """Use a certificate, with the following ones in its file, and its key (from the same file by default). Raises as
-    `trust` does."""
+    `trust_authorities` does."""
     content = read(certificate, CERTIFICATE) + read(key or certificate, PRIVATE_KEY)
     try:
         show_content(context, content)

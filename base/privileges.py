@@ -56,8 +56,8 @@ def keep(wanted: Iterable[Capability], *, for_good: bool) -> None:
     Raises OSError.
     """
     if for_good:
-        _bound(wanted)
-    _reduce(wanted)
+        _limit_bounding_set(wanted)
+    _reduce_capabilities(wanted)
 
 
 def become(user: int) -> None:
@@ -66,14 +66,14 @@ def become(user: int) -> None:
 
     Raises OSError.
     """
-    _bound(())
+    _limit_bounding_set(())
     os.setgroups([])
     os.setresgid(user, user, user)
     os.setresuid(user, user, user)
-    _reduce(())
+    _reduce_capabilities(())
 
 
-def renounce(user: int, root: str, *, network: bool, outlives: bool = False) -> None:
+def drop_privileges(user: int, root: str, *, network: bool, outlives: bool = False) -> None:
     """Go on as `user` and the group of this number, without any capability, with `root` as the only directory, and
     without new processes or threads. Call before the process has a second thread.
 
@@ -100,14 +100,14 @@ def renounce(user: int, root: str, *, network: bool, outlives: bool = False) -> 
         raise ProcessLookupError("the parent process has exited")
 
 
-def _bound(wanted: Iterable[Capability]) -> None:
+def _limit_bounding_set(wanted: Iterable[Capability]) -> None:
     """For this process and all that it starts."""
     for number in set(range(_LAST + 1)) - set(wanted):
         libc.prctl(_DROP_FROM_BOUNDING, number, 0, 0, 0)  # fails for numbers that this kernel does not have
     check(libc.prctl(_SET_NO_NEW_PRIVILEGES, 1, 0, 0, 0), "prctl")
 
 
-def _reduce(wanted: Iterable[Capability]) -> None:
+def _reduce_capabilities(wanted: Iterable[Capability]) -> None:
     head = struct.pack("Ii", _VERSION, 0)
     now = ctypes.create_string_buffer(24)
     check(libc.capget(head, now), "capget")

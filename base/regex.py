@@ -14,7 +14,7 @@ class BadPattern(ValueError):
 
 
 @lru_cache(maxsize=64)
-def compiled(pattern: str, *, dot_all: bool = False) -> Pattern:
+def compile_pattern(pattern: str, *, dot_all: bool = False) -> Pattern:
     """Raises BadPattern."""
     return Pattern(pattern, dot_all=dot_all)
 
@@ -22,7 +22,7 @@ def compiled(pattern: str, *, dot_all: bool = False) -> Pattern:
 def finds(pattern: str, text: str) -> bool:
     """Whether the pattern matches anywhere in the text; a malformed pattern matches nothing."""
     try:
-        return compiled(pattern).finds(text)
+        return compile_pattern(pattern).finds(text)
     except BadPattern:
         return False
 
@@ -38,20 +38,20 @@ class Pattern:
         options.log_errors = False
         options.dot_nl = dot_all
         try:
-            self._compiled: Any = re2.compile(_plain(pattern), options=options)
+            self._compiled: Any = re2.compile(_to_valid_utf8(pattern), options=options)
         except re2.error as error:
             reason = error.args[0] if error.args else "malformed"
             raise BadPattern(reason.decode("utf-8", "replace") if isinstance(reason, bytes) else str(reason)) from None
 
     def finds(self, text: str) -> bool:
         """Whether something in the text matches."""
-        return self._compiled.search(_plain(text)) is not None
+        return self._compiled.search(_to_valid_utf8(text)) is not None
 
     def covers(self, text: str) -> bool:
         """Whether the whole text matches."""
-        return self._compiled.fullmatch(_plain(text)) is not None
+        return self._compiled.fullmatch(_to_valid_utf8(text)) is not None
 
 
-def _plain(text: str) -> str:
+def _to_valid_utf8(text: str) -> str:
     """Names of files may have bytes outside of UTF-8."""
     return text if text.isascii() else text.encode("utf-8", "replace").decode()

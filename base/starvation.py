@@ -28,18 +28,18 @@ class Silence:
         elapsed_s = time.monotonic() - self._began
         if elapsed_s > PATIENCE_S:
             return False
-        states = [_stat(path)[:1] for path in Path(f"/proc/{self._pid}/task").glob("*/stat")]
+        states = [_read_stat(path)[:1] for path in Path(f"/proc/{self._pid}/task").glob("*/stat")]
         if ["D"] in states:
             return True
         return ["R"] in states and _cpu_s(self._pid) - self._cpu_s < _BUSY_SHARE * elapsed_s
 
 
 def _cpu_s(pid: int) -> float:
-    user_and_system = _stat(Path(f"/proc/{pid}/stat"))[11:13]
+    user_and_system = _read_stat(Path(f"/proc/{pid}/stat"))[11:13]
     return sum(map(int, user_and_system)) / os.sysconf("SC_CLK_TCK")
 
 
-def _stat(path: Path) -> list[str]:
+def _read_stat(path: Path) -> list[str]:
     """The fields from the state on; none if the process has ended."""
     try:
         return path.read_text(errors="replace").rpartition(")")[2].split()

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from base import taskhealth
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.taskhealth import Health
 from base.taskhealth import OnFailure as OnFailure
 
@@ -50,8 +50,8 @@ class TaskOwner:
         return task
 
     def supervise(self, work: Work[T], *, name: str, on_failure: OnFailure) -> asyncio.Task[T]:
-        """Start long-lived work; see `supervised`."""
-        return self._start(supervised(work, name=f"{self.name}/{name}", on_failure=on_failure), name)
+        """Start long-lived work; see `run_supervised`."""
+        return self._start(run_supervised(work, name=f"{self.name}/{name}", on_failure=on_failure), name)
 
     def _start(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         if self._closed:
@@ -59,10 +59,10 @@ class TaskOwner:
             raise RuntimeError(f"{self.name} is closed")
         task = asyncio.get_running_loop().create_task(work, name=f"{self.name}/{name}")
         self._tasks.add(task)
-        task.add_done_callback(self._done)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _done(self, task: asyncio.Task[Any]) -> None:
+    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         taskhealth.short.discard(task)
         if task.cancelled():
@@ -90,7 +90,7 @@ class TaskOwner:
             await asyncio.wait(tasks)
 
 
-async def supervised(
+async def run_supervised(
     work: Work[T], *, name: str, on_failure: OnFailure, expected: tuple[type[Exception], ...] = ()
 ) -> T:
     """Run `work` until it returns or the caller is cancelled, and apply `on_failure` whenever it fails.
@@ -107,23 +107,23 @@ async def supervised(
     taskhealth.supervised[health] = None
     try:
         while True:
-            attempt = await _attempt(work, health)
+            attempt = await _run_once(work, health)
             try:
                 return attempt.result()
             except (Exception, asyncio.CancelledError) as raised:  # noqa: BLE001 - `failed` logs it
                 error, health.interruption = health.interruption or raised, None
-                failures = health.failed(error, expected=_consists_of(error, expected))
+                failures = health.record_failure(error, expected=_consists_of(error, expected))
                 reason = f"background task {name} failed: {taskhealth.describe(error)}"
             if on_failure is OnFailure.EXIT:
                 for handler in exit_handlers:
                     handler(reason)
                 raise TaskFailed(reason)
-            await asyncio.sleep(backoff(failures, BACKOFF_MIN_S, BACKOFF_MAX_S))
+            await asyncio.sleep(backoff_delay(failures, BACKOFF_MIN_S, BACKOFF_MAX_S))
     finally:
         del taskhealth.supervised[health]
 
 
-async def _attempt(work: Work[T], health: Health) -> asyncio.Task[T]:
+async def _run_once(work: Work[T], health: Health) -> asyncio.Task[T]:
     """Run `work` once, and return its finished task. The caller's cancellation is passed on, and raised afterwards."""
 
     async def run() -> T:
@@ -176,7 +176,7 @@ async def cancel_and_wait(task: asyncio.Task[Any]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def alongside(work: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
+async def run_alongside(work: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
     """Work during a block, cancelled at the block's end. Await the task to see its result."""
     task = asyncio.get_running_loop().create_task(work)
     try:

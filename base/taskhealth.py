@@ -1,7 +1,8 @@
 """The health of this process's background tasks: which fail, which are stalled, and which objects they skip.
 
-`base.supervise` registers every long-lived task here. A loop marks its work with `busy`, and the work on each object
-with `isolated`. `problems` is what `docker info`, `shoal doctor`, the metrics and the managers report.
+`base.supervise` registers every long-lived task here. A loop marks its work with `mark_busy`, and the work on each
+object with `isolate_errors`. `list_problems` is what `docker info`, `shoal doctor`, the metrics and the managers
+report.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ STEADY_S: Final = 60.0
 STALL_S = 60.0
 """Work that takes longer is reported as stalled."""
 RETRY_OBJECT_S = 5
-"""When a loop should try an object again that `isolated` has skipped."""
+"""When a loop should try an object again that `isolate_errors` has skipped."""
 EXPECTED_MAX: Final = 4
 """So many expected failures in a row are not reported."""
 ERROR_CHARS: Final = 300
@@ -93,7 +94,7 @@ class Health:
         self.failures: dict[str, _Series] = {}
         """By object ID; the empty ID stands for the task itself."""
 
-    def failed(self, error: BaseException, object_id: str = "", *, expected: bool = False) -> int:
+    def record_failure(self, error: BaseException, object_id: str = "", *, expected: bool = False) -> int:
         """Record and log a failure. Returns the length of its series."""
         now, text = time.monotonic(), describe(error)
         self._expire(now)
@@ -115,7 +116,7 @@ class Health:
             log.error("background task keeps failing %s failures=%d error=%s", subject, series.count, text)
         return series.count
 
-    def succeeded(self, object_id: str) -> None:
+    def record_success(self, object_id: str) -> None:
         if object_id in self.failures:
             self.failures[object_id].resolved = True
 
@@ -165,10 +166,10 @@ def report_failure(name: str, error: BaseException) -> None:
     kind = kind_of(name)
     health = _unsupervised.setdefault(kind, Health(name, OnFailure.RESTART))
     health.name = name
-    health.failed(error)
+    health.record_failure(error)
 
 
-def problems() -> list[Problem]:
+def list_problems() -> list[Problem]:
     """Each heartbeat asks, and each container has several tasks: those with nothing to report cost no call."""
     suspects = [health for health in (*supervised, *_unsupervised.values()) if health.failures or health.busy_since]
     return [problem for health in suspects for problem in health.problems()]
@@ -204,7 +205,7 @@ def own_activity() -> Activity | None:
     return Activity(health) if health is not None and health.attempt is asyncio.current_task() else None
 
 
-def progress() -> None:
+def report_progress() -> None:
     """The current task's round is long, but has completed a step."""
     health = current.get()
     if health is not None:
@@ -214,7 +215,7 @@ def progress() -> None:
 
 
 @contextmanager
-def busy() -> Iterator[None]:
+def mark_busy() -> Iterator[None]:
     """Around one round of a supervised loop."""
     health = current.get()
     if health is None:
@@ -234,7 +235,7 @@ class Outcome:
 
 
 @contextmanager
-def isolated(object_id: str) -> Iterator[Outcome]:
+def isolate_errors(object_id: str) -> Iterator[Outcome]:
     """Around a loop's work on one object. An exception ends the block and becomes that object's problem. If the
     outcome has `failed`, the loop must try again after `RETRY_OBJECT_S`: a problem that does not recur is dropped. A
     store watch asks for a rescan by then."""
@@ -243,7 +244,7 @@ def isolated(object_id: str) -> Iterator[Outcome]:
         yield outcome
     except Exception as error:  # noqa: BLE001 - `failed` logs it
         outcome.failed = True
-        (health or Health("unsupervised", OnFailure.RESTART)).failed(error, object_id)
+        (health or Health("unsupervised", OnFailure.RESTART)).record_failure(error, object_id)
     else:
         if health is not None:
-            health.succeeded(object_id)
+            health.record_success(object_id)

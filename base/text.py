@@ -8,12 +8,12 @@ import re
 _CONTROLS = {code: repr(chr(code))[1:-1] for code in (*range(32), *range(127, 160), 0x2028, 0x2029)}
 
 
-def one_line(text: str) -> str:
+def to_one_line(text: str) -> str:
     """The text with line ends and other control characters written out, as `\\n`: nobody's name begins a new line."""
     return text.translate(_CONTROLS)
 
 
-def decoded(content: bytes, *, comment: bytes = b"") -> str:
+def decode_text_file(content: bytes, *, comment: bytes = b"") -> str:
     """A user's text file: in UTF-8, with or without a byte order mark, or in UTF-16 with a byte order mark.
 
     Args:
@@ -27,10 +27,10 @@ def decoded(content: bytes, *, comment: bytes = b"") -> str:
         return content.decode("utf-8-sig")
     except UnicodeDecodeError:
         lines = content.removeprefix(codecs.BOM_UTF8).split(b"\n")
-    return "\n".join(_line(line, number, comment) for number, line in enumerate(lines, 1))
+    return "\n".join(_decode_line(line, number, comment) for number, line in enumerate(lines, 1))
 
 
-def _line(line: bytes, number: int, comment: bytes) -> str:
+def _decode_line(line: bytes, number: int, comment: bytes) -> str:
     try:
         return line.decode()
     except UnicodeDecodeError as error:
@@ -43,7 +43,7 @@ def _line(line: bytes, number: int, comment: bytes) -> str:
 DIGITS_MAX = 18
 
 
-def whole(text: str) -> int | None:
+def parse_whole_number(text: str) -> int | None:
     """A number in digits alone; None for any other text, and for more digits than any quantity has. (Python takes long
     to read a number of thousands of digits, and raises at some length.)"""
     return int(text) if len(text) <= DIGITS_MAX and text.isascii() and text.isdecimal() else None
@@ -53,7 +53,7 @@ SIZE_MAX = (1 << 63) - 1
 _SIZE = re.compile(r"(?=\.?\d)(\d{0,19})(?:\.(\d{0,18}))?\s*([kmgtp]?)i?b?", re.IGNORECASE | re.ASCII)
 
 
-def size(text: str, *, base: int = 1024) -> int | None:
+def parse_byte_size(text: str, *, base: int = 1024) -> int | None:
     """The bytes of a size such as `64M`, `1.5g` or `100kb`, rounded down. None for any other text, and above SIZE_MAX.
 
     `base` alone decides whether units are binary or decimal, as in Docker: `kb` and `KiB` mean the same.

@@ -26,7 +26,7 @@ def main(given: dict[str, Any]) -> None:
     run = importlib.import_module(given["module"]).prepare(given["options"])
     chrooted.preload()
     connection, *sockets = [socket.socket(fileno=descriptor) for descriptor in given["descriptors"]]
-    privileges.renounce(given["user"], given["root"], network=given["network"], outlives=given["outlives"])
+    privileges.drop_privileges(given["user"], given["root"], network=given["network"], outlives=given["outlives"])
     with asyncio.Runner() as runner:
         chrooted.exit_on_error_loop(runner.get_loop())
         runner.run(run(connection, sockets))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 
 @cache
-def in_user_namespace() -> bool:
+def is_in_user_namespace() -> bool:
     """Only the initial namespace maps all IDs to themselves."""
     try:
         return Path("/proc/self/uid_map").read_text().split() != ["0", "0", str(2**32 - 1)]
@@ -21,7 +21,7 @@ def in_user_namespace() -> bool:
 
 def unmapped_ids(uid: int, gid: int) -> str:
     """An error message if the namespace lacks this user or group ID; otherwise empty."""
-    if in_user_namespace():
+    if is_in_user_namespace():
         for kind, number in (("uid", uid), ("gid", gid)):
             ranges = [line.split() for line in Path(f"/proc/self/{kind}_map").read_text().splitlines()]
             if not any(0 <= number - int(first) < int(count) for first, _, count in ranges):

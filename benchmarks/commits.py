@@ -38,7 +38,7 @@ from base.ids import swarm_id
 from benchmarks.results import keep, medians
 from ca.client import join
 from ca.identity import IdentityStore
-from ca.tls import channel
+from ca.tls import open_channel
 from lab.paths import ROOT, LabError, base_environment, tool
 from manager.cluster.bootstrap import init_cluster
 from manager.manager import Manager, ManagerConfig
@@ -193,7 +193,7 @@ async def measured(write: Write, clients: int, seconds: float, pids: list[int]) 
 async def of_managers(directory: Path, seconds: float, pids: list[int]) -> dict[str, dict[str, float]]:
     identity = IdentityStore(directory / "m0" / "certificates").load()
     assert identity is not None
-    way = Exchanges(channel(f"127.0.0.1:{PORT}", identity, identity.root_pem), PUT)
+    way = Exchanges(open_channel(f"127.0.0.1:{PORT}", identity, identity.root_pem), PUT)
     metrics = {}
     for how, through_store in (("raft", False), ("store", True)):
         for clients in CLIENTS:

@@ -86,14 +86,14 @@ def one_among_many(times: int) -> dict[str, float]:
         for turn in range(times):
             after: dict[str, tuple[str, ...]] = {address[0]: (f"10.202.0.{turn % 250}", "10.201.0.1")}
             begun = time.monotonic()
-            difference = loadbalancer.difference(now, after)
-            nftelements.commit(connection, nftelements.transaction(loadbalancer.TABLE, *difference))
+            difference = loadbalancer.diff_elements(now, after)
+            nftelements.commit(connection, nftelements.encode_transaction(loadbalancer.TABLE, *difference))
             taken.append(time.monotonic() - begun)
             now = after
         connection.close()
         return taken
 
-    return summary(netns.in_new(work))
+    return summary(netns.run_in_new_namespace(work))
 
 
 def client(lab: Lab, host: str) -> int | None:

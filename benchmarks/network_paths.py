@@ -172,7 +172,7 @@ def _kernel_kb(commands: str) -> float:
         context.free()
         return (after - before) / TABLES
 
-    return netns.in_new(fill)
+    return netns.run_in_new_namespace(fill)
 
 
 def main() -> None:
@@ -184,7 +184,7 @@ def main() -> None:
     )
     state, wanted = OverlayState(), _services(count, tasks)
     state.apply(OverlayChange(index=1, complete=True, update=[network], update_services=wanted))
-    backends = state.backends(["net"])
+    backends = state.backends_of(["net"])
     targets = ingress_targets(wanted), host_targets(wanted, {}, "172.18.0.2")
     daemon = _resident_kb() - before
     table = f"ip {loadbalancer.TABLE}"

@@ -18,7 +18,7 @@ from base.clock import NS, SystemClock
 from base.supervise import TaskOwner
 from ca.client import join
 from ca.identity import Identity
-from ca.tls import channel
+from ca.tls import open_channel
 from tests.unit.exec.engine import FakeEngine
 from worker.agent.agent import Agent
 from worker.agent.hoststats import HostStats
@@ -51,7 +51,7 @@ def agent(addr: str, identity: Identity, directory: Path) -> Agent:
     directory.mkdir(parents=True)
 
     def connect(to: str) -> grpc.aio.Channel:
-        return channel(to, identity, identity.root_pem)
+        return open_channel(to, identity, identity.root_pem)
 
     return Agent(
         node_id=identity.node_id,

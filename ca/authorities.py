@@ -57,7 +57,7 @@ class Authorities:
             if text:
                 token = parse_token(text)
                 joins[role] = join_authority(token.secret, token.digest, role, now_ns)
-        return cls(cluster.id, rotation.trusted(cluster), joins, frozenset(cluster.removed_nodes))
+        return cls(cluster.id, rotation.trusted_roots_pem(cluster), joins, frozenset(cluster.removed_nodes))
 
     @classmethod
     def root_only(cls, cluster_id: str, root_pem: bytes) -> Authorities:
@@ -78,7 +78,7 @@ class Authorities:
         """
         subject = subject_of(certificate)
         role = subject.role
-        if not _valid_at(certificate, now_ns):
+        if not _is_valid_at(certificate, now_ns):
             raise Unauthorized("the certificate is not valid at this time")
         if role.startswith(ROLE_PREFIX) and not role.startswith(JOIN_PREFIX):
             if subject.cluster_id != self.cluster_id:
@@ -96,7 +96,7 @@ class Authorities:
             raise Unauthorized(f"no authority of this swarm issues the role {role!r}")
         if role in _BELOW_ROOT:
             signers = [*signers, *self._next_roots(chain_pem)]
-        if not any(rotation.issued_by(certificate, signer) for signer in signers):
+        if not any(rotation.is_issued_by(certificate, signer) for signer in signers):
             raise Unauthorized(f"the certificate's signer may not issue the role {role!r}")
         if len(self._verified) >= VERIFIED_MAX:
             self._verified.clear()
@@ -109,9 +109,11 @@ class Authorities:
             chain = x509.load_pem_x509_certificates(chain_pem)[: INTERMEDIATES_MAX + 1] if chain_pem else []
         except ValueError:
             return []
-        return [each for each in chain if is_authority(each) and any(rotation.issued_by(each, r) for r in self._roots)]
+        return [
+            each for each in chain if is_authority(each) and any(rotation.is_issued_by(each, r) for r in self._roots)
+        ]
 
 
-def _valid_at(certificate: x509.Certificate, now_ns: int) -> bool:
+def _is_valid_at(certificate: x509.Certificate, now_ns: int) -> bool:
     now = now_ns / NS
     return certificate.not_valid_before_utc.timestamp() <= now <= certificate.not_valid_after_utc.timestamp()

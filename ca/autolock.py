@@ -66,7 +66,7 @@ class KeySealer:
                 continue  # the mirror copy serves
             if content.format != 1:
                 raise Internal(f"{self._file.first}: format {content.format} is from a newer release")
-            self._key, self._unlock_key = _opened(content.key, _secret_of(unlock_key)), unlock_key
+            self._key, self._unlock_key = _decrypt(content.key, _secret_of(unlock_key)), unlock_key
             self._file.repair(stored)
             return
         raise Internal(LOST.format(self._file.first))
@@ -76,7 +76,7 @@ class KeySealer:
         if self._unlock_key == unlock_key and self.there:
             return False
         key = self._key or os.urandom(KEY_BYTES)
-        self._file.write(msgspec.json.encode(_File(key=_sealed(key, _secret_of(unlock_key)))))
+        self._file.write(msgspec.json.encode(_File(key=_encrypt(key, _secret_of(unlock_key)))))
         self._key, self._unlock_key, self._releasing = key, unlock_key, False
         return True
 
@@ -91,7 +91,7 @@ class KeySealer:
 
     def seal(self, content: bytes) -> bytes:
         """Content in its stored form: sealed if there is a lock."""
-        return _sealed(content, self._key) if self._key is not None and not self._releasing else content
+        return _encrypt(content, self._key) if self._key is not None and not self._releasing else content
 
     def unseal(self, content: bytes) -> bytes:
         """Stored content in its plain form. Raises Unauthorized while the keys are locked."""
@@ -101,7 +101,7 @@ class KeySealer:
             raise Internal(LOST.format(self._file.first))
         if self._key is None:
             raise Unauthorized("the swarm's secrets on this node are locked")
-        return _opened(content, self._key)
+        return _decrypt(content, self._key)
 
 
 def new_unlock_key() -> str:
@@ -120,12 +120,12 @@ def _secret_of(unlock_key: str) -> bytes:
     return secret
 
 
-def _sealed(content: bytes, key: bytes) -> bytes:
+def _encrypt(content: bytes, key: bytes) -> bytes:
     nonce = os.urandom(_NONCE_BYTES)
     return MARK + nonce + AESGCM(key).encrypt(nonce, content, MARK)
 
 
-def _opened(sealed: bytes, key: bytes) -> bytes:
+def _decrypt(sealed: bytes, key: bytes) -> bytes:
     nonce, data = sealed[len(MARK) :][:_NONCE_BYTES], sealed[len(MARK) + _NONCE_BYTES :]
     try:
         return AESGCM(key).decrypt(nonce, data, MARK)

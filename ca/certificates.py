@@ -69,7 +69,7 @@ class KeyPair:
 def create_root(now_ns: int) -> RootCA:
     """A new self-signed P-256 root for a cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
-    certificate = _authority("swarm-ca", key, now_ns, path_length=1)
+    certificate = _issue_authority("swarm-ca", key, now_ns, path_length=1)
     return RootCA(certificate_pem=certificate.public_bytes(Encoding.PEM), key_pem=key_pem(key))
 
 
@@ -77,7 +77,9 @@ def read_root(path: Path) -> RootCA:
     """The operator's root: certificate and P-256 key in a PEM file. Raises InvalidArgument."""
     try:
         content = path.read_bytes()
-        certificate, key = (pem_files.blocks(content, kind) for kind in (pem_files.CERTIFICATE, pem_files.PRIVATE_KEY))
+        certificate, key = (
+            pem_files.extract_blocks(content, kind) for kind in (pem_files.CERTIFICATE, pem_files.PRIVATE_KEY)
+        )
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"{path}: no self-signed certificate with its key: {error}") from None
     return given_root(certificate, key, str(path))
@@ -91,7 +93,7 @@ def given_root(certificate_pem: bytes, private_pem: bytes, where: str) -> RootCA
     except (ValueError, TypeError, InvalidSignature) as error:
         raise InvalidArgument(f"{where}: no self-signed certificate: {error}") from None
     pem, key = certificate.public_bytes(Encoding.PEM), load_key(private_pem)
-    if not same_key(pem, key_pem(key)):
+    if not matches_key(pem, key_pem(key)):
         raise InvalidArgument(f"{where}: the key does not match the certificate")
     return RootCA(certificate_pem=pem, key_pem=key_pem(key))
 
@@ -104,10 +106,12 @@ def cross_signed(old: RootCA, new: RootCA, now_ns: int) -> bytes:
         raise InvalidArgument("cannot rotate the root CA: it allows no intermediate CA (path length 0)")
     below = x509.load_pem_x509_certificate(new.certificate_pem)
     signer = load_key(old.key_pem)
-    builder = _builder(below.subject, above.subject, load_key(new.key_pem).public_key(), now_ns, ROOT_LIFE_NS)
+    builder = _make_certificate_builder(
+        below.subject, above.subject, load_key(new.key_pem).public_key(), now_ns, ROOT_LIFE_NS
+    )
     authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-    builder = builder.add_extension(authority, critical=False).add_extension(_usage(signs=True), critical=True)
+    builder = builder.add_extension(authority, critical=False).add_extension(_make_key_usage(signs=True), critical=True)
     return builder.sign(signer, hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
@@ -127,7 +131,7 @@ def issue(
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if role == MANAGER:
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
-    leaf = _leaf(
+    leaf = _issue_leaf(
         signer=load_key(root.key_pem),
         issuer=x509.load_pem_x509_certificate(root.certificate_pem).subject,
         public_key=public_key,
@@ -146,7 +150,7 @@ def issue_renewal(
 ) -> bytes:
     """A node's credential after the expiry of its certificate, PEM. Only the CA accepts it, and still checks the node's
     membership."""
-    leaf = _leaf(
+    leaf = _issue_leaf(
         signer=load_key(root.key_pem),
         issuer=x509.load_pem_x509_certificate(root.certificate_pem).subject,
         public_key=public_key,
@@ -176,15 +180,15 @@ def join_authority_key(secret: Secret, digest: str, role: str) -> ec.EllipticCur
 
 def join_authority(secret: Secret, digest: str, role: str, now_ns: int) -> x509.Certificate:
     """The join authority's own certificate. Managers trust it beside the root."""
-    return _authority(_join_name(role), join_authority_key(secret, digest, role), now_ns)
+    return _issue_authority(_join_name(role), join_authority_key(secret, digest, role), now_ns)
 
 
 def join_leaf(secret: Secret, digest: str, role: str, now_ns: int) -> KeyPair:
     """A joiner's certificate: short-lived, and possible only for a holder of the token."""
     key = ec.generate_private_key(ec.SECP256R1())
-    leaf = _leaf(
+    leaf = _issue_leaf(
         signer=join_authority_key(secret, digest, role),
-        issuer=_name(_join_name(role)),
+        issuer=_make_x509_name(_join_name(role)),
         public_key=key.public_key(),
         name=f"join-{role}",
         unit=JOIN_PREFIX + role,
@@ -205,26 +209,30 @@ def _join_name(role: str) -> str:
 
 def create_client_root(now_ns: int) -> RootCA:
     key = new_key()
-    certificate = _authority("shoal-access-ca", key, now_ns)
+    certificate = _issue_authority("shoal-access-ca", key, now_ns)
     return RootCA(certificate_pem=certificate.public_bytes(Encoding.PEM), key_pem=key_pem(key))
 
 
 def issue_for_client(root: RootCA, csr_pem: bytes, name: str, unit: str, now_ns: int, life_ns: int) -> bytes:
     """Its holder cannot pose as a manager. Raises InvalidArgument for a wrong request."""
-    builder = _builder(_name(name, unit), _subject(root), requested_key(csr_pem, "Request"), now_ns, life_ns)
-    return _signed(builder, load_key(root.key_pem), ExtendedKeyUsageOID.CLIENT_AUTH).public_bytes(Encoding.PEM)
+    builder = _make_certificate_builder(
+        _make_x509_name(name, unit), _subject_of(root), requested_key(csr_pem, "Request"), now_ns, life_ns
+    )
+    return _sign_leaf(builder, load_key(root.key_pem), ExtendedKeyUsageOID.CLIENT_AUTH).public_bytes(Encoding.PEM)
 
 
 def issue_for_server(root: RootCA, hosts: Iterable[str], now_ns: int) -> KeyPair:
     """For a manager's API. `hosts`: host names and IP addresses. The key is never stored, so it needs no renewal."""
     key = new_key()
-    builder = _builder(_name("shoal-manager"), _subject(root), key.public_key(), now_ns, ROOT_LIFE_NS)
+    builder = _make_certificate_builder(
+        _make_x509_name("shoal-manager"), _subject_of(root), key.public_key(), now_ns, ROOT_LIFE_NS
+    )
     builder = builder.add_extension(x509.SubjectAlternativeName(map(_host_name, hosts)), critical=False)
-    certificate = _signed(builder, load_key(root.key_pem), ExtendedKeyUsageOID.SERVER_AUTH)
+    certificate = _sign_leaf(builder, load_key(root.key_pem), ExtendedKeyUsageOID.SERVER_AUTH)
     return KeyPair(certificate.public_bytes(Encoding.PEM), key_pem(key))
 
 
-def _subject(root: RootCA) -> x509.Name:
+def _subject_of(root: RootCA) -> x509.Name:
     return x509.load_pem_x509_certificate(root.certificate_pem).subject
 
 
@@ -258,11 +266,13 @@ def load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def same_key(certificate_pem: bytes, private_pem: bytes) -> bool:
+def matches_key(certificate_pem: bytes, private_pem: bytes) -> bool:
     """Whether a certificate is for this private key."""
     ours = load_key(private_pem).public_key()
     theirs = x509.load_pem_x509_certificate(certificate_pem).public_key()
-    return _spki(ours) == (_spki(theirs) if isinstance(theirs, ec.EllipticCurvePublicKey) else b"")
+    return _encode_public_key(ours) == (
+        _encode_public_key(theirs) if isinstance(theirs, ec.EllipticCurvePublicKey) else b""
+    )
 
 
 def name_and_key(certificate_pem: bytes) -> tuple[bytes, bytes]:
@@ -306,21 +316,21 @@ def requested_key(csr_pem: bytes, field: str = "csr_pem") -> ec.EllipticCurvePub
 # --- building ----------------------------------------------------------------------------------------------------
 
 
-def _spki(key: ec.EllipticCurvePublicKey) -> bytes:
+def _encode_public_key(key: ec.EllipticCurvePublicKey) -> bytes:
     return key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _time(ns: int) -> datetime.datetime:
+def _to_datetime(ns: int) -> datetime.datetime:
     return datetime.datetime.fromtimestamp(ns // NS, datetime.UTC)
 
 
-def _name(common: str, unit: str = "", organization: str = "") -> x509.Name:
+def _make_x509_name(common: str, unit: str = "", organization: str = "") -> x509.Name:
     parts = [(NameOID.ORGANIZATION_NAME, organization), (NameOID.ORGANIZATIONAL_UNIT_NAME, unit)]
     attributes = [x509.NameAttribute(oid, value) for oid, value in parts if value]
     return x509.Name([*attributes, x509.NameAttribute(NameOID.COMMON_NAME, common)])
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _make_key_usage(*, signs: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not signs,
         content_commitment=False,
@@ -334,7 +344,7 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _builder(
+def _make_certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now_ns: int, life_ns: int
 ) -> x509.CertificateBuilder:
     return (
@@ -343,29 +353,31 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(_time(now_ns - BACKDATE_NS))
-        .not_valid_after(_time(now_ns + life_ns))
+        .not_valid_before(_to_datetime(now_ns - BACKDATE_NS))
+        .not_valid_after(_to_datetime(now_ns + life_ns))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
-def _authority(common: str, key: ec.EllipticCurvePrivateKey, now_ns: int, *, path_length: int = 0) -> x509.Certificate:
-    name = _name(common)
-    builder = _builder(name, name, key.public_key(), now_ns, ROOT_LIFE_NS)
+def _issue_authority(
+    common: str, key: ec.EllipticCurvePrivateKey, now_ns: int, *, path_length: int = 0
+) -> x509.Certificate:
+    name = _make_x509_name(common)
+    builder = _make_certificate_builder(name, name, key.public_key(), now_ns, ROOT_LIFE_NS)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
-    return builder.add_extension(_usage(signs=True), critical=True).sign(key, hashes.SHA256())
+    return builder.add_extension(_make_key_usage(signs=True), critical=True).sign(key, hashes.SHA256())
 
 
-def _leaf(
+def _issue_leaf(
     *, signer: ec.EllipticCurvePrivateKey, issuer: x509.Name, public_key: ec.EllipticCurvePublicKey, name: str,
     unit: str, organization: str, usages: list[x509.ObjectIdentifier], now_ns: int, life_ns: int,
 ) -> x509.Certificate:  # fmt: skip
-    builder = _builder(_name(name, unit, organization), issuer, public_key, now_ns, life_ns)
+    builder = _make_certificate_builder(_make_x509_name(name, unit, organization), issuer, public_key, now_ns, life_ns)
     names = x509.SubjectAlternativeName([x509.DNSName(name), x509.DNSName(unit)])
-    return _signed(builder.add_extension(names, critical=False), signer, *usages)
+    return _sign_leaf(builder.add_extension(names, critical=False), signer, *usages)
 
 
-def _signed(
+def _sign_leaf(
     builder: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, *usages: x509.ObjectIdentifier
 ) -> x509.Certificate:
     """A leaf."""
@@ -373,7 +385,7 @@ def _signed(
     return (
         builder.add_extension(authority, critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(signs=False), critical=True)
+        .add_extension(_make_key_usage(signs=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         .sign(signer, hashes.SHA256())
     )

@@ -36,12 +36,12 @@ from ca.certificates import (
     KeyPair,
     join_leaf,
     key_pem,
+    matches_key,
     new_key,
     request,
-    same_key,
 )
 from ca.identity import Identity
-from ca.tls import MANAGER_NAME, channel
+from ca.tls import MANAGER_NAME, open_channel
 from ca.tokens import Token, parse_token, root_digest
 
 HANDSHAKE_S = 5.0
@@ -84,7 +84,7 @@ async def _join(addr: str, token: Token, clock: Clock, availability: str) -> Ide
         leaf = await pool.run(_accepted_leaf, addr, token, root_pem, clock.now_ns())
     finally:
         pool.close()
-    connection = channel(addr, leaf, root_pem)
+    connection = open_channel(addr, leaf, root_pem)
     try:
         async with asyncio.timeout(HANDSHAKE_S):
             await connection.channel_ready()  # until then, failing handshakes are repeated
@@ -108,7 +108,7 @@ async def renew(addr: str, identity: Identity, now_ns: int = 0) -> Identity:
     proof: Identity | KeyPair = identity
     if identity.renewal_pem and now_ns >= identity.expires_ns:
         proof = KeyPair(identity.renewal_pem + identity.intermediates_pem, identity.key_pem)
-    connection = channel(addr, proof, identity.root_pem)
+    connection = open_channel(addr, proof, identity.root_pem)
     try:
         fresh = await _obtain(connection, identity.root_pem)
     finally:
@@ -143,7 +143,7 @@ async def _obtain(connection: grpc.aio.Channel, root_pem: bytes, availability: s
             raise ValueError("signed by an unknown CA")
     except ValueError as error:
         raise Internal("the manager responded with a certificate that its root did not sign") from error
-    if not same_key(identity.certificate_pem, identity.key_pem) or identity.role not in ROLES:
+    if not matches_key(identity.certificate_pem, identity.key_pem) or identity.role not in ROLES:
         raise Internal("the manager returned a certificate that is not for this node")
     return identity
 
@@ -158,10 +158,10 @@ def fetch_root(addr: str, digest: str) -> bytes:
         InvalidArgument: the server has another root.
         Unavailable: nobody speaks TLS there.
     """
-    context = _context()
+    context = _make_tls_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    with _connection(addr, context, None) as connection:
+    with _open_connection(addr, context, None) as connection:
         # Public as SSLSocket.get_unverified_chain only from Python 3.13 on.
         inner: Any = connection
         shown: list[Any] = inner._sslobj.get_unverified_chain() or []
@@ -194,13 +194,13 @@ def _accepts(addr: str, leaf: KeyPair, root_pem: bytes) -> bool:
     server begins with SETTINGS of its own (RFC 9113 §3.4). We send nothing: unread data at a closing server would turn
     the server's alert into a reset.
     """
-    context = _context()
+    context = _make_tls_context()
     context.load_verify_locations(cadata=root_pem.decode())
     with tempfile.TemporaryDirectory(prefix="shoal-join-") as directory:  # mode 0700, the key never outlives the call
         path = Path(directory) / "leaf.pem"
         path.write_bytes(leaf.certificate_pem + leaf.key_pem)
         context.load_cert_chain(path)
-    with _connection(addr, context, MANAGER_NAME) as connection:
+    with _open_connection(addr, context, MANAGER_NAME) as connection:
         try:
             return bool(connection.recv(1))
         except ssl.SSLError as error:
@@ -212,7 +212,7 @@ def _accepts(addr: str, leaf: KeyPair, root_pem: bytes) -> bool:
             raise _Broken(f"{addr} did not respond: {error}") from error
 
 
-def _context() -> ssl.SSLContext:
+def _make_tls_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(["h2"])
@@ -220,7 +220,7 @@ def _context() -> ssl.SSLContext:
 
 
 @contextlib.contextmanager
-def _connection(addr: str, context: ssl.SSLContext, name: str | None) -> Iterator[ssl.SSLSocket]:
+def _open_connection(addr: str, context: ssl.SSLContext, name: str | None) -> Iterator[ssl.SSLSocket]:
     host, _, port = addr.rpartition(":")
     if not host or not port.isdecimal():
         raise InvalidArgument(f"remote address {addr!r} is not host:port")

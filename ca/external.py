@@ -63,12 +63,12 @@ async def sign(
             return pem
         except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError, ValueError) as error:
             # The text goes to the node that asked, and to its log. The URL can hold a login or a token.
-            last = f"{origin_of(authority.url)}: {_reason(error)}"
+            last = f"{origin_of(authority.url)}: {_describe_error(error)}"
             log.warning("external CA failed %s", last)
     raise Unavailable(f"no external CA signed the node's certificate: {last}")
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Most of aiohttp's errors quote the URL; a failed connection names only host and port."""
     if isinstance(error, aiohttp.ClientError) and not isinstance(error, aiohttp.ClientConnectorError):
         return type(error).__name__
@@ -95,7 +95,7 @@ def _check(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) ->
         certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(root_pem))
     except (InvalidSignature, TypeError, ValueError):
         raise ValueError("the certificate is not signed by the swarm's root") from None
-    if _key(certificate) != _key(request):
+    if _public_key_of(certificate) != _public_key_of(request):
         raise ValueError("the certificate is for another key")
     oids = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
     found = [str(value.value) for oid in oids for value in certificate.subject.get_attributes_for_oid(oid)]
@@ -114,5 +114,5 @@ def _check(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) ->
         raise ValueError("the certificate has other host names than the node's id and role")
 
 
-def _key(bearer: x509.Certificate | x509.CertificateSigningRequest) -> bytes:
+def _public_key_of(bearer: x509.Certificate | x509.CertificateSigningRequest) -> bytes:
     return bearer.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)

@@ -21,7 +21,7 @@ from base.atomicfile import sync_directory, write_durably
 from base.clock import NS
 from base.mirroredfile import MirroredFile
 from ca.autolock import KeySealer
-from ca.certificates import BACKDATE_NS, ROLE_PREFIX, is_authority, same_key
+from ca.certificates import BACKDATE_NS, ROLE_PREFIX, is_authority, matches_key
 from ca.rotation import issuer_among
 from ca.tokens import root_digest
 
@@ -100,12 +100,12 @@ def _split(pem: bytes) -> list[bytes]:
     return [part.lstrip(b"\n") + _PEM_END + b"\n" for part in pem.split(_PEM_END)[:-1]]
 
 
-def blocks(pem: bytes) -> frozenset[bytes]:
+def split_bundle(pem: bytes) -> frozenset[bytes]:
     """The certificates of a bundle, each in PEM, to compare bundles."""
     return frozenset(_split(pem))
 
 
-def _parted(pem: bytes) -> tuple[bytes, bytes, bytes]:
+def _split_identity_pem(pem: bytes) -> tuple[bytes, bytes, bytes]:
     """The node's certificate, the certificate for renewal, and the intermediate certificates (both maybe empty)."""
     parts = _split(pem)
     kinds = [is_authority(x509.load_pem_x509_certificate(part)) for part in parts]
@@ -149,13 +149,13 @@ class IdentityStore:
 
         Raises ValueError for files that don't match, Unauthorized while the key is locked.
         """
-        shown = sorted(filter(_is_whole, self._certificate.contents()), key=_issued, reverse=True)
+        shown = sorted(filter(_is_whole, self._certificate.contents()), key=_issue_time_of, reverse=True)
         if not shown:
             if self._certificate.there:
                 raise ValueError(f"{self._certificate.first} is damaged")
             return None
         for pem in shown:
-            certificate, renewal, intermediates = _parted(pem)
+            certificate, renewal, intermediates = _split_identity_pem(pem)
             stored = self._key_of(certificate)
             if stored is None:
                 continue
@@ -173,7 +173,7 @@ class IdentityStore:
         following = self._directory / NEXT_KEY
         for stored in (first, following.read_bytes() if following.exists() else b"", *second):
             try:
-                if stored and same_key(certificate, self._sealer.unseal(stored)):
+                if stored and matches_key(certificate, self._sealer.unseal(stored)):
                     return stored
             except Unauthorized:
                 if self._sealer.locked:
@@ -204,6 +204,6 @@ def _is_whole(pem: bytes) -> bool:
         return False
 
 
-def _issued(pem: bytes) -> datetime:
+def _issue_time_of(pem: bytes) -> datetime:
     """The creation time of the first certificate."""
     return x509.load_pem_x509_certificate(pem).not_valid_before_utc

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 
 from api.errors import ShoalError
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.clock import NS, Clock
 from ca.identity import Identity
 
@@ -29,7 +29,7 @@ def renewal_at(issued_ns: int, expires_ns: int, chance: float) -> int:
 
 def retry_after_s(failures: int) -> float:
     """How long to wait after the n-th failure in a row."""
-    return backoff(failures, RETRY_FIRST_S, RETRY_MAX_S)
+    return backoff_delay(failures, RETRY_FIRST_S, RETRY_MAX_S)
 
 
 class Renewer:
@@ -71,8 +71,8 @@ class Renewer:
     async def run(self) -> None:
         failures = 0
         while True:
-            await self._sleep(retry_after_s(failures) if failures else self._until_due_s())
-            if not failures and self._until_due_s() > 0:
+            await self._sleep(retry_after_s(failures) if failures else self._seconds_until_due())
+            if not failures and self._seconds_until_due() > 0:
                 continue
             try:
                 self.identity = await self._renew(self.identity)
@@ -93,7 +93,7 @@ class Renewer:
     def _plan(self) -> int:
         return renewal_at(self.identity.issued_ns, self.identity.expires_ns, self._rng.random())
 
-    def _until_due_s(self) -> float:
+    def _seconds_until_due(self) -> float:
         if self._wanted_role != self.identity.role:
             return 0.0
         return max(0.0, (self._due_ns - self._clock.now_ns()) / NS)

@@ -26,7 +26,7 @@ from ca.certificates import create_root, cross_signed, name_and_key
 from ca.tokens import new_tokens, root_digest
 
 
-def begun(cluster: Cluster, now_ns: int, given: RootCA | None = None) -> Cluster:
+def begin_rotation(cluster: Cluster, now_ns: int, given: RootCA | None = None) -> Cluster:
     """Step 1, with a fresh key or a given key.
 
     Raises Conflict during another rotation and with external CAs; InvalidArgument if the present root allows no
@@ -41,14 +41,14 @@ def begun(cluster: Cluster, now_ns: int, given: RootCA | None = None) -> Cluster
     return msgspec.structs.replace(cluster, root_rotation=rotation)
 
 
-def signer(cluster: Cluster) -> RootCA:
+def current_signer(cluster: Cluster) -> RootCA:
     """The present signer of certificates."""
     return cluster.root_rotation.root_ca if cluster.root_rotation is not None else cluster.root_ca
 
 
-def signers(cluster: Cluster) -> dict[str, Signer]:
+def signers_by_digest(cluster: Cluster) -> dict[str, Signer]:
     """All possible signers of nodes' certificates, by the digest of their root; under "" the present signer."""
-    present = signer(cluster)
+    present = current_signer(cluster)
     found: dict[str, Signer] = {}
     for root in (cluster.root_ca, present):
         subject, key = name_and_key(root.certificate_pem)
@@ -58,18 +58,18 @@ def signers(cluster: Cluster) -> dict[str, Signer]:
     return found
 
 
-def intermediates(cluster: Cluster) -> bytes:
+def intermediates_pem(cluster: Cluster) -> bytes:
     """The intermediate certificates for a chain that every node believes, PEM."""
     return cluster.root_rotation.cross_signed_pem if cluster.root_rotation is not None else b""
 
 
-def trusted(cluster: Cluster) -> bytes:
+def trusted_roots_pem(cluster: Cluster) -> bytes:
     """The roots trusted by nodes, PEM."""
     new = cluster.root_rotation.root_ca.certificate_pem if cluster.root_rotation is not None else b""
     return cluster.root_ca.certificate_pem + new
 
 
-def waiting_for(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
+def find_unrotated_nodes(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
     """The nodes without a reported certificate of the new root."""
     if cluster.root_rotation is None:
         return []
@@ -77,9 +77,9 @@ def waiting_for(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
     return [node for node in nodes if node.description is None or node.description.root_digest != digest]
 
 
-def finished(cluster: Cluster, nodes: Iterable[Node]) -> Cluster | None:
+def finish_rotation(cluster: Cluster, nodes: Iterable[Node]) -> Cluster | None:
     """Step 3, with new tokens; None before its time, or without a rotation."""
-    if cluster.root_rotation is None or waiting_for(cluster, nodes):
+    if cluster.root_rotation is None or find_unrotated_nodes(cluster, nodes):
         return None
     root = cluster.root_rotation.root_ca
     tokens = new_tokens(root.certificate_pem)
@@ -90,10 +90,10 @@ def finished(cluster: Cluster, nodes: Iterable[Node]) -> Cluster | None:
 def issuer_among(roots_pem: bytes, certificate_pem: bytes) -> x509.Certificate | None:
     """The root of a bundle whose key signed the certificate itself."""
     leaf = x509.load_pem_x509_certificate(certificate_pem)
-    return next((root for root in x509.load_pem_x509_certificates(roots_pem) if issued_by(leaf, root)), None)
+    return next((root for root in x509.load_pem_x509_certificates(roots_pem) if is_issued_by(leaf, root)), None)
 
 
-def issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     """Whether `authority` itself signed the certificate."""
     try:
         certificate.verify_directly_issued_by(authority)

@@ -56,7 +56,7 @@ class CaServer:
         return {CA_GET_ROOT: (ANYONE, self._get_root), CA_ISSUE: (ANYONE, self._issue)}
 
     async def _get_root(self, message: GetRootCARequest, peer: Peer) -> GetRootCAResponse:
-        return GetRootCAResponse(root_ca_pem=rotation.trusted(self._registry.cluster()))
+        return GetRootCAResponse(root_ca_pem=rotation.trusted_roots_pem(self._registry.cluster()))
 
     async def _issue(self, message: IssueCertificateRequest, peer: Peer) -> IssueCertificateResponse:
         public_key = requested_key(message.csr_pem)
@@ -75,7 +75,7 @@ class CaServer:
             )
         else:
             certificate = issue(
-                rotation.signer(cluster),
+                rotation.current_signer(cluster),
                 public_key,
                 node_id=node_id,
                 role=role,
@@ -89,11 +89,11 @@ class CaServer:
             node_id=node_id,
             role=role,
             certificate_pem=certificate,
-            root_ca_pem=rotation.trusted(cluster),
-            intermediates_pem=rotation.intermediates(cluster),
+            root_ca_pem=rotation.trusted_roots_pem(cluster),
+            intermediates_pem=rotation.intermediates_pem(cluster),
             cluster_id=cluster.id,
             renewal_pem=issue_renewal(
-                rotation.signer(cluster),
+                rotation.current_signer(cluster),
                 public_key,
                 node_id=node_id,
                 cluster_id=cluster.id,

@@ -37,7 +37,7 @@ class ServerTls:
     def credentials(self) -> grpc.ServerCredentials:
         """For a single port; a further port (or a restarted server) needs credentials of its own."""
         with self._lock:
-            shown, initial = self._version, self._configuration()
+            shown, initial = self._version, self._server_configuration()
 
         def fetch() -> grpc.ServerCertificateConfiguration | None:
             """Called at each handshake; None means: unchanged."""
@@ -46,7 +46,7 @@ class ServerTls:
                 if shown == self._version:
                     return None
                 shown = self._version
-                return self._configuration()
+                return self._server_configuration()
 
         return grpc.dynamic_ssl_server_credentials(initial, fetch, require_client_authentication=True)
 
@@ -61,12 +61,14 @@ class ServerTls:
         """The `Verify` of every service on this port. Raises Unauthorized or Forbidden."""
         self._authorities.check(certificate, self._clock.now_ns(), chain_pem)
 
-    def _configuration(self) -> grpc.ServerCertificateConfiguration:
+    def _server_configuration(self) -> grpc.ServerCertificateConfiguration:
         pair = (self._identity.key_pem, self._identity.chain_pem)
         return grpc.ssl_server_certificate_configuration([pair], root_certificates=self._authorities.bundle())
 
 
-def channel(addr: str, identity: Identity | KeyPair, root_pem: bytes, *, name: str = MANAGER_NAME) -> grpc.aio.Channel:
+def open_channel(
+    addr: str, identity: Identity | KeyPair, root_pem: bytes, *, name: str = MANAGER_NAME
+) -> grpc.aio.Channel:
     """A channel to a manager at `host:port`, as `identity`, trusting only the roots of `root_pem`.
 
     Args:

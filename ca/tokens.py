@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from api.errors import InvalidArgument
 from api.types.ca import JoinTokens
-from base.ids import base36, swarm_id
+from base.ids import swarm_id, to_base36
 from base.logsetup import Secret
 
 DIGEST_LENGTH = 50
@@ -42,7 +42,7 @@ def parse_token(text: str) -> Token:
 def root_digest(root_pem: bytes) -> str:
     """SHA-256 of the root certificate's DER form, in base 36."""
     der = x509.load_pem_x509_certificate(root_pem).public_bytes(Encoding.DER)
-    return base36(int.from_bytes(hashlib.sha256(der).digest(), "big"), DIGEST_LENGTH)
+    return to_base36(int.from_bytes(hashlib.sha256(der).digest(), "big"), DIGEST_LENGTH)
 
 
 def new_token(root_pem: bytes) -> Secret:

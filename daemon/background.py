@@ -38,7 +38,7 @@ class Background:
                     object_id=problem.object_id,
                     message=problem.message,
                 )
-                for problem in taskhealth.problems()
+                for problem in taskhealth.list_problems()
             ],
         )
 

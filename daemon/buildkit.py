@@ -65,7 +65,7 @@ class LazyBuildKit:
         if limits not in self._limited:
             images, registries, builder, files, run, clock = self._parts
             run /= f"s{len(self._limited)}"
-            registries, builder = registries.limited(limits.require_registry), builder.limited(limits)
+            registries, builder = registries.with_admission(limits.require_registry), builder.with_limits(limits)
             self._limited[limits] = LazyBuildKit(images, registries, builder, files, run, clock, limits)
         return self._limited[limits]
 

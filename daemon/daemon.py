@@ -193,7 +193,7 @@ class Daemon:
             *network.routes(networks, self._engine.containers),
             *background.routes(Background(config.exec_root)),
             *doctor.routes(
-                pathcalls.stalled,
+                pathcalls.list_stalled,
                 lambda: [*self._settings.compare(), *self._system.setting_problems(), *self._access_problems()],
                 self._engine.log_rotation,
                 self._self_test.run,

@@ -116,7 +116,7 @@ class Engine:
             keep_log=self.task_logs.keep,
         )
         self.containers = Containers(deps)
-        self.plugins.volumes_of, self.plugins.logged_by = self.volumes.of_driver, self.containers.logged_by
+        self.plugins.volumes_of, self.plugins.logged_by = self.volumes.of_driver, self.containers.users_of_log_driver
         self.client_files = ClientFiles(data / "buildkit", self.store.disk, clock)
         caches = [self.client_files.trees]
         self.builder = Builder(
@@ -187,14 +187,14 @@ def _parent_of_containers(config: Config) -> str:
         return f"/{parent}"
     if parent != DEFAULT_CGROUP_PARENT:
         return ""
-    if scopes.systemd_runs() and scopes.unified():
+    if scopes.is_systemd_running() and scopes.has_cgroup_v2():
         return f"/{scopes.SHARED.slice}"
     return "" if _uses_system_slice(config) else f"/{parent}"
 
 
 def _uses_system_slice(config: Config) -> bool:
     """As dockerd does. Monitoring tools look for plain containers there, but it cannot be limited."""
-    return scopes.systemd_runs() and config.cgroup_driver == "systemd"
+    return scopes.is_systemd_running() and config.cgroup_driver == "systemd"
 
 
 def _find_installed_runtimes(default: str) -> dict[str, tuple[str, ...]]:

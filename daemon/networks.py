@@ -23,7 +23,7 @@ from api.wire.pruning import Pruning
 from base.clock import parse_time
 from worker.engine.events.bus import EventBus
 from worker.engine.networks.controller import NetworkController
-from worker.engine.networks.filters import accepts
+from worker.engine.networks.filters import make_view_matcher
 from worker.engine.networks.model import GATEWAY_NETWORK
 
 OVERLAY, SWARM = "overlay", "swarm"
@@ -138,7 +138,7 @@ class Networks:
         swarm_networks = await self._swarm_networks()
         if swarm_networks is None:
             return self._local.list(filters)
-        passes = accepts(filters)
+        passes = make_view_matcher(filters)
         here = {network.id: network for network in self._local.list({})}
         swarm = {network.id: _merge_views(overlay_view(network), here.get(network.id)) for network in swarm_networks}
         own = [network for network in self._local.list(filters) if network.scope != SWARM]

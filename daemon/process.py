@@ -219,7 +219,7 @@ def _sole_owner(config: daemon_config.Config) -> Iterator[None]:
         os.chown(root, 0, config.ids.root[1])
         root.chmod(0o710)
     except OSError as error:
-        if not diskerrors.fails(error) or not config.data_root.is_dir():
+        if not diskerrors.is_disk_failure(error) or not config.data_root.is_dir():
             raise Internal(f"{config.data_root}: {error}") from error
         log.error("%s: running containers are still managed, but nothing can be created", diskerrors.describe(error))
     with _failure_of("exec-root"):
@@ -252,7 +252,7 @@ def _lock_file(path: Path) -> TextIO:
         os.fchmod(lock.fileno(), 0o600)  # whoever can open the file can hold the lock
         return lock
     except OSError as error:
-        if not diskerrors.fails(error) or not path.exists():
+        if not diskerrors.is_disk_failure(error) or not path.exists():
             raise Internal(f"{path}: {error}") from error
         return open(path)  # a read-only disk: the lock needs no writing
 

@@ -160,7 +160,7 @@ class System:
             operating_system=_release().get("PRETTY_NAME", "Linux"),
             architecture=platform.machine(),
             registry_config=_describe_registries(self._config),
-            ncpu=len(cpus.for_containers()),
+            ncpu=len(cpus.cpus_for_containers()),
             mem_total=self._memory,
             http_proxy=os.environ.get("HTTP_PROXY", ""),
             https_proxy=os.environ.get("HTTPS_PROXY", ""),
@@ -182,7 +182,7 @@ class System:
             init_binary=Path(self._host.init).name,
             pids_limit=self._host.pids,
             kernel_memory_tcp=self._host.kernel_tcp,
-            cgroup_driver=self._config.cgroup_driver if scopes.systemd_runs() else "cgroupfs",
+            cgroup_driver=self._config.cgroup_driver if scopes.is_systemd_running() else "cgroupfs",
             cgroup_version=str(self._host.cgroup_version),
             os_version=_release().get("VERSION_ID", ""),
             warnings=[
@@ -192,7 +192,7 @@ class System:
                     f"WARNING: {text}"
                     for text in (*self._settings.pending, *self.setting_problems(), *self._problems())
                 ),
-                *(f"WARNING: {each.message}" for each in taskhealth.problems()),
+                *(f"WARNING: {each.message}" for each in taskhealth.list_problems()),
             ],
             default_address_pools=[
                 AddressPool(base=pool.base, size=pool.size) for pool in self._config.default_address_pools
@@ -327,7 +327,7 @@ def _find_warnings(config: Config, host: Host) -> list[str]:
                 f"WARNING: API is accessible on {how[0]}://{listener.partition('://')[2]} without {how[1]}. Access to "
                 "the remote API is equivalent to root access on the host."
             )
-    if config.cgroup_driver == "systemd" and not scopes.systemd_runs():
+    if config.cgroup_driver == "systemd" and not scopes.is_systemd_running():
         found.append("WARNING: native.cgroupdriver=systemd has no effect: systemd does not run this host")
     if not host.memory:
         found.append("WARNING: No memory limit support")

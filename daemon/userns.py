@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from base.programs import ProgramError, run_program
 from daemon.config.settings import Config
-from worker.engine.idmap import IdMap, joined
+from worker.engine.idmap import IdMap, join_ranges
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ def apply_remapping(config: Config) -> Config:
     for found, path in ((uids, SUBUID), (gids, SUBGID)):
         if not found:
             raise InvalidArgument(f"userns-remap: {path} has no range for the user {name}")
-    ids = IdMap(joined(uids), joined(gids))
+    ids = IdMap(join_ranges(uids), join_ranges(gids))
     return replace(config, ids=ids, data_root=config.data_root / "{}.{}".format(*ids.root))
 
 

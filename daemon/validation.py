@@ -165,7 +165,7 @@ def _network_options(config: Config) -> None:
     for driver, options in config.default_network_opts.items():
         body = NetworkCreate(name="validation", driver=driver, options=options)
         with name_keys_in_errors(f"default-network-opts: new {driver} networks fail"):
-            NetworkStore().plan(body, "0" * 64, 0, AddressPools(), (), macvlan.candidates(options))
+            NetworkStore().plan(body, "0" * 64, 0, AddressPools(), (), macvlan.parent_candidates(options))
 
 
 def _binding_address(config: Config) -> None:

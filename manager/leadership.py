@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.errors import OutOfSequence, ShoalError, Unavailable
 from api.types.usage import BackgroundProblem, NodeUsage
 from base import taskhealth
-from base.supervise import OnFailure, TaskOwner, Work, cancel_and_wait, supervised
+from base.supervise import OnFailure, TaskOwner, Work, cancel_and_wait, run_supervised
 from base.taskhealth import Problem, State
 from raft.node import LeadershipChange, RaftNode
 
@@ -74,7 +74,7 @@ class Leadership:
     async def _watch_progress(self) -> None:
         while True:
             await asyncio.sleep(CHECK_S)
-            stuck = [each for each in taskhealth.problems() if _makes_no_progress(each)]
+            stuck = [each for each in taskhealth.list_problems() if _makes_no_progress(each)]
             if stuck and not await self._hand_over(stuck[0]):
                 for each in stuck:
                     if each.state is State.STALLED:
@@ -97,7 +97,7 @@ class Leadership:
 def with_leader_problems(usages: Mapping[str, NodeUsage], node_id: str) -> dict[str, NodeUsage]:
     """The nodes' reports, and in the leader's own the present problems of its loops. A heartbeat cannot be relied on to
     bring them: the dispatcher may be the loop that fails."""
-    loops = [each for each in taskhealth.problems() if each.task.startswith(PREFIX)]
+    loops = [each for each in taskhealth.list_problems() if each.task.startswith(PREFIX)]
     if not loops:
         return dict(usages)
     own = usages.get(node_id, NodeUsage())
@@ -118,4 +118,4 @@ def _makes_no_progress(problem: Problem) -> bool:
 
 async def _run_supervised(name: str, run: Work[None]) -> None:
     # Raft refuses proposals during a handover and under back-pressure, and fails them at the end of a term.
-    await supervised(run, name=PREFIX + name, on_failure=OnFailure.RESTART, expected=(Unavailable, OutOfSequence))
+    await run_supervised(run, name=PREFIX + name, on_failure=OnFailure.RESTART, expected=(Unavailable, OutOfSequence))

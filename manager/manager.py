@@ -26,11 +26,11 @@ from api.types.objects import Cluster, Node
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from base.clock import Clock
-from base.supervise import OnFailure, alongside, supervised
+from base.supervise import OnFailure, run_alongside, run_supervised
 from ca.authorities import Authorities
 from ca.autolock import KeySealer
 from ca.identity import Identity
-from ca.tls import ServerTls, channel
+from ca.tls import ServerTls, open_channel
 from manager import operations as ops
 from manager import releasegate
 from manager.access.api import AccessApi
@@ -347,7 +347,7 @@ class Manager:
                 self._config.advertise_addr,
                 self._join_addrs,
             ),
-            "node-health": partial(parts.node_health.run, parts.raft.all_active),
+            "node-health": partial(parts.node_health.run, parts.raft.are_all_active),
             "problems": parts.problem_list.run,
             "quorum-alerts": Notifier(
                 self.store, self._identity.node_id, parts.problem_list, parts.quorum_mailboxes
@@ -363,9 +363,9 @@ class Manager:
                 if self._keys is not None:
                     await asyncio.to_thread(self._keys.prune)
                 for name, run in rehearsal.guarded(self.store, loops, self.repository_read).items():
-                    group.create_task(supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
+                    group.create_task(run_supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
                 removal = partial(_wait_until_removed, parts.raft, self.store, self._identity.node_id)
-                await supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)
+                await run_supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)
                 raise _Removed
         except BaseExceptionGroup as group_error:
             if all(isinstance(error, _Removed) for error in group_error.exceptions):
@@ -411,7 +411,7 @@ class Manager:
     # --- small things -------------------------------------------------------------------------------------------
 
     def _open_channel(self, addr: str) -> grpc.aio.Channel:
-        return channel(addr, self._identity, self._identity.root_pem)
+        return open_channel(addr, self._identity, self._identity.root_pem)
 
     def _running_parts(self) -> Parts:
         if self._parts is None:
@@ -429,7 +429,7 @@ async def _wait_until_removed(raft: RaftNode, store: Store, node_id: str) -> Non
     Raft alone is not enough: a member removed while unreachable or slow never hears of its removal from Raft.
     """
     confirmed = False
-    async with store.watch(("nodes",)) as watch, alongside(raft.until_removed()) as removal:
+    async with store.watch(("nodes",)) as watch, run_alongside(raft.wait_until_removed()) as removal:
         removal.add_done_callback(lambda _: watch.wake())
         while not raft.status().removed:
             node = store.view().get(Node, node_id)

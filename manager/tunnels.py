@@ -20,7 +20,7 @@ from api.rpc.swarm_methods import NODES, TUNNEL_RECEIVE, TUNNEL_RELAY, TUNNEL_SE
 from api.types.objects import Node, NodeState, Task
 from api.types.peers import RelayRequest, RelayResponse
 from api.types.tunnel import BYTES_MAX, TunnelReceive, TunnelReceived, TunnelRequest, TunnelSend, TunnelSent
-from base.supervise import alongside
+from base.supervise import run_alongside
 from manager import operations as ops
 from manager.store.view import View
 
@@ -151,7 +151,7 @@ class Tunnels:
         async with self._to_node(node, "") as far:
             with self._register_tunnel(peer.node_id) as (tunnel_id, near):
                 yield RelayResponse(tunnel_id=tunnel_id)
-                async with alongside(_copy(near, far)) as up, alongside(_copy(far, near)) as down:
+                async with run_alongside(_copy(near, far)) as up, run_alongside(_copy(far, near)) as down:
                     await asyncio.wait((up, down), return_when=asyncio.FIRST_COMPLETED)
 
     async def _give(self, message: TunnelSend, peer: Peer) -> TunnelSent:

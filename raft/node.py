@@ -125,7 +125,7 @@ class RaftNode:
                 tasks.create_task(self._tick_forever(), name="raft/ticks")
                 tasks.create_task(self._work_forever(), name="raft/ready")
                 tasks.create_task(self._reads.run(), name="raft/reads")
-                tasks.create_task(self._until_broken(), name="raft/broken")
+                tasks.create_task(self._wait_until_broken(), name="raft/broken")
         except BaseExceptionGroup as failures:
             raise failures.exceptions[0] from failures
         finally:
@@ -157,14 +157,14 @@ class RaftNode:
         self._running = True
         self._pump()
 
-    async def _until_broken(self) -> None:
+    async def _wait_until_broken(self) -> None:
         """Raise errors of callbacks in `run`."""
         await self._broken.wait()
         assert self._failure is not None
         raise self._failure
 
     @contextmanager
-    def _guard(self) -> Iterator[None]:
+    def _stop_on_error(self) -> Iterator[None]:
         """Any error inside the core ends this member, whoever the caller is."""
         try:
             yield
@@ -225,7 +225,7 @@ class RaftNode:
 
     def _pump(self) -> None:
         """After every input: send early messages, and wake the worker for the rest."""
-        with self._guard():
+        with self._stop_on_error():
             self._let_out()
 
     def _let_out(self) -> None:
@@ -251,16 +251,16 @@ class RaftNode:
             await self._wake.wait()
             self._wake.clear()
             while self._core.has_ready():
-                await self._work(self._core.ready())
+                await self._process_ready(self._core.ready())
                 self._pump()
                 await asyncio.sleep(0)
 
-    async def _work(self, ready: Ready) -> None:
+    async def _process_ready(self, ready: Ready) -> None:
         """A batch: persist, send, apply."""
         if ready.hard_state is not None:
             self._writing_since = asyncio.get_running_loop().time()
             await self._writer.run(self._save, ready)
-        self._core.persisted(ready)
+        self._core.on_persisted(ready)
         self._transport.send(ready.messages)
         if ready.messages and ready.committed:
             await asyncio.sleep(0)  # the links send now: the leader need not wait for this member's application
@@ -270,16 +270,16 @@ class RaftNode:
         for entry in ready.committed:
             self._apply(entry)
         for read in ready.reads:
-            self._reads.answered(read)
+            self._reads.on_answer(read)
         if ready.snapshot is not None or ready.committed:
             self._applied_changed.set()
             self._applied_changed = asyncio.Event()
         self._core.advance()
         self._note_leadership()
-        if self._snapshot_due():
+        if self._is_snapshot_due():
             await self._take_snapshot()
 
-    def _snapshot_due(self) -> bool:
+    def _is_snapshot_due(self) -> bool:
         last, config = self._core.log.snapshot, self._config
         if self._applied <= last.index:
             return False  # a leader's snapshot has arrived, and is not applied yet
@@ -317,9 +317,9 @@ class RaftNode:
             self._applied, config.log_entries_for_slow_followers, config.bytes_for_slow_followers
         )
         self._applied_bytes = 0
-        term = core.log.term(self._applied)
+        term = core.log.term_at(self._applied)
         assert term is not None
-        with self.metrics.snapshots.timed():
+        with self.metrics.snapshots.measure():
             snapshot = Snapshot(
                 index=self._applied,
                 term=term,
@@ -335,7 +335,7 @@ class RaftNode:
     # For the transport
 
     def receive(self, message: Message) -> None:
-        with self._guard():
+        with self._stop_on_error():
             self._core.step(message)
         if message.sender == self._leadership.leader_id or (self._other_leader or (NOBODY,))[0] == message.sender:
             self._other_leader = message.sender, asyncio.get_running_loop().time()
@@ -347,7 +347,7 @@ class RaftNode:
     def connection_lost(self, peer: int) -> None:
         self._core.connection_lost(peer)
 
-    def unreachable(self, peer: int) -> None:
+    def on_unreachable(self, peer: int) -> None:
         self._core.report_unreachable(peer)
 
     def snapshot_done(self, peer: int, *, delivered: bool) -> None:
@@ -380,9 +380,9 @@ class RaftNode:
         if leading is not None and self._applied < leading.start:
             raise NotLeader
         entry = self._core.propose(data)
-        return entry.index, self._agreed(entry)
+        return entry.index, self._watch_commit(entry)
 
-    def _agreed(self, entry: Entry) -> asyncio.Future[Applied]:
+    def _watch_commit(self, entry: Entry) -> asyncio.Future[Applied]:
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[Applied] = loop.create_future()
         self._proposals[entry.index] = _Proposal(entry.term, waiter, loop.time())
@@ -403,7 +403,7 @@ class RaftNode:
         """Leadership is gone: notify the proposers, except for those with a committed entry about to be applied."""
         core = self._core
         for index, (term, waiter, _) in list(self._proposals.items()):
-            if everything or index > core.log.commit or core.log.term(index) != term:
+            if everything or index > core.log.commit or core.log.term_at(index) != term:
                 del self._proposals[index]
                 fail(waiter, LeadershipLost())
 
@@ -439,7 +439,7 @@ class RaftNode:
 
     async def _change(self, change: Change) -> None:
         self._must_run()
-        await self._agreed(self._core.propose_change(change))
+        await self._watch_commit(self._core.propose_change(change))
 
     async def transfer_leadership(self, to: int | None = None) -> None:
         """Hand leadership to a voter (by default the furthest) and wait until this member no longer leads.
@@ -498,11 +498,11 @@ class RaftNode:
         """This member's present knowledge."""
         return status_of(self._core, self._applied, self._leadership.is_leader)
 
-    def all_active(self) -> bool:
+    def are_all_active(self) -> bool:
         """Whether the leader is known to hear every member. A leader of release 0.4.0 does not tell."""
-        return self._core.all_active()
+        return self._core.are_all_active()
 
-    async def until_removed(self) -> None:
+    async def wait_until_removed(self) -> None:
         """Returns once `Status.removed` is true."""
         await self._removed.wait()
 

@@ -48,7 +48,7 @@ class ReadPoints:
         self._wanted.set()
         return await waiter
 
-    def answered(self, read: ReadState) -> None:
+    def on_answer(self, read: ReadState) -> None:
         """The leader has answered."""
         last = self._asked.pop(read.context, 0)
         if not last:

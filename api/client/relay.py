@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from typing import Final
 
 from api.client.transport import Transport
-from base.supervise import TaskOwner, alongside
+from base.supervise import TaskOwner, run_alongside
 
 log = logging.getLogger(__name__)
 READ_BYTES: Final = 64 * 1024
@@ -41,7 +41,7 @@ async def _relay(transport: Transport, reader: asyncio.StreamReader, writer: asy
             log.warning("cannot reach the daemon error=%s", error)
             return
         with closing(far_writer):
-            async with alongside(_copy(reader, far_writer)):
+            async with run_alongside(_copy(reader, far_writer)):
                 await _copy(far_reader, writer)
 
 

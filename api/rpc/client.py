@@ -11,7 +11,7 @@ import grpc
 from api.errors import Unavailable
 from api.rpc.errors import NoResponse, from_rpc
 from api.rpc.methods import MESSAGE_BYTES_MAX, Method
-from base.supervise import alongside
+from base.supervise import run_alongside
 
 Req = TypeVar("Req")
 Resp = TypeVar("Resp")
@@ -55,7 +55,7 @@ async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Re
 
     # gRPC raises CancelledError when another task closes the channel. That must not end the caller.
     try:
-        async with alongside(response()) as attempt:
+        async with run_alongside(response()) as attempt:
             await asyncio.wait([attempt])
             if attempt.cancelled():
                 raise Unavailable("the connection was closed")

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
 from api.rules.logins import LOGIN
-from base.text import decoded, whole
+from base.text import decode_text_file, parse_whole_number
 
 RETENTION_UNITS: Final = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 KNOWN_HOSTS: Final = "SSH_KNOWN_HOSTS"
@@ -79,7 +79,7 @@ def parse_retention(text: str) -> dict[str, int]:
     if text.strip():
         for part in text.split(","):
             unit, _, number = part.strip().partition("=")
-            count = whole(number)
+            count = parse_whole_number(number)
             if unit not in RETENTION_UNITS or unit in keep or not count or count > 1_000_000:
                 raise InvalidArgument(
                     f"invalid retention rule {text!r} (example: daily=7,weekly=4; units: {', '.join(RETENTION_UNITS)})"
@@ -91,7 +91,7 @@ def parse_retention(text: str) -> dict[str, int]:
 def parse_credentials(content: bytes) -> Credentials:
     """Lines of `NAME=value`, and PEM blocks. Raises InvalidArgument, whose message has nothing of the content."""
     try:
-        text = decoded(content).replace("\r\n", "\n")
+        text = decode_text_file(content).replace("\r\n", "\n")
     except ValueError:
         raise InvalidArgument("the backup credentials are not UTF-8 text") from None
     try:
@@ -106,7 +106,7 @@ def earlier_reading(content: bytes) -> Credentials | None:
     """Release 0.2.0 took a CR for a character of the value, so a repository's password may have the following lines.
     None if that makes no difference."""
     try:
-        text = decoded(content).replace("\r\n", "\n")
+        text = decode_text_file(content).replace("\r\n", "\n")
         return _parse(text) if "\r" in text.strip() else None
     except (ValueError, InvalidArgument):
         return None

@@ -14,7 +14,7 @@ from api.rules import httppolicy
 from api.rules.httppolicy import HEADER, HOST_PATTERN, Options, parse_boolean
 from api.types.httpproxy import HttpBackend, HttpPolicy
 from api.types.swarm import ServiceSpec
-from base.text import whole
+from base.text import parse_whole_number
 
 PREFIX: Final = "shoal.http."
 HOST: Final = "shoal.http.host"
@@ -307,7 +307,7 @@ def _check_together(found: Sequence[HttpLabels]) -> None:
 
 
 def _parse_port(text: str) -> int:
-    number = whole(text)
+    number = parse_whole_number(text)
     if number is None or not 0 < number < 65536:
         raise ValueError("expected a port from 1 to 65535")
     return number
@@ -326,7 +326,7 @@ def _is_h2c(text: str) -> bool:
 
 
 def _parse_priority(text: str) -> int:
-    rank = whole(text)
+    rank = parse_whole_number(text)
     if rank is None or rank > PRIORITY_MAX:
         raise ValueError(f"expected a number from 0 to {PRIORITY_MAX}")
     return rank

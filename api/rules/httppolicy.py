@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from api.errors import InvalidArgument
 from api.types.httpproxy import ForwardAuth, HttpPolicy, RateLimit
-from base.text import decoded, size
+from base.text import decode_text_file, parse_byte_size
 
 T = TypeVar("T")
 
@@ -130,7 +130,7 @@ def _parse_rate(text: str) -> RateLimit:
 
 
 def _parse_size(text: str) -> int:
-    if not (number := size(text)):
+    if not (number := parse_byte_size(text)):
         raise ValueError("expected a size (example: 10M)")
     return number
 
@@ -209,7 +209,7 @@ def _parse_headers(options: Options) -> tuple[tuple[str, str], ...]:
 def read_users(content: bytes) -> str:
     """The `USER:HASH` lines of an htpasswd file. Raises ValueError, without any of the content."""
     try:
-        lines = [line.strip() for line in decoded(content).splitlines()]
+        lines = [line.strip() for line in decode_text_file(content).splitlines()]
     except ValueError:
         raise ValueError("it is not UTF-8 text") from None
     users: dict[str, str] = {}

@@ -13,7 +13,7 @@ from typing import Final
 from api.errors import InvalidArgument
 from api.types.labels import MESH
 from api.types.swarm import PortConfig, ServiceSpec
-from base.text import whole
+from base.text import parse_whole_number
 
 PREFIX: Final = "shoal.publish."
 TAKE_PORTS: Final = "shoal.take-ports"
@@ -27,17 +27,17 @@ _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
 def values_by_port(labels: Mapping[str, str]) -> dict[int, str]:
     """The values by published port."""
     found = {name.removeprefix(PREFIX): value for name, value in labels.items() if name.startswith(PREFIX)}
-    return {port: value for text, value in found.items() if (port := whole(text)) is not None}
+    return {port: value for text, value in found.items() if (port := parse_whole_number(text)) is not None}
 
 
 def taken_ports(labels: Mapping[str, str]) -> set[int]:
-    return {port for word in split_words(labels.get(TAKE_PORTS, "")) if (port := whole(word)) is not None}
+    return {port for word in split_words(labels.get(TAKE_PORTS, "")) if (port := parse_whole_number(word)) is not None}
 
 
 def check_taken_ports(spec: ServiceSpec) -> None:
     """Raises InvalidArgument."""
     for word in split_words(spec.labels.get(TAKE_PORTS, "")):
-        if whole(word) is None:
+        if parse_whole_number(word) is None:
             raise InvalidArgument(f"label {TAKE_PORTS}: {word[:80]!r} is not a port number (example: 22,53)")
 
 
@@ -60,7 +60,7 @@ def check(spec: ServiceSpec) -> None:
     for name, value in spec.labels.items():
         if not name.startswith(PREFIX):
             continue
-        if whole(name.removeprefix(PREFIX)) not in ports - {0}:
+        if parse_whole_number(name.removeprefix(PREFIX)) not in ports - {0}:
             known = ", ".join(f"{PREFIX}{port}" for port in sorted(ports - {0})) or "none with a fixed number"
             raise InvalidArgument(f"label {name}: the service publishes no such port: {known}")
         wrong = next(

@@ -13,7 +13,7 @@ import msgspec
 
 from api.types.container import DeviceMapping
 from api.types.swarm import TaskSpec
-from base.text import whole
+from base.text import parse_whole_number
 
 ID_MAX = (1 << 31) - 1
 NAME_BYTES_MAX, PATH_BYTES_MAX = 255, 4096
@@ -53,7 +53,7 @@ def check_device(mapping: DeviceMapping) -> None:
 
 def check_group(name: str) -> None:
     if re.fullmatch(r"-?[0-9]+", name):
-        number = whole(name)
+        number = parse_whole_number(name)
         if number is None or number > ID_MAX:
             raise ValueError(f"a group ID must be between 0 and {ID_MAX}")
     elif re.search(r"[:\n]", name):

@@ -14,7 +14,7 @@ from api.rules import runchecks
 from api.rules.publishing import split_words
 from api.types.container import DeviceMapping, DeviceRequest, HostConfig
 from api.types.swarm import ServiceSpec
-from base.text import size
+from base.text import parse_byte_size
 
 PREFIX: Final = "shoal.run."
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=\w[\w.:-]*", re.ASCII)
@@ -85,7 +85,7 @@ def _parse_devices(text: str) -> list[DeviceMapping]:
 
 
 def _parse_size(text: str) -> int:
-    found = size(text.strip())
+    found = parse_byte_size(text.strip())
     if found is None:
         raise ValueError("not a size (example: 64m)")
     return found

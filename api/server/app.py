@@ -253,7 +253,7 @@ class App:
 
     def _error_response(self, request: web.Request, error: Exception) -> web.StreamResponse:
         status = status_of(error, version_of(request))
-        if diskerrors.fails(error):
+        if diskerrors.is_disk_failure(error):
             error = errors.Internal(diskerrors.describe(error))
         if isinstance(error, errors.ShoalError):
             message = words_of(error, version_of(request))

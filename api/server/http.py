@@ -24,7 +24,7 @@ from api.types.since import FIRST, Version
 from api.wire import filters as wire_filters
 from api.wire import versions
 from api.wire.hijack import UPGRADE_HEADER
-from base.text import whole
+from base.text import parse_whole_number
 
 log = logging.getLogger(__name__)
 _LONG_NUMBER = re.compile(rb"[0-9]{19}")
@@ -153,7 +153,7 @@ def query_integer(request: web.Request, name: str, default: int | None = None) -
     value = request.query.get(name, "")
     if value == "":
         return default
-    found = whole(value.removeprefix("-"))
+    found = parse_whole_number(value.removeprefix("-"))
     if found is None:
         raise InvalidArgument(f"invalid value for {name}: {value[:40]!r} is not a whole number")
     return -found if value.startswith("-") else found

@@ -8,7 +8,7 @@ from api.errors import InvalidArgument
 from api.server.http import is_admin, is_first, query_flag, query_integer, query_text
 from api.types.stream import AttachOptions, LogOptions
 from base.clock import parse_time
-from base.text import whole
+from base.text import parse_whole_number
 
 
 def parse_boolean(request: web.Request, name: str) -> bool:
@@ -35,7 +35,7 @@ def log_options(request: web.Request) -> LogOptions:
     stdout, stderr = query_flag(request, "stdout"), query_flag(request, "stderr")
     if not (stdout or stderr):
         raise InvalidArgument("Bad parameters: you must choose at least one stream")
-    tail = whole(query_text(request, "tail"))
+    tail = parse_whole_number(query_text(request, "tail"))
     return LogOptions(
         stdout=stdout,
         stderr=stderr,

@@ -58,7 +58,7 @@ def from_files(certificate: Path, key: Path, authorities: Path | None) -> Settin
             return Settings(context)
         from api.server.access.authorities import Authorities  # late: most daemons do without its library
 
-        pem.trust(context, authorities)
+        pem.trust_authorities(context, authorities)
         context.verify_mode = ssl.CERT_REQUIRED
         return Settings(context, Authorities(authorities).refusal)
     except (OSError, ValueError) as error:

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import quote_plus
 
 from base.gotemplate.errors import Failed
-from base.gotemplate.values import Record, formatted, kind, printed, truth, written
+from base.gotemplate.values import Record, format_value, go_print, go_printf, go_type_name, is_truthy
 
 Function: TypeAlias = Callable[..., object]
 
@@ -21,14 +21,14 @@ def _same(first: object, *others: object) -> bool:
     for other in others:
         if isinstance(first, Mapping | list) or isinstance(other, Mapping | list):
             raise Failed("only strings, numbers and booleans can be compared")
-        if first is not None and other is not None and kind(first) != kind(other):
+        if first is not None and other is not None and go_type_name(first) != go_type_name(other):
             raise Failed("incompatible types for comparison")
     return first in others
 
 
 def _ordered(compare: Callable[[Any, Any], bool]) -> Function:
     def function(first: object, second: object) -> bool:
-        if kind(first) not in ("string", "int") or kind(first) != kind(second):
+        if go_type_name(first) not in ("string", "int") or go_type_name(first) != go_type_name(second):
             raise Failed("only two strings or two numbers can be ordered")
         return compare(first, second)
 
@@ -83,13 +83,13 @@ _JS = {"\\": r"\\", "'": r"\'", '"': r"\""} | {
 
 def _escaped(table: Mapping[str, str]) -> Function:
     letters = re.compile("[" + "".join(map(re.escape, table)) + "]")
-    return lambda *values: letters.sub(lambda match: table[match[0]], printed(values))
+    return lambda *values: letters.sub(lambda match: table[match[0]], go_print(values))
 
 
 def _printf(template: object, *values: object) -> str:
     if not isinstance(template, str):
         raise Failed("printf needs a format string")
-    return formatted(template, values)
+    return go_printf(template, values)
 
 
 BUILTIN: Final[Mapping[str, Function]] = {
@@ -99,15 +99,15 @@ BUILTIN: Final[Mapping[str, Function]] = {
     "le": _ordered(operator.le),
     "gt": _ordered(operator.gt),
     "ge": _ordered(operator.ge),
-    "not": lambda value: not truth(value),
+    "not": lambda value: not is_truthy(value),
     "len": _len,
     "index": _index,
     "slice": _slice,
-    "print": lambda *values: printed(values),
-    "println": lambda *values: " ".join(map(written, values)) + "\n",
+    "print": lambda *values: go_print(values),
+    "println": lambda *values: " ".join(map(format_value, values)) + "\n",
     "printf": _printf,
     "html": _escaped(_HTML),
     "js": _escaped(_JS),
-    "urlquery": lambda *values: quote_plus(_bytes(printed(values))),
+    "urlquery": lambda *values: quote_plus(_bytes(go_print(values))),
 }
 """Beside `and` and `or`, which leave arguments unread (run.py)."""

@@ -9,7 +9,7 @@ from typing import Final
 from base.gotemplate import tree
 from base.gotemplate.errors import Failed, TemplateError, Unreadable
 from base.gotemplate.functions import BUILTIN, Function
-from base.gotemplate.values import Record, kind, shown, truth
+from base.gotemplate.values import Record, format_output, go_type_name, is_truthy
 
 OUTPUT_MAX: Final = 10_000_000
 """Characters that a template makes, and hands to functions."""
@@ -40,7 +40,7 @@ def fill(text: str, data: object, functions: Mapping[str, Function] | None = Non
     except TemplateError as error:
         raise Unreadable(error.start, error.action, error.reason) from None
     run = _Run(templates, offered, budget or Budget())
-    run.template("", data)
+    run.execute_template("", data)
     return "".join(run.output)
 
 
@@ -62,72 +62,72 @@ class _Run:
         self._signatures: dict[Function, inspect.Signature] = {}
         self._budget, self._depth = budget, 0
 
-    def template(self, name: str, data: object) -> None:
+    def execute_template(self, name: str, data: object) -> None:
         if name not in self._templates:
             raise Failed("no such template")
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise Failed(f"more than {DEPTH_MAX} nested templates")
         variables, self._variables = self._variables, [("$", data)]
-        self._nodes(self._templates[name], data)
+        self._execute_nodes(self._templates[name], data)
         self._variables = variables
         self._depth -= 1
 
-    def _nodes(self, nodes: Sequence[tree.Node], dot: object) -> None:
+    def _execute_nodes(self, nodes: Sequence[tree.Node], dot: object) -> None:
         known = len(self._variables)
         for node in nodes:
             if isinstance(node, str):
                 self._write(node)
                 continue
             try:
-                self._node(node, dot)
+                self._execute_node(node, dot)
             except Failed as error:
                 raise node.action.error(error.reason) from None
         del self._variables[known:]
 
-    def _node(self, node: tree.Show | tree.Branch | tree.Include | tree.Jump, dot: object) -> None:
-        self._step()
+    def _execute_node(self, node: tree.Show | tree.Branch | tree.Include | tree.Jump, dot: object) -> None:
+        self._count_step()
         if isinstance(node, tree.Show):
-            value = self._pipe(node.pipe, dot)
+            value = self._evaluate_pipe(node.pipe, dot)
             if not node.pipe.variables:
-                self._write(shown(value))
+                self._write(format_output(value))
         elif isinstance(node, tree.Include):
-            self.template(node.name, None if node.pipe is None else self._pipe(node.pipe, dot))
+            self.execute_template(node.name, None if node.pipe is None else self._evaluate_pipe(node.pipe, dot))
         elif isinstance(node, tree.Jump):
             raise _Left(node.kind)
         elif node.kind == "range":
-            self._range(node, dot)
+            self._execute_range(node, dot)
         else:
             known = len(self._variables)
-            value = self._pipe(node.pipe, dot)
-            if truth(value):
-                self._nodes(node.body, value if node.kind == "with" else dot)
+            value = self._evaluate_pipe(node.pipe, dot)
+            if is_truthy(value):
+                self._execute_nodes(node.body, value if node.kind == "with" else dot)
             else:
-                self._nodes(node.otherwise, dot)
+                self._execute_nodes(node.otherwise, dot)
             del self._variables[known:]
 
-    def _range(self, node: tree.Branch, dot: object) -> None:
+    def _execute_range(self, node: tree.Branch, dot: object) -> None:
         known = len(self._variables)
         names, new = node.pipe.variables, node.pipe.new
         found = False
-        for key, value in _entries(self._command_line(node.pipe, dot)):
+        for key, value in _iter_entries(self._command_line(node.pipe, dot)):
             found = True
-            self._step()
+            self._count_step()
             for name, each in zip(names, (key, value)[-len(names) :] if names else (), strict=True):
                 self._assign(name, each, new=new)
             try:
-                self._nodes(node.body, value)
+                self._execute_nodes(node.body, value)
             except _Left as left:
                 if left.kind == "break":
                     break
             finally:
                 del self._variables[known:]
         if not found:
-            self._nodes(node.otherwise, dot)
+            self._execute_nodes(node.otherwise, dot)
 
     # --- values -----------------------------------------------------------------------------------------------------
 
-    def _pipe(self, pipe: tree.Pipe, dot: object) -> object:
+    def _evaluate_pipe(self, pipe: tree.Pipe, dot: object) -> object:
         value = self._command_line(pipe, dot)
         for name in pipe.variables:
             self._assign(name, value, new=pipe.new)
@@ -136,37 +136,39 @@ class _Run:
     def _command_line(self, pipe: tree.Pipe, dot: object) -> object:
         value: object = None
         for number, command in enumerate(pipe.commands):
-            value = self._command(command, dot, [value] if number else [])
+            value = self._evaluate_command(command, dot, [value] if number else [])
         return value
 
-    def _command(self, command: Sequence[tree.Operand], dot: object, last: list[object]) -> object:
+    def _evaluate_command(self, command: Sequence[tree.Operand], dot: object, last: list[object]) -> object:
         first, rest = command[0], command[1:]
         if isinstance(first, tree.Function):
             if first.name in _LAZY:
-                return self._lazy(first.name, rest, dot, last)
-            return self._call(self._functions[first.name], [self._value(each, dot) for each in rest] + last)
+                return self._evaluate_short_circuit(first.name, rest, dot, last)
+            return self._call(self._functions[first.name], [self._evaluate_operand(each, dot) for each in rest] + last)
         if first == tree.Constant(None):
             raise Failed("nil is not a command")
-        value = self._value(first, dot, called=True)
+        value = self._evaluate_operand(first, dot, called=True)
         if callable(value):
-            return self._call(value, [self._value(each, dot) for each in rest] + last)
+            return self._call(value, [self._evaluate_operand(each, dot) for each in rest] + last)
         if rest or last:
             raise Failed("only functions take arguments")
         return value
 
-    def _lazy(self, name: str, rest: Sequence[tree.Operand], dot: object, last: list[object]) -> object:
+    def _evaluate_short_circuit(
+        self, name: str, rest: Sequence[tree.Operand], dot: object, last: list[object]
+    ) -> object:
         """`and` and `or` end with the first argument that decides."""
         if not rest and not last:
             raise Failed(f"{name} needs a value")
         value: object = None
         for operand in rest:
-            value = self._value(operand, dot)
-            if truth(value) == (name == "or"):
+            value = self._evaluate_operand(operand, dot)
+            if is_truthy(value) == (name == "or"):
                 return value
         return last[0] if last else value
 
     def _call(self, function: Function, arguments: list[object]) -> object:
-        self._step()
+        self._count_step()
         if function not in self._signatures:
             self._signatures[function] = inspect.signature(function)
         try:
@@ -175,15 +177,15 @@ class _Run:
             raise Failed("wrong number of arguments") from None
         for argument in arguments:  # before the call, which may join them
             if isinstance(argument, str):
-                self._spend(argument)
+                self._count_output(argument)
         value = function(*arguments)
         if isinstance(value, str):
-            self._spend(value)
+            self._count_output(value)
         return value
 
-    def _value(self, operand: tree.Operand, dot: object, *, called: bool = False) -> object:
+    def _evaluate_operand(self, operand: tree.Operand, dot: object, *, called: bool = False) -> object:
         """`called`: a function that the data has may be the result."""
-        self._step()
+        self._count_step()
         if isinstance(operand, tree.Constant):
             return operand.value
         if isinstance(operand, tree.Dot):
@@ -191,12 +193,12 @@ class _Run:
         if isinstance(operand, tree.Variable):
             return next(value for name, value in reversed(self._variables) if name == operand.name)
         if isinstance(operand, tree.Function):
-            return self._command([operand], dot, [])
+            return self._evaluate_command([operand], dot, [])
         if isinstance(operand, tree.Pipe):
-            return self._pipe(operand, dot)
-        value = self._value(operand.of, dot)
+            return self._evaluate_pipe(operand, dot)
+        value = self._evaluate_operand(operand.of, dot)
         for number, name in enumerate(operand.names, 1):
-            value = _field(value, name)
+            value = _get_field(value, name)
             if callable(value) and not (called and number == len(operand.names)):
                 value = self._call(value, [])
         return value
@@ -210,22 +212,22 @@ class _Run:
 
     # --- bounds -----------------------------------------------------------------------------------------------------
 
-    def _step(self) -> None:
+    def _count_step(self) -> None:
         self._budget.steps -= 1
         if self._budget.steps < 0:
             raise Failed(f"more than {STEPS_MAX} steps")
 
-    def _spend(self, text: str) -> None:
+    def _count_output(self, text: str) -> None:
         self._budget.characters -= len(text)
         if self._budget.characters < 0:
             raise Failed(f"larger than {OUTPUT_MAX} characters, including the input of functions")
 
     def _write(self, text: str) -> None:
-        self._spend(text)
+        self._count_output(text)
         self.output.append(text)
 
 
-def _entries(value: object) -> Iterator[tuple[object, object]]:
+def _iter_entries(value: object) -> Iterator[tuple[object, object]]:
     if isinstance(value, int) and not isinstance(value, bool):
         return ((number, number) for number in range(value))
     if isinstance(value, Mapping) and not isinstance(value, Record):
@@ -237,9 +239,9 @@ def _entries(value: object) -> Iterator[tuple[object, object]]:
     raise Failed("range needs a list, a map or a number")
 
 
-def _field(value: object, name: str) -> object:
+def _get_field(value: object, name: str) -> object:
     if not isinstance(value, Mapping):
-        raise Failed(f"a {kind(value)} has no fields")
+        raise Failed(f"a {go_type_name(value)} has no fields")
     try:
         return value[name]
     except KeyError:

@@ -58,12 +58,12 @@ def split(text: str) -> Iterator[str | Action]:
         if text[inside : inside + 1] == "-" and text[inside + 1 : inside + 2] in tuple(SPACE):
             plain, inside = plain.rstrip(SPACE), inside + 1
         yield plain.lstrip(SPACE) if trimmed else plain
-        action, end, trimmed = _action(text, start, inside)
+        action, end, trimmed = _scan_action(text, start, inside)
         yield action
     yield text[end:].lstrip(SPACE) if trimmed else text[end:]
 
 
-def _action(text: str, start: int, at: int) -> tuple[Action, int, bool]:
+def _scan_action(text: str, start: int, at: int) -> tuple[Action, int, bool]:
     """The action, where it ends, and whether the space behind it is left out."""
     tokens: list[Token] = []
     inside = at
@@ -80,12 +80,14 @@ def _action(text: str, start: int, at: int) -> tuple[Action, int, bool]:
             return action, at + trims + len(CLOSE), trims
         token = _TOKEN.match(text, at) if comment is None else None
         if token is None:
-            raise TemplateError(start, text[inside : at + 1].strip(SPACE), _why(text, at, comment is not None))
+            raise TemplateError(
+                start, text[inside : at + 1].strip(SPACE), _describe_syntax_error(text, at, comment is not None)
+            )
         tokens.append(Token(token.lastgroup or "", token[0], apart))
         at = token.end()
 
 
-def _why(text: str, at: int, comment: bool) -> str:
+def _describe_syntax_error(text: str, at: int, comment: bool) -> str:
     if at >= len(text):
         return "unclosed action"
     if text[at] in '"`':
@@ -95,7 +97,7 @@ def _why(text: str, at: int, comment: bool) -> str:
     return "a comment must be alone in its braces" if comment else "unexpected character"
 
 
-def unquoted(text: str) -> str:
+def unquote(text: str) -> str:
     """The text between quotes. Raises Failed for an unknown escape."""
     if text[0] == "`":
         return text[1:-1].replace("\r", "")
@@ -116,7 +118,7 @@ def unquoted(text: str) -> str:
     return _ESCAPE.sub(plain, text[1:-1])
 
 
-def number(text: str) -> int:
+def parse_number(text: str) -> int:
     """Raises Failed."""
     try:
         found = int(text, 8 if re.fullmatch(r"[+-]?0\d+", text) else 0)

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from base.gotemplate.errors import Failed
-from base.gotemplate.tokens import Action, Token, number, split, unquoted
+from base.gotemplate.tokens import Action, Token, parse_number, split, unquote
 
 DEPTH_MAX: Final = 100
 """Blocks and parentheses inside each other."""
@@ -99,12 +99,12 @@ class _Parser:
         self._actions = 0
 
     def parse(self) -> dict[str, Sequence[Node]]:
-        nodes, closing = self._body()
+        nodes, closing = self._parse_body()
         if closing is not None:
             raise closing.error(f"unexpected {closing.tokens[0].text}")
         return {**self._defined, "": nodes}
 
-    def _body(self) -> tuple[list[Node], Action | None]:
+    def _parse_body(self) -> tuple[list[Node], Action | None]:
         """The nodes up to the next `end` or `else` of this depth, and that action."""
         nodes: list[Node] = []
         for piece in self._pieces:
@@ -115,35 +115,35 @@ class _Parser:
                 try:
                     if piece.tokens and piece.tokens[0].text in ("end", "else"):
                         return nodes, piece
-                    node = self._node(piece)
+                    node = self._parse_node(piece)
                 except Failed as error:
                     raise piece.error(error.reason) from None
                 if node is not None:
                     nodes.append(node)
         return nodes, None
 
-    def _node(self, action: Action) -> Node | None:
+    def _parse_node(self, action: Action) -> Node | None:
         self._actions += 1
         if self._actions > ACTIONS_MAX:
             raise Failed(f"more than {ACTIONS_MAX} actions")
         line = _Line(action.tokens)
         word = line.next().text if line.kind == "word" else ""
         if word in ("if", "with", "range"):
-            return self._branch(action, word, line)
+            return self._parse_branch(action, word, line)
         if word in ("break", "continue") and line.kind == "":
             if not self._loops:
                 raise Failed(f"{word} outside of range")
             return Jump(action, word)
         if word in ("define", "block", "template"):
-            return self._template(action, word, line)
-        return Show(action, self._whole(_Line(action.tokens)))
+            return self._parse_template(action, word, line)
+        return Show(action, self._parse_whole_pipe(_Line(action.tokens)))
 
-    def _branch(self, action: Action, kind: str, line: _Line) -> Branch:
-        self._deeper()
+    def _parse_branch(self, action: Action, kind: str, line: _Line) -> Branch:
+        self._increase_depth()
         known = len(self._variables)
-        pipe = self._whole(line, ranging=kind == "range")
+        pipe = self._parse_whole_pipe(line, ranging=kind == "range")
         self._loops += kind == "range"
-        body, closing = self._body()
+        body, closing = self._parse_body()
         self._loops -= kind == "range"
         otherwise: Sequence[Node] = ()
         if closing is not None and closing.tokens[0].text == "else":
@@ -151,120 +151,120 @@ class _Parser:
             if rest.text in ("if", "with") and rest.text == kind:
                 # The `end` of the inner branch is this one's, too.
                 rest.next()
-                otherwise = [self._branch(closing, kind, rest)]
+                otherwise = [self._parse_branch(closing, kind, rest)]
                 closing = None
             else:
                 rest.must_end()
-                otherwise, closing = self._body()
-                self._closed(action, closing)
+                otherwise, closing = self._parse_body()
+                self._require_end(action, closing)
         else:
-            self._closed(action, closing)
+            self._require_end(action, closing)
         del self._variables[known:]
         self._depth -= 1
         return Branch(action, kind, pipe, body, otherwise)
 
-    def _template(self, action: Action, word: str, line: _Line) -> Node | None:
+    def _parse_template(self, action: Action, word: str, line: _Line) -> Node | None:
         if line.kind != "text":
             raise Failed(f"{word} needs a name in quotes")
-        name = unquoted(line.next().text)
+        name = unquote(line.next().text)
         if word == "template":
-            return Include(action, name, self._whole(line) if line.kind else None)
+            return Include(action, name, self._parse_whole_pipe(line) if line.kind else None)
         pipe = None
         if word == "define":
             if self._depth:
                 raise Failed("define must be at the top level")
             line.must_end()
         else:
-            pipe = self._whole(line)
-        self._deeper()
+            pipe = self._parse_whole_pipe(line)
+        self._increase_depth()
         variables, loops = self._variables, self._loops
         self._variables, self._loops = ["$"], 0
-        nodes, closing = self._body()
-        self._closed(action, closing)
+        nodes, closing = self._parse_body()
+        self._require_end(action, closing)
         self._variables, self._loops = variables, loops
         self._depth -= 1
         self._defined[name] = nodes
         return None if word == "define" else Include(action, name, pipe)
 
-    def _closed(self, action: Action, closing: Action | None) -> None:
+    def _require_end(self, action: Action, closing: Action | None) -> None:
         if closing is None:
             raise action.error("missing {{end}}")
         if len(closing.tokens) > 1 or closing.tokens[0].text != "end":
             raise closing.error("expected {{end}}")
 
-    def _deeper(self) -> None:
+    def _increase_depth(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise Failed(f"more than {DEPTH_MAX} nested blocks")
 
     # --- inside an action -------------------------------------------------------------------------------------------
 
-    def _whole(self, line: _Line, *, ranging: bool = False) -> Pipe:
+    def _parse_whole_pipe(self, line: _Line, *, ranging: bool = False) -> Pipe:
         """The rest of an action."""
-        pipe = self._pipe(line, ranging=ranging)
+        pipe = self._parse_pipe(line, ranging=ranging)
         line.must_end()
         return pipe
 
-    def _pipe(self, line: _Line, *, ranging: bool = False) -> Pipe:
-        names, sign = line.assigned(2 if ranging else 1)
+    def _parse_pipe(self, line: _Line, *, ranging: bool = False) -> Pipe:
+        names, sign = line.take_assignment(2 if ranging else 1)
         if sign == "=":
             for name in names:
-                self._known(name)
-        commands = [self._command(line)]
+                self._require_defined(name)
+        commands = [self._parse_command(line)]
         while line.text == "|":
             line.next()
-            commands.append(self._command(line))
+            commands.append(self._parse_command(line))
         if sign == ":=":
             self._variables += names
             if len(self._variables) > VARIABLES_MAX:
                 raise Failed(f"more than {VARIABLES_MAX} variables")
         return Pipe(tuple(commands), tuple(names), sign == ":=")
 
-    def _command(self, line: _Line) -> tuple[Operand, ...]:
+    def _parse_command(self, line: _Line) -> tuple[Operand, ...]:
         operands: list[Operand] = []
         while line.kind and line.text not in ("|", ")"):
             if operands and not line.apart:
                 raise Failed("space is missing between two values")
-            operands.append(self._operand(line))
+            operands.append(self._parse_operand(line))
         if not operands:
             raise Failed("a value is missing")
         return tuple(operands)
 
-    def _operand(self, line: _Line) -> Operand:
+    def _parse_operand(self, line: _Line) -> Operand:
         token = line.next()
         found: Operand
         fields: list[str] = []
         if token.kind == "text":
-            found = Constant(unquoted(token.text))
+            found = Constant(unquote(token.text))
         elif token.kind == "number":
-            found = Constant(number(token.text))
+            found = Constant(parse_number(token.text))
         elif token.kind == "variable":
-            self._known(token.text)
+            self._require_defined(token.text)
             found = Variable(token.text)
         elif token.kind == "field":
             found, fields = Dot(), [token.text[1:]]
         elif token.kind == "word":
-            found = self._word(token.text)
+            found = self._parse_word(token.text)
         elif token.text == ".":
             found = Dot()
         elif token.text == "(":
-            found = self._parentheses(line)
+            found = self._parse_parentheses(line)
         else:
             raise Failed("a value is missing")
         while line.kind == "field" and not line.apart:
             fields.append(line.next().text[1:])
         return Field(found, tuple(fields)) if fields else found
 
-    def _parentheses(self, line: _Line) -> Pipe:
-        self._deeper()
-        pipe = self._pipe(line)
+    def _parse_parentheses(self, line: _Line) -> Pipe:
+        self._increase_depth()
+        pipe = self._parse_pipe(line)
         if line.text != ")":
             raise Failed("a closing parenthesis is missing")
         line.next()
         self._depth -= 1
         return pipe
 
-    def _word(self, word: str) -> Operand:
+    def _parse_word(self, word: str) -> Operand:
         constants = {"true": True, "false": False, "nil": None}
         if word in constants:
             return Constant(constants[word])
@@ -272,7 +272,7 @@ class _Parser:
             raise Failed("function not defined")
         return Function(word)
 
-    def _known(self, name: str) -> None:
+    def _require_defined(self, name: str) -> None:
         if name not in self._variables:
             raise Failed("undefined variable")
 
@@ -284,25 +284,25 @@ class _Line:
         self._tokens = tokens
         self._at = 0
 
-    def _here(self) -> Token:
+    def _current_token(self) -> Token:
         return self._tokens[self._at] if self._at < len(self._tokens) else Token("", "", True)
 
     @property
     def kind(self) -> str:
         """Empty at the end."""
-        return self._here().kind
+        return self._current_token().kind
 
     @property
     def text(self) -> str:
         """Of a text in quotes: with them."""
-        return self._here().text
+        return self._current_token().text
 
     @property
     def apart(self) -> bool:
-        return self._here().apart
+        return self._current_token().apart
 
     def next(self) -> Token:
-        token = self._here()
+        token = self._current_token()
         self._at += 1
         return token
 
@@ -310,7 +310,7 @@ class _Line:
         if self.kind:
             raise Failed("unexpected text at the end of the action")
 
-    def assigned(self, names_max: int) -> tuple[list[str], str]:
+    def take_assignment(self, names_max: int) -> tuple[list[str], str]:
         """The variables that begin an assignment, and its sign; nothing, and no step, where there is none."""
         ahead = self._tokens[self._at : self._at + 2 * names_max]
         for count in range(1, names_max + 1):

@@ -14,7 +14,7 @@ class Record(dict[str, object]):
     """A value with fixed fields (a struct of Go), where a plain mapping has entries."""
 
 
-def kind(value: object) -> str:
+def go_type_name(value: object) -> str:
     """Go's name for a value's type."""
     if value is None:
         return "nil"
@@ -24,16 +24,16 @@ def kind(value: object) -> str:
     return "slice" if isinstance(value, Sequence) else "func"
 
 
-def truth(value: object) -> bool:
+def is_truthy(value: object) -> bool:
     return isinstance(value, Record) or bool(value)
 
 
-def shown(value: object) -> str:
+def format_output(value: object) -> str:
     """A value in the output."""
-    return "<no value>" if value is None else written(value)
+    return "<no value>" if value is None else format_value(value)
 
 
-def written(value: object) -> str:
+def format_value(value: object) -> str:
     if isinstance(value, str):
         return value
     if value is None:
@@ -41,21 +41,21 @@ def written(value: object) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, Record):
-        return "{" + " ".join(map(written, value.values())) + "}"
+        return "{" + " ".join(map(format_value, value.values())) + "}"
     if isinstance(value, Mapping):
-        return "map[" + " ".join(f"{written(key)}:{written(value[key])}" for key in sorted(value)) + "]"
+        return "map[" + " ".join(f"{format_value(key)}:{format_value(value[key])}" for key in sorted(value)) + "]"
     if isinstance(value, Sequence):
-        return "[" + " ".join(map(written, value)) + "]"
+        return "[" + " ".join(map(format_value, value)) + "]"
     return str(value)
 
 
-def printed(values: Sequence[object]) -> str:
+def go_print(values: Sequence[object]) -> str:
     """As Go's `print` does: a space stands between two values if neither is a text."""
     pieces: list[str] = []
     for number, value in enumerate(values):
         if number and not isinstance(value, str) and not isinstance(values[number - 1], str):
             pieces.append(" ")
-        pieces.append(written(value))
+        pieces.append(format_value(value))
     return "".join(pieces)
 
 
@@ -63,7 +63,7 @@ _ESCAPES = {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t
 _ESCAPES |= {"\\": r"\\", '"': r"\""}
 
 
-def quoted(text: str) -> str:
+def go_quote(text: str) -> str:
     """In double quotes, with Go's escapes."""
 
     def letter(each: str) -> str:
@@ -80,45 +80,45 @@ def quoted(text: str) -> str:
 _VERB = re.compile(r"%(?P<flags>[-+# 0]*)(?P<width>\d*)(?:\.(?P<precision>\d*))?(?P<verb>.?)", re.DOTALL)
 
 
-def formatted(template: str, values: Sequence[object]) -> str:
+def go_printf(template: str, values: Sequence[object]) -> str:
     """As Go's `printf` does, also where values and verbs don't fit. Raises Failed for a width beyond measure."""
     waiting: Iterator[object] = iter(values)
     missing = object()
 
-    def filled(match: re.Match[str]) -> str:
+    def fill_verb(match: re.Match[str]) -> str:
         verb = match["verb"]
         if verb == "%":
             return "%"
         if not verb:
             return "%!(NOVERB)"
-        if max(_length(match["width"]), _length(match["precision"])) > WIDTH_MAX:
+        if max(_parse_length(match["width"]), _parse_length(match["precision"])) > WIDTH_MAX:
             raise Failed(f"a width or precision above {WIDTH_MAX}")
         value = next(waiting, missing)
-        return f"%!{verb}(MISSING)" if value is missing else _verb(match, verb, value)
+        return f"%!{verb}(MISSING)" if value is missing else _format_verb(match, verb, value)
 
-    found = _VERB.sub(filled, template)
-    extra = ", ".join(f"{kind(value)}={written(value)}" for value in waiting)
+    found = _VERB.sub(fill_verb, template)
+    extra = ", ".join(f"{go_type_name(value)}={format_value(value)}" for value in waiting)
     return f"{found}%!(EXTRA {extra})" if extra else found
 
 
-def _length(digits: str | None) -> int:
+def _parse_length(digits: str | None) -> int:
     return int(digits[:9]) if digits else 0
 
 
-def _verb(match: re.Match[str], verb: str, value: object) -> str:
+def _format_verb(match: re.Match[str], verb: str, value: object) -> str:
     flags, precision = match["flags"], match["precision"]
-    text = _plain(verb, value, flags)
+    text = _format_unpadded(verb, value, flags)
     if text is None:
-        inside = "<nil>" if value is None else f"{kind(value)}={written(value)}"
+        inside = "<nil>" if value is None else f"{go_type_name(value)}={format_value(value)}"
         return f"%!{verb}({inside})"
     number = isinstance(value, int) and not isinstance(value, bool)
     if precision is not None and isinstance(value, str) and verb in "sv":
-        text = text[: _length(precision)]
+        text = text[: _parse_length(precision)]
     if precision is not None and number and verb in "dxXob":
-        text = ("-" if text.startswith("-") else "") + text.lstrip("-").zfill(_length(precision))
+        text = ("-" if text.startswith("-") else "") + text.lstrip("-").zfill(_parse_length(precision))
     if number and verb in "dv" and not text.startswith("-"):
         text = ("+" if "+" in flags else " " if " " in flags else "") + text
-    width = _length(match["width"])
+    width = _parse_length(match["width"])
     if "-" in flags:
         return text.ljust(width)
     if "0" in flags and (number or isinstance(value, str)) and precision is None:
@@ -126,12 +126,12 @@ def _verb(match: re.Match[str], verb: str, value: object) -> str:
     return text.rjust(width)
 
 
-def _plain(verb: str, value: object, flags: str) -> str | None:
+def _format_unpadded(verb: str, value: object, flags: str) -> str | None:
     """None: the verb is not for such a value."""
     if verb == "v":
-        return quoted(value) if isinstance(value, str) and "#" in flags else written(value)
+        return go_quote(value) if isinstance(value, str) and "#" in flags else format_value(value)
     if isinstance(value, bool):
-        return written(value) if verb == "t" else None
+        return format_value(value) if verb == "t" else None
     if isinstance(value, int):
         if verb == "c":
             return chr(value) if 0 <= value < 0xD800 else "\N{REPLACEMENT CHARACTER}"
@@ -140,10 +140,10 @@ def _plain(verb: str, value: object, flags: str) -> str | None:
         if verb in ("x", "X"):
             digits = value.encode(errors="surrogateescape").hex()
             return digits if verb == "x" else digits.upper()
-        return value if verb == "s" else quoted(value) if verb == "q" else None
+        return value if verb == "s" else go_quote(value) if verb == "q" else None
     if value is None:
         return None
     if isinstance(value, Sequence):
-        inner = [_plain(verb, each, flags) for each in value]
+        inner = [_format_unpadded(verb, each, flags) for each in value]
         return None if None in inner else "[" + " ".join(each or "" for each in inner) + "]"
-    return written(value) if verb == "s" else None
+    return format_value(value) if verb == "s" else None

@@ -13,14 +13,14 @@ from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
 from base.http import socks
-from base.http.noproxy import excepted
-from base.http.urls import exact
+from base.http.noproxy import bypasses_proxy
+from base.http.urls import exact_url
 
 _SOCKS = ("socks5", "socks5h")
 _SOCKS_PORT = 1080
 
 
-def session(
+def make_session(
     *, socket_factory: aiohttp.SocketFactoryType | None = None, cookies: bool = False, **settings: Any
 ) -> aiohttp.ClientSession:
     """A session that uses the proxies, and sends URLs as they are written, also those of redirects.
@@ -41,10 +41,10 @@ def session(
 class _Request(aiohttp.ClientRequest):
     def __init__(self, method: str, url: URL, **settings: Any) -> None:
         try:
-            address = exact(str(url))
+            address = exact_url(str(url))
         except ValueError as error:
             raise aiohttp.InvalidURL(str(url), str(error)) from None
-        proxy = _proxy(url)
+        proxy = _proxy_for(url)
         self.socks = proxy if proxy is not None and proxy.scheme in _SOCKS else None
         settings["proxy"] = None if self.socks else proxy
         super().__init__(method, address, **settings)
@@ -62,7 +62,7 @@ class _Connector(aiohttp.TCPConnector):
         failed = f"SOCKS5 proxy {req.socks.host_port_subcomponent}"
         try:
             async with asyncio.timeout(timeout.sock_connect):
-                connection = await self._tunnel(req.socks, req.url)
+                connection = await self._open_tunnel(req.socks, req.url)
         except TimeoutError:
             raise aiohttp.ClientConnectionError(f"{failed}: timeout") from None
         except (socks.SocksError, OSError) as error:
@@ -80,7 +80,7 @@ class _Connector(aiohttp.TCPConnector):
             raise
         return protocol
 
-    async def _tunnel(self, proxy: URL, target: URL) -> socket.socket:
+    async def _open_tunnel(self, proxy: URL, target: URL) -> socket.socket:
         """Tries each address of the proxy. Raises SocksError, OSError."""
         loop = asyncio.get_running_loop()
         addresses = await loop.getaddrinfo(proxy.raw_host, proxy.port or _SOCKS_PORT, type=socket.SOCK_STREAM)
@@ -99,12 +99,12 @@ class _Connector(aiohttp.TCPConnector):
                 return connection
 
 
-def _proxy(url: URL) -> URL | None:
+def _proxy_for(url: URL) -> URL | None:
     """Also after a redirect, which may lead to a host without a proxy. A proxy that can't be used is an error: the
     request must not bypass it."""
     proxies = getproxies()
     text = proxies.get(url.scheme, "")
-    if not text or excepted(url, proxies.get("no", "")):
+    if not text or bypasses_proxy(url, proxies.get("no", "")):
         return None
     try:
         proxy = URL(text if "://" in text else f"http://{text}")

@@ -32,31 +32,31 @@ async def connect(connection: socket.socket, proxy: URL, host: str, port: int) -
     Raises SocksError, OSError.
     """
     methods = bytes([_NO_LOGIN, _PASSWORD] if proxy.user else [_NO_LOGIN])
-    version, method = await _ask(connection, b"\5" + _counted(methods), 2)
+    version, method = await _ask(connection, b"\5" + _with_length_prefix(methods), 2)
     if version != 5:
         raise SocksError("not a SOCKS5 proxy")
     if method not in methods:
         raise SocksError("it needs a login: put user:password@ into the proxy's URL")
     if method == _PASSWORD:
-        login = _counted((proxy.user or "").encode()) + _counted((proxy.password or "").encode())
+        login = _with_length_prefix((proxy.user or "").encode()) + _with_length_prefix((proxy.password or "").encode())
         if (await _ask(connection, b"\1" + login, 2))[1] != 0:
             raise SocksError("wrong user name or password")
-    _, reply, _, kind = await _ask(connection, b"\5\1\0" + _address(host) + port.to_bytes(2), 4)
+    _, reply, _, kind = await _ask(connection, b"\5\1\0" + _encode_address(host) + port.to_bytes(2), 4)
     if reply != 0:
         raise SocksError(f"cannot connect to {host}:{port}: {_REPLIES.get(reply, f'error {reply}')}")
     size = {_IPV4: 4, _IPV6: 16}.get(kind) or (await _receive(connection, 1))[0]
     await _receive(connection, size + 2)  # the proxy's own address and port
 
 
-def _address(host: str) -> bytes:
+def _encode_address(host: str) -> bytes:
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
-        return bytes([_NAME]) + _counted(host.encode())
+        return bytes([_NAME]) + _with_length_prefix(host.encode())
     return bytes([_IPV4 if address.version == 4 else _IPV6]) + address.packed
 
 
-def _counted(field: bytes) -> bytes:
+def _with_length_prefix(field: bytes) -> bytes:
     if len(field) > 255:
         raise SocksError("a host name, user name or password is longer than 255 bytes")
     return bytes([len(field)]) + field

@@ -54,7 +54,7 @@ class Channel:
             raise ConnectionResetError("unexpected message type")
         return found
 
-    async def ended(self) -> None:
+    async def wait_until_ended(self) -> None:
         """Until the other side hangs up, or sends something."""
         await self._reader.read(1)
 

@@ -43,7 +43,7 @@ class PairServer:
 
     def listen(self, control: socket.socket) -> None:
         """Take connections from `control`, which does not block, until its other end is closed."""
-        asyncio.get_running_loop().add_reader(control.fileno(), self._arrived, control)
+        asyncio.get_running_loop().add_reader(control.fileno(), self._on_readable, control)
 
     def take(self, connection: socket.socket) -> None:
         """Serve this one. The socket does not block."""
@@ -55,7 +55,7 @@ class PairServer:
     async def close(self) -> None:
         await self._owner.close()
 
-    def _arrived(self, control: socket.socket) -> None:
+    def _on_readable(self, control: socket.socket) -> None:
         try:
             data, descriptors, _, _ = socket.recv_fds(control, 1, 1)
         except BlockingIOError:

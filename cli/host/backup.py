@@ -31,13 +31,13 @@ from api.client.target import local_target
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unauthorized, Unavailable
 from api.wire.hosts import DEFAULT_HOST
 from base.clock import SystemClock, rfc3339nano
-from base.hostport import joined, split
+from base.hostport import join_host_port, split
 from base.mirroredfile import aside_name
 from ca import sealing
 from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, KEY, ROOT, IdentityStore
-from ca.tls import channel
+from ca.tls import open_channel
 from cli import output
 from cli.parser import Parser
 from daemon.config.settings import Config
@@ -318,7 +318,7 @@ def _refuse_live_swarm(state_dir: Path, state: NodeState, sealer: KeySealer) -> 
     if identity is None:
         raise InvalidArgument(f"the backup has no {CERTIFICATE}")
     addrs = {state.advertise_addr, *state.remote_managers, *read_manager_addresses(state_dir, SystemClock(), sealer)[1]}
-    probe = live_leader(addrs, lambda addr: channel(addr, identity, identity.root_pem))
+    probe = live_leader(addrs, lambda addr: open_channel(addr, identity, identity.root_pem))
     with ThreadPoolExecutor(1) as thread:  # the caller may have an event loop of its own
         leader = thread.submit(asyncio.run, probe).result()
     if leader:
@@ -332,8 +332,8 @@ def _with_advertise_address(state: NodeState, advertise_addr: str) -> NodeState:
     host, port = split(advertise_addr, split(state.advertise_addr)[1])
     if not host or not port.isdecimal():
         raise InvalidArgument(f"--advertise-addr: {advertise_addr!r} is not an address with an optional port")
-    listen = joined("::" if ":" in host else "0.0.0.0", split(state.listen_addr)[1])
-    requested = joined(host, port)
+    listen = join_host_port("::" if ":" in host else "0.0.0.0", split(state.listen_addr)[1])
+    requested = join_host_port(host, port)
     return msgspec.structs.replace(
         state, listen_addr=listen, requested_listen="", advertise_addr=requested, requested_advertise=requested
     )

@@ -18,7 +18,7 @@ from api.types.access import ACCESS_PORT, NO_LEADER, ApiClient, ClientAuthority
 from api.types.ca import RootCA
 from api.types.objects import Node
 from base import pem
-from base.supervise import alongside
+from base.supervise import run_alongside
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -70,7 +70,7 @@ class AccessPort:
         try:
             while True:
                 await _wait_for_first_client(member)
-                async with alongside(self._keep_confirmed()):
+                async with run_alongside(self._keep_confirmed()):
                     while _has_clients(member):
                         await self._apply()
                         await asyncio.sleep(LOOK_S)
@@ -191,7 +191,7 @@ async def _wait_for_first_client(member: SwarmMember) -> None:
     member.manager_watchers.add(changed)
     try:
         while not _has_clients(member):
-            async with alongside(watch_store()):
+            async with run_alongside(watch_store()):
                 await changed.wait()
                 changed.clear()
     finally:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from api.errors import InvalidArgument
-from base.text import decoded
+from base.text import decode_text_file
 from daemon.config.errors import ConfigErrors
 from daemon.config.options import ALL
 
@@ -36,7 +36,7 @@ def read(path: Path, *, required: bool, refusals: ConfigErrors) -> dict[str, Any
     """The settings by their keys; null counts as absent. Raises InvalidArgument naming file, line and cause for an
     unreadable file; single wrong settings go to `refusals`."""
     try:
-        text = decoded(path.read_bytes())
+        text = decode_text_file(path.read_bytes())
     except FileNotFoundError:
         if required:
             raise InvalidArgument(f"unable to configure the daemon with file {path}: no such file") from None

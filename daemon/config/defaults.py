@@ -8,7 +8,7 @@ from typing import Any
 
 from api.errors import InvalidArgument
 from api.types.container import Ulimit
-from base.text import size, whole
+from base.text import parse_byte_size, parse_whole_number
 from daemon.config.errors import ConfigErrors
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.containers.config.security import check_security
@@ -61,14 +61,14 @@ def _from_flag(text: str) -> Ulimit:
     """`nofile=1024:2048`."""
     name, _, limits = text.partition("=")
     soft, _, hard = limits.partition(":")
-    numbers = [-1 if part == "-1" else whole(part) for part in (soft, hard or soft)]
+    numbers = [-1 if part == "-1" else parse_whole_number(part) for part in (soft, hard or soft)]
     if None in numbers:
         raise InvalidArgument(f"default-ulimit: {text!r} is not name=soft:hard")
     return Ulimit(name=name, soft=numbers[0] or 0, hard=numbers[1] or 0)
 
 
 def _parse_size(given: str | int) -> int:
-    found = size(str(given))
+    found = parse_byte_size(str(given))
     if found is None:
         raise InvalidArgument(f"default-shm-size: invalid size {given!r} (example: 64m)")
     return found

@@ -7,7 +7,7 @@ from typing import Any
 from api.errors import InvalidArgument
 from api.types.build import CacheLimits
 from base.clock import parse_duration
-from base.text import size
+from base.text import parse_byte_size
 from daemon.config.options import lowercase_keys
 from worker.engine.gc.policy import MARGIN_PERCENT, CacheRule, ImagePolicy
 from worker.tasklogs.retention import Limits
@@ -31,7 +31,7 @@ def take_image_policy(settings: dict[str, Any]) -> ImagePolicy:
 def take_task_log_limits(settings: dict[str, Any]) -> Limits:
     """Removes its keys from `settings`."""
     default, age, text = Limits(), settings.pop("task-log-max-age", None), settings.pop("task-log-max-size", None)
-    most = default.max_bytes if text is None else size(str(text))
+    most = default.max_bytes if text is None else parse_byte_size(str(text))
     if most is None:
         raise InvalidArgument(f"task-log-max-size: {text!r} is not a size such as 500MB")
     return Limits(default.max_age_ns if age is None else _parse_duration("task-log-max-age", age), most)
@@ -87,7 +87,7 @@ def _parse_rule(rule: dict[str, Any]) -> CacheRule:
 def _parse_limits(given: dict[str, Any], prefix: str) -> CacheLimits:
     def read(name: str) -> int:
         text = given.get(f"{prefix}{name.lower()}") or "0"
-        found = size(str(text))
+        found = parse_byte_size(str(text))
         if found is None:
             raise InvalidArgument(f"builder: gc: {prefix}{name}: {text!r} is not a size such as 20GB")
         return found

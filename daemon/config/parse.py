@@ -16,7 +16,7 @@ import msgspec
 from api.errors import InvalidArgument
 from api.types import genericresource
 from api.wire.hosts import split_host
-from base.text import size
+from base.text import parse_byte_size
 from daemon.config.options import LOG_LEVELS
 from worker.engine.runtime.runtimes import OWN_RUNTIMES
 
@@ -162,7 +162,7 @@ def _log_options(given: dict[str, str] | list[str]) -> dict[str, str]:
 
 
 def _host_reserve(given: Any) -> int:
-    found = size(str(given))
+    found = parse_byte_size(str(given))
     if found is None:
         raise InvalidArgument(f"host-reserve: {given!r} is not a size such as 256MB")
     return found

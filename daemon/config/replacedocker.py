@@ -26,7 +26,7 @@ def merge_docker_settings(own: dict[str, Any], refusals: ConfigErrors) -> tuple[
     settings = theirs | own
     settings["bridge"] = settings.get("bridge") or BRIDGE
     if "cgroup-parent" not in settings and not any("cgroupdriver" in str(o) for o in settings.get("exec-opts", ())):
-        if scopes.systemd_runs() and scopes.unified():
+        if scopes.is_systemd_running() and scopes.has_cgroup_v2():
             settings["exec-opts"] = [*settings.get("exec-opts", ()), "native.cgroupdriver=systemd"]
         else:
             settings["cgroup-parent"] = CGROUP_PARENT

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.errors import ShoalError
 from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
 from api.types.objects import Node
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.features.nodeservice import Nodes, NodeService, run_with_timeout
 from worker.tasklogs.search import LogSearcher
 
@@ -64,7 +64,7 @@ class SwarmLogSearch:
                 raise
             await queue.put(None)
 
-        async with alongside(search_all()) as asking:
+        async with run_alongside(search_all()) as asking:
             while (message := await queue.get()) is not None:
                 yield message
             await asking

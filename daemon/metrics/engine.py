@@ -178,7 +178,7 @@ def _background_tasks() -> Iterator[Metric]:
         "shoal_background_task_problems", "Background tasks that are failing or stalled", labels=["task", "state"]
     )
     for labels, count in Counter(
-        (taskhealth.kind_of(each.task), each.state.value) for each in taskhealth.problems()
+        (taskhealth.kind_of(each.task), each.state.value) for each in taskhealth.list_problems()
     ).items():
         problems.add_metric(labels, count)
     failures = CounterMetricFamily("shoal_background_task_failures", "Failures of background tasks", labels=["task"])

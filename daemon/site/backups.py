@@ -19,7 +19,7 @@ from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
 from api.rules.logins import without_logins
 from api.types.objects import Service
 from api.types.site import SiteBackup
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.site import state
 from daemon.site.host import Host, check_blob
 from daemon.site.repository import BLOBS, STATE, SiteRepository
@@ -50,7 +50,7 @@ async def run_while_leading(manager: Manager, host: Host) -> None:
     """Returns when there is nothing to do for this manager. A run ends with the leadership."""
     if not _is_responsible(manager):
         return
-    async with alongside(SiteBackups(manager.store, host, manager.repository_read).run()) as running:
+    async with run_alongside(SiteBackups(manager.store, host, manager.repository_read).run()) as running:
         while _is_responsible(manager) and not running.done():
             await asyncio.sleep(LOOK_S)
         if running.done():

@@ -65,7 +65,7 @@ class Host:
         free = [reference.parse(name) for name in names if name not in store.index.references]
         async with store.ingest() as ingestion:
             for digest, diff_id in zip(build.layers, parse_config(build.config).rootfs.diff_ids, strict=True):
-                if not ingestion.known_layer(diff_id):
+                if not ingestion.reuse_layer(diff_id):
                     ingestion.pin(digest)
                     await to_its_end(store.disk.run(self._store_blob, blobs, digest))
                     await ingestion.add_layer(digest, diff_id)

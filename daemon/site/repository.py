@@ -12,7 +12,7 @@ from typing import Final
 from api.errors import Internal
 from api.rules.backups import RETENTION_UNITS
 from base.clock import parse_time
-from base.text import whole
+from base.text import parse_whole_number
 from manager.site.snapshots import SiteSnapshot
 from worker.volumes.restic import ListedSnapshot, Restic, Summary, decoded_output
 
@@ -75,6 +75,6 @@ def _to_site_snapshot(listed: ListedSnapshot) -> SiteSnapshot:
         owner=dict(pairs).get("owner", ""),
         key=dict(pairs).get("key", ""),
         ancestors=tuple(value for name, value in pairs if name == "after"),
-        stated_term=whole(dict(pairs).get("term", "")),
-        services=whole(dict(pairs).get("services", "")),
+        stated_term=parse_whole_number(dict(pairs).get("term", "")),
+        services=parse_whole_number(dict(pairs).get("services", "")),
     )

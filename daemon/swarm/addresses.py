@@ -17,7 +17,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.wireguard import LINK as WIREGUARD_LINK
-from base.hostport import host_of, joined, split
+from base.hostport import host_of, join_host_port, split
 from daemon.swarm.state import NodeState
 from worker.engine.networks.kernel.hostaddresses import address_of
 
@@ -104,7 +104,7 @@ def _parse_ipv6_addresses(text: str) -> dict[str, tuple[str, ...]]:
 def resolve_listen(text: str, interfaces: Interfaces) -> str:
     """`host:port` to bind, from an address or interface with or without a port; the default when empty."""
     host, port = _split(text or DEFAULT_LISTEN, "ListenAddr")
-    return joined(_to_address(host, interfaces, "ListenAddr"), port)
+    return join_host_port(_to_address(host, interfaces, "ListenAddr"), port)
 
 
 def resolve_advertise(text: str, default: str, listen: str, interfaces: Interfaces) -> str:
@@ -120,12 +120,12 @@ def resolve_advertise(text: str, default: str, listen: str, interfaces: Interfac
             address = _to_address(host, interfaces, "AdvertiseAddr")
             if ipaddress.ip_address(address).is_unspecified:
                 raise _invalid_address_error("AdvertiseAddr", _ADVERTISED)
-            return joined(address, port)
+            return join_host_port(address, port)
     if not ipaddress.ip_address(listen_host).is_unspecified:
         return listen
     candidates = interfaces.candidates
     if len(candidates) == 1:
-        return joined(next(iter(candidates.values())), listen_port)
+        return join_host_port(next(iter(candidates.values())), listen_port)
     # To both messages, the docker CLI adds what to do.
     if not candidates:
         raise InvalidArgument("could not find the system's IP address")
@@ -148,7 +148,7 @@ def resolve_data_path(text: str, interfaces: Interfaces) -> str:
 
 def resolve_remote(text: str) -> str:
     """`host:port` of a manager to join through; the port may be left out."""
-    return joined(*_split(text, "RemoteAddrs"))
+    return join_host_port(*_split(text, "RemoteAddrs"))
 
 
 def can_listen_on(address: str, interfaces: Interfaces) -> bool:
@@ -164,7 +164,7 @@ def own_manager_address(listen: str, advertise: str, interfaces: Interfaces) -> 
     if not ipaddress.ip_address(bound).is_unspecified:
         return listen
     advertised = host_of(advertise)
-    return joined(advertised if interfaces.has(advertised) else "127.0.0.1", port)
+    return join_host_port(advertised if interfaces.has(advertised) else "127.0.0.1", port)
 
 
 def address_towards(peer: str) -> str:
@@ -211,7 +211,7 @@ def choose_addresses(
     else:
         advertised = resolve_advertise(advertise, default, bound, interfaces)
     if ipaddress.ip_address(host_of(advertised)).version == 6 and host_of(bound) == "0.0.0.0":
-        bound = joined("::", split(bound)[1])  # takes IPv4, too
+        bound = join_host_port("::", split(bound)[1])  # takes IPv4, too
     return NodeState(
         listen_addr=bound,
         advertise_addr=advertised,
@@ -237,7 +237,7 @@ def refresh_addresses(state: NodeState, default: str, interfaces: Interfaces) ->
         bound = state.listen_addr
         if state.requested_listen and not is_literal(state.requested_listen):
             bound = resolve_listen(state.requested_listen, interfaces)
-        anywhere = joined("0.0.0.0", split(bound)[1])
+        anywhere = join_host_port("0.0.0.0", split(bound)[1])
         if moved or (local and not can_listen_on(state.advertise_addr, interfaces)):
             advertised = resolve_advertise("", default, anywhere, interfaces)
         elif state.requested_advertise and not is_literal(state.requested_advertise):
@@ -248,7 +248,7 @@ def refresh_addresses(state: NodeState, default: str, interfaces: Interfaces) ->
         log.warning("failed to look up the node's address again reason=%s", error)
         return state
     if advertised != state.advertise_addr and not can_listen_on(bound, interfaces):
-        bound = joined(host_of(advertised), split(bound)[1])
+        bound = join_host_port(host_of(advertised), split(bound)[1])
     return msgspec.structs.replace(
         state, listen_addr=bound, advertise_addr=advertised, default_advertise=default or state.default_advertise
     )

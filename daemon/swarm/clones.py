@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from base.hostport import joined, split
+from base.hostport import join_host_port, split
 from ca.identity import Identity
-from ca.tls import channel
+from ca.tls import open_channel
 from daemon.swarm.state import NodeState
 from worker.agent.probe import probe_managers
 
@@ -20,9 +20,9 @@ async def original_manager(state: NodeState, identity: Identity, session_holder:
     Args:
         session_holder: the host that has this node's session, according to the dispatcher.
     """
-    addrs = {state.moved_from, joined(session_holder, split(state.advertise_addr)[1]) if session_holder else ""}
+    addrs = {state.moved_from, join_host_port(session_holder, split(state.advertise_addr)[1]) if session_holder else ""}
     answers = await probe_managers(
         addrs - {"", state.advertise_addr},
-        lambda addr: channel(addr, identity, identity.root_pem, name=identity.node_id),
+        lambda addr: open_channel(addr, identity, identity.root_pem, name=identity.node_id),
     )
     return next(iter(answers), "")

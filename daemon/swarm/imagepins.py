@@ -61,7 +61,7 @@ class ImagePins:
         ):
             return pins.with_pin(spec, before.spec.task_template.pinned_image), []
         image, own_id = spec.task_template.container_spec.image, self._member.identity.node_id
-        name, current = local_images.parsed(image), _pin_of(before, image)
+        name, current = local_images.parse_name(image), _pin_of(before, image)
         if local and not read_back and (chosen := spec.task_template.container_spec.labels.get(IMAGE_ID_LABEL)):
             build: PinnedImage | None = self._pin_chosen_build(image, chosen)
         else:
@@ -99,7 +99,7 @@ class ImagePins:
 
     def _pin_chosen_build(self, image: str, chosen: str) -> PinnedImage:
         """A rollback names a build that may be on other nodes only, and whose platforms only its old pin knows."""
-        index, manager, name = self._store.index, self._member.manager, local_images.parsed(image)
+        index, manager, name = self._store.index, self._member.manager, local_images.parse_name(image)
         is_newest = index.references.get(str(name)) == chosen
         if not is_newest and manager is not None and (known := placement.known_pin(manager.store.view(), chosen)):
             return replace(known, name=str(name or ""))
@@ -179,7 +179,7 @@ def _stored_login(service: Service | None, name: Reference | None) -> str:
     """The service's login must not go to another registry."""
     if service is None or name is None:
         return ""
-    present = local_images.parsed(service.spec.task_template.container_spec.image)
+    present = local_images.parse_name(service.spec.task_template.container_spec.image)
     is_same_registry = present is not None and present.domain == name.domain
     return login_for(service, service.spec.task_template) if is_same_registry else ""
 
@@ -190,4 +190,8 @@ def _pin_of(service: Service | None, image: str) -> PinnedImage | None:
         return None
     template = service.spec.task_template
     old = template.container_spec.image
-    return template.pinned_image if (local_images.parsed(old) or old) == (local_images.parsed(image) or image) else None
+    return (
+        template.pinned_image
+        if (local_images.parse_name(old) or old) == (local_images.parse_name(image) or image)
+        else None
+    )

@@ -63,8 +63,8 @@ class SwarmImages:
             await self._pins.on_spec_stored(spec)
 
     async def needed_images(self) -> Collection[str]:
-        """As `Replication.needed`; outside of a swarm, no image is needed."""
-        return await self._replication.needed() if is_member(self._directory) else ()
+        """As `Replication.needed_images`; outside of a swarm, no image is needed."""
+        return await self._replication.needed_images() if is_member(self._directory) else ()
 
     async def _pinned_images(self) -> Collection[str]:
-        return await self._replication.pinned() if is_member(self._directory) else ()
+        return await self._replication.pinned_images() if is_member(self._directory) else ()

@@ -7,7 +7,7 @@ import msgspec
 from api.server.convert.swarm import cluster_info
 from api.types.system import RemoteManager, SwarmInfo
 from base.hostport import host_of
-from ca.rotation import signers
+from ca.rotation import signers_by_digest
 from daemon.swarm.node import SwarmMember
 
 
@@ -25,7 +25,7 @@ def swarm_info(member: SwarmMember, state: str, error: str) -> SwarmInfo:
         info.nodes, info.managers = member.manager.counts()
         info.warnings = warn_about_manager_count(info.managers) or msgspec.UNSET
         cluster = member.manager.store.view().cluster()
-        info.cluster = cluster_info(cluster, signers(cluster)) if cluster is not None else None
+        info.cluster = cluster_info(cluster, signers_by_digest(cluster)) if cluster is not None else None
     return info
 
 

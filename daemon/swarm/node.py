@@ -33,9 +33,9 @@ from base.preallocation import spare_bytes
 from base.supervise import OnFailure, TaskOwner, cancel_and_wait
 from ca import client
 from ca.autolock import KeySealer
-from ca.identity import Identity, IdentityStore, blocks
+from ca.identity import Identity, IdentityStore, split_bundle
 from ca.renewer import Renewer
-from ca.tls import channel
+from ca.tls import open_channel
 from daemon.swarm.addresses import interface_addresses, own_manager_address
 from daemon.swarm.autolock import Autolock
 from daemon.swarm.clockcheck import clock_fault
@@ -334,7 +334,7 @@ class SwarmMember:
 
     def connect(self, addr: str) -> grpc.aio.Channel:
         """A channel to a manager, as this node."""
-        return channel(self._way_to(addr), self.identity, self.identity.root_pem)
+        return open_channel(self._way_to(addr), self.identity, self.identity.root_pem)
 
     def _way_to(self, addr: str) -> str:
         if addr != self.state.advertise_addr:
@@ -355,7 +355,7 @@ class SwarmMember:
     def _follow_roots(self, roots_pem: bytes) -> None:
         """During a change of roots (ca/rotation.py), trust the new root as soon as the node has a certificate from the
         new root. Forget the old root after the managers."""
-        reported, known = blocks(roots_pem), blocks(self.identity.root_pem)
+        reported, known = split_bundle(roots_pem), split_bundle(self.identity.root_pem)
         if reported - known:
             self._renewer.renew_now()
         elif reported and reported < known:
@@ -495,7 +495,7 @@ class SwarmMember:
                 log.error("the manager stopped error=%s", error)
             self.error, failure = error.message, error
         except Exception as error:  # noqa: BLE001 - reported below
-            if diskerrors.fails(error):
+            if diskerrors.is_disk_failure(error):
                 self._without_disk(diskerrors.describe(error))
             else:
                 # Not an exit: if the log causes the error, it would take the engine of every manager down.

@@ -26,7 +26,7 @@ from api.server.errormap import status_of
 from api.wire import versions
 from base.ipc.channel import Channel
 from base.ipc.socketpairs import PairServer
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
 from daemon.ui.feed import stream_feed
@@ -102,7 +102,7 @@ class UiBackend:
         is_reader = session.grant.is_reader or request.is_reader
         uiuser.current.set(request.user or session.user)
         uiuser.is_reader.set(is_reader)
-        async with alongside(_end_when_refused(session, line)):
+        async with run_alongside(_end_when_refused(session, line)):
             await self._respond_in(session, request, line, is_reader=is_reader)
 
     async def _respond_in(self, session: Session, request: ApiRequest, line: Channel, *, is_reader: bool) -> None:
@@ -239,7 +239,7 @@ async def _copy(response: aiohttp.ClientResponse, line: Channel) -> None:
 
 async def _run_until_disconnect(line: Channel, work: Coroutine[Any, Any, None]) -> None:
     """Work until the web UI's server hangs up, because the browser has left."""
-    async with alongside(work) as doing, alongside(line.ended()) as left:
+    async with run_alongside(work) as doing, run_alongside(line.wait_until_ended()) as left:
         await asyncio.wait([doing, left], return_when=asyncio.FIRST_COMPLETED)
     if not doing.cancelled():
         doing.result()

@@ -25,7 +25,7 @@ from api.server.http import Route, read_body, read_json
 from api.server.requestkeys import HEADERS, STREAMING
 from api.types.base import Api
 from base.ipc.channel import Channel
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.ui import wire
 from daemon.ui.wire import ApiRequest, Head
 
@@ -189,7 +189,10 @@ class UiServer:
                 return _error_response(head)
             screen = web.WebSocketResponse(heartbeat=30)
             await screen.prepare(request)
-            async with alongside(_show(line, screen)) as showing, alongside(_relay_input(line, screen)) as hearing:
+            async with (
+                run_alongside(_show(line, screen)) as showing,
+                run_alongside(_relay_input(line, screen)) as hearing,
+            ):
                 await asyncio.wait([showing, hearing], return_when=asyncio.FIRST_COMPLETED)
         await screen.close()
         return screen

@@ -11,7 +11,7 @@ from api.client.aio import AsyncClient
 from api.errors import ShoalError
 from api.types.exec import ExecResponse
 from base.ipc.channel import Channel
-from base.supervise import alongside
+from base.supervise import run_alongside
 
 READ_BYTES = 64 * 1024
 SIZE = re.compile(r"(\d{1,4})x(\d{1,4})")
@@ -46,7 +46,7 @@ async def run_shell(api: AsyncClient, path: str, line: Channel, size: str) -> No
                     await api.call("POST", f"{running}/resize", object, query=f"w={now[1]}&h={now[2]}")
 
     try:
-        async with alongside(show()) as showing, alongside(hear()) as hearing:
+        async with run_alongside(show()) as showing, run_alongside(hear()) as hearing:
             await asyncio.wait([showing, hearing], return_when=asyncio.FIRST_COMPLETED)
         for each in (showing, hearing):
             with contextlib.suppress(OSError):  # the browser is gone, or the container's shell

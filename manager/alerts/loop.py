@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from api.errors import Unavailable
 from api.types.alerts import AlertReceiver, Mailbox, Message
 from base.atomicfile import write_durably
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.clock import NS, parse_time
 from manager.alerts import decide, senders
 from manager.alerts.relay import Relay
@@ -144,7 +144,7 @@ class Notifier:
             except DeliveryError as error:
                 await self._handle_failed_delivery(receiver, message, str(error))
                 failures += 1
-                await self._pause(receiver, backoff(failures, RETRY_S, RETRY_MAX_S))
+                await self._pause(receiver, backoff_delay(failures, RETRY_S, RETRY_MAX_S))
             else:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
                 now, failures = self._store.clock.now_ns(), 0

@@ -86,7 +86,7 @@ async def request(destination: Destination, method: str, content: formats.Reques
     try:
         tls = await _THREADS.run(_make_tls_context, destination) if destination.url.startswith("https:") else True
         async with (
-            proxies.session(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session,
+            proxies.make_session(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session,
             session.request(
                 method,
                 destination.url,

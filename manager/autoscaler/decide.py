@@ -21,7 +21,7 @@ from api.types.objects import Service, Task, TaskState
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceSpec, TaskSpec
 from api.types.usage import TaskUsage
 from base.clock import NS
-from base.text import whole
+from base.text import parse_whole_number
 from manager.cron import schedule as cron
 from manager.spec import updatestatus
 
@@ -57,7 +57,7 @@ def parse_scale_policy(labels: Mapping[str, str]) -> Scale | None:
     wanted = dict[str, int]()
     for word in rest:
         name, _, share = word.partition("=")
-        percent = whole(share.removesuffix("%"))
+        percent = parse_whole_number(share.removesuffix("%"))
         if name not in ("cpu", "memory") or name in wanted or not percent or percent > 100:
             raise InvalidArgument(f"label {SCALE}: {word!r} is not a cpu or memory target from 1% to 100%: {_RIGHT}")
         wanted[name] = percent

@@ -17,7 +17,7 @@ from api.types.labels import SCALE
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.usage import TaskUsage
-from base.taskhealth import busy, isolated
+from base.taskhealth import isolate_errors, mark_busy
 from manager.autoscaler import decide as autoscaling
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -59,7 +59,7 @@ class Scaler:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            with busy():
+            with mark_busy():
                 await self.step()
             await asyncio.sleep(LOOK_EVERY_S)
 
@@ -69,7 +69,7 @@ class Scaler:
         policies = {}
         for each in view.all(Service):
             if SCALE in each.spec.labels:
-                with isolated(each.id):
+                with isolate_errors(each.id):
                     if (policy := autoscaling.of_labels(each.spec.labels)) is not None:
                         policies[each.id] = policy
         self._meter.measure(policies.keys())
@@ -84,7 +84,7 @@ class Scaler:
             if seen is None or seen.spec != service.spec:
                 seen = self._watched[service_id] = _Watched(service.spec)
             found = None
-            with isolated(service_id):
+            with isolate_errors(service_id):
                 seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
                 found = autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)
             if found is not None:

@@ -73,7 +73,7 @@ def init_cluster(
 
 def own_identity(cluster: Cluster, node_id: str, now_ns: int) -> Identity:
     """A manager's identity, made by the holder of the root key for itself."""
-    root, key = rotation.signer(cluster), new_key()
+    root, key = rotation.current_signer(cluster), new_key()
     certificate = issue(
         root,
         key.public_key(),
@@ -85,5 +85,5 @@ def own_identity(cluster: Cluster, node_id: str, now_ns: int) -> Identity:
     )
     renewal = issue_renewal(root, key.public_key(), node_id=node_id, cluster_id=cluster.id, now_ns=now_ns)
     return Identity.from_pem(
-        certificate, key_pem(key), rotation.trusted(cluster), renewal, rotation.intermediates(cluster)
+        certificate, key_pem(key), rotation.trusted_roots_pem(cluster), renewal, rotation.intermediates_pem(cluster)
     )

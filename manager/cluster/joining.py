@@ -14,7 +14,7 @@ from api.rpc.swarm_methods import RAFT_JOIN
 from api.types.dispatch import RaftJoinRequest, RaftJoinResponse, RaftLeaveRequest, RaftLeaveResponse
 from api.types.levels import LEVEL
 from api.types.objects import Node
-from base.hostport import joined, split
+from base.hostport import join_host_port, split
 from manager import operations as ops
 from manager.forward import LeaderLink
 from manager.store.store import Store
@@ -53,7 +53,7 @@ async def serve_join(link: LeaderLink, request: RaftJoinRequest, peer: Peer) -> 
     host, port = split(request.addr)
     if not port.isdecimal():
         raise errors.InvalidArgument(f"{request.addr!r} is not host:port")
-    addr = request.addr if host not in ("", "0.0.0.0", "::") else joined(host_of(peer.address), port)
+    addr = request.addr if host not in ("", "0.0.0.0", "::") else join_host_port(host_of(peer.address), port)
     joiner = ops.JoinMember(node_id=peer.node_id, addr=addr, level=request.level)
     response: RaftJoinResponse = await link.execute(joiner)
     return response

@@ -27,13 +27,13 @@ class RootKeeper:
         return {ops.RotateRoot: self.begin}
 
     async def begin(self, operation: ops.RotateRoot) -> None:
-        """Raises as `ca.rotation.begun`."""
+        """Raises as `ca.rotation.begin_rotation`."""
 
         def change(batch: Batch) -> None:
             cluster = batch.view.cluster()
             if cluster is None:
                 raise errors.Unavailable("this manager has not received the swarm's state yet")
-            batch.put(rotation.begun(cluster, batch.now))
+            batch.put(rotation.begin_rotation(cluster, batch.now))
 
         await self._store.update(Component.MANAGER, change)
         log.info("root CA rotation started")
@@ -51,7 +51,7 @@ def _finish(batch: Batch) -> bool:
     cluster = batch.view.cluster()
     if cluster is None or cluster.root_rotation is None:
         return False
-    done = rotation.finished(cluster, batch.view.all(Node))
+    done = rotation.finish_rotation(cluster, batch.view.all(Node))
     if done is not None:
         batch.put(done)
     return done is not None

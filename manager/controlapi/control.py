@@ -24,7 +24,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
 from api.types.wireguard import WireGuardChange, WireGuardStatus
-from ca.rotation import signers, waiting_for
+from ca.rotation import find_unrotated_nodes, signers_by_digest
 from manager import operations as ops
 from manager import revisions
 from manager.controlapi import secrets
@@ -124,9 +124,9 @@ class Control:
         return cluster
 
     def signers(self) -> dict[str, Signer]:
-        """Of the nodes' certificates, as last seen here (`ca.rotation.signers`)."""
+        """Of the nodes' certificates, as last seen here (`ca.rotation.signers_by_digest`)."""
         cluster = self._store.view().cluster()
-        return signers(cluster) if cluster is not None else {}
+        return signers_by_digest(cluster) if cluster is not None else {}
 
     async def update_cluster(
         self,
@@ -153,13 +153,13 @@ class Control:
         )
 
     async def rotate_root(self) -> None:
-        """Begin to replace the swarm's root. Raises Conflict, InvalidArgument as `ca.rotation.begun`."""
+        """Begin to replace the swarm's root. Raises Conflict, InvalidArgument as `ca.rotation.begin_rotation`."""
         await self._leader.execute(ops.RotateRoot())
 
     async def root_rotation(self) -> tuple[Cluster, list[Node]]:
         """The cluster, and the nodes that delay the replacement of its root."""
         cluster = await self.get_cluster()
-        return cluster, waiting_for(cluster, self._store.view().all(Node))
+        return cluster, find_unrotated_nodes(cluster, self._store.view().all(Node))
 
     # --- nodes --------------------------------------------------------------------------------------------------
 

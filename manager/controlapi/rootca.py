@@ -8,7 +8,7 @@ from api.errors import InvalidArgument, NotSupported
 from api.types.objects import Cluster
 from api.types.swarm import CAConfig, SwarmSpec
 from ca.certificates import given_root
-from ca.rotation import begun
+from ca.rotation import begin_rotation
 from ca.tokens import root_digest
 
 
@@ -34,11 +34,11 @@ def apply_rotation_request(cluster: Cluster, before: CAConfig, requested: CAConf
                                              signing_ca_cert=before.signing_ca_cert)  # fmt: skip
             return msgspec.structs.replace(cluster, spec=msgspec.structs.replace(cluster.spec, ca_config=config))
         if not requested.signing_ca_cert:
-            return begun(cluster, now_ns)
+            return begin_rotation(cluster, now_ns)
     if not requested.signing_ca_key:
         raise InvalidArgument("CAConfig.SigningCAKey: a root certificate needs its key")
     root = given_root(requested.signing_ca_cert.encode(), requested.signing_ca_key.encode(), "CAConfig.SigningCACert")
-    return begun(cluster, now_ns, root)
+    return begin_rotation(cluster, now_ns, root)
 
 
 def _compute_root_digest(field: str, pem: str) -> str:

@@ -38,8 +38,8 @@ from api.types.usage import TaskUsage
 from api.types.volumeorders import VolumeOrders
 from base import taskhealth
 from base.clock import NS
-from base.supervise import OnFailure, supervised
-from ca.rotation import trusted
+from base.supervise import OnFailure, run_supervised
+from ca.rotation import trusted_roots_pem
 from manager.cluster.roles import role_now
 from manager.dispatcher import absences
 from manager.dispatcher.assignmentset import AssignmentSet
@@ -156,7 +156,7 @@ class Dispatcher:
                     group.create_task(self._watch(changes), name="changes")
                     group.create_task(self._watch_heartbeats(), name="heartbeats")
                     group.create_task(self._watch_removals(), name="removals")
-                    retries = supervised(self._retry_networks, name="leader/networks", on_failure=OnFailure.RESTART)
+                    retries = run_supervised(self._retry_networks, name="leader/networks", on_failure=OnFailure.RESTART)
                     group.create_task(retries, name="retries")
             finally:
                 self._serving = False
@@ -416,7 +416,7 @@ class Dispatcher:
             self._refresh()
             state, version = self._network_state, self._network_state.version
             for service_id in failed | state.failed:
-                with taskhealth.isolated(service_id):
+                with taskhealth.isolate_errors(service_id):
                     state.derive(self._store.view(), service_id)
             failed = set(state.failed)
             if state.version != version:
@@ -511,7 +511,7 @@ class Dispatcher:
         return SessionMessage(
             session_id="",
             managers=managers_of(view),
-            root_ca_pem=trusted(cluster) if cluster is not None else b"",
+            root_ca_pem=trusted_roots_pem(cluster) if cluster is not None else b"",
             heartbeat_period_ns=self._period_ns(),
         )
 

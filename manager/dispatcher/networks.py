@@ -32,7 +32,7 @@ from api.types.objects import (
 )
 from api.types.wireguard import WireGuardPlan
 from base.gotemplate import OPEN
-from base.incremental import replaced
+from base.incremental import find_replaced_keys
 from manager.dispatcher.encryption import is_encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import LOCAL, PROXY, SELF
@@ -536,7 +536,7 @@ def network_difference(
         return [], [], [], []
     update = [network for key, network in now.networks.items() if sent.networks.get(key) != network]
     remove = [key for key in sent.networks if key not in now.networks]
-    changed = replaced(sent.services, now.services)
+    changed = find_replaced_keys(sent.services, now.services)
     update_services = [now.services[key] for key in changed if sent.services.get(key) != now.services[key]]
     common = len(now.services) - sum(key not in sent.services for key in changed)
     gone = sorted(sent.services.keys() - now.services.keys()) if common < len(sent.services) else []

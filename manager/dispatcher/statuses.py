@@ -13,7 +13,7 @@ from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import NS
 from base.histogram import DurationHistogram
-from base.taskhealth import busy
+from base.taskhealth import mark_busy
 from manager.store.futuretimes import TOLERANCE_NS
 from manager.store.store import Batch, Store
 from manager.store.transitions import TRANSITIONS, Component
@@ -79,7 +79,7 @@ class StatusWriter:
             while True:
                 await self._woken.wait()
                 await asyncio.sleep(BATCH_S)
-                with busy():
+                with mark_busy():
                     await self.flush()
         finally:
             self._fail(errors.Unavailable("this manager is no longer the leader"))

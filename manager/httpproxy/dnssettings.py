@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Final
 
-from base.text import decoded
+from base.text import decode_text_file
 from manager.store.view import View
 
 PROVIDER: Final = "DNS_PROVIDER"
@@ -39,7 +39,7 @@ def load_settings(view: View, name: str) -> DnsSettings:
 def read(content: bytes) -> DnsSettings:
     """Lines of `NAME=value`. Raises ValueError, without any of the content."""
     try:
-        lines = [line.strip() for line in decoded(content).splitlines()]
+        lines = [line.strip() for line in decode_text_file(content).splitlines()]
     except ValueError:
         raise ValueError("it is not UTF-8 text") from None
     variables = {}

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.rules.httplabels import INTERNAL, OFF, SECRET, is_acme
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.clock import NS
 from manager.httpproxy.routes import routed_services
 from manager.httpproxy.x509 import Bundle, read_bundle
@@ -186,6 +186,6 @@ def record_order_failure(
         url="" if refused else order.url,
         failures=order.failures + 1,
         error=error,
-        retry_at=now + int(backoff(order.failures + 1, first_s, longest_s, factor=3)) * NS,
+        retry_at=now + int(backoff_delay(order.failures + 1, first_s, longest_s, factor=3)) * NS,
         retry_after=now + int(min(retry_after_s, RETRY_AFTER_MAX_S) * NS) if retry_after_s > 0 else 0,
     )

@@ -9,7 +9,7 @@ from api.errors import InvalidArgument
 from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
 from base.clock import NS
-from base.text import whole
+from base.text import parse_whole_number
 from manager.labels.definitions import parse_bounded_duration
 
 MIN_AVAILABLE: Final = "shoal.min-available"
@@ -25,7 +25,7 @@ def check_min_available(spec: ServiceSpec) -> None:
     text = spec.labels.get(MIN_AVAILABLE)
     if text is None:
         return
-    if whole(text) is None:
+    if parse_whole_number(text) is None:
         raise InvalidArgument(f"label {MIN_AVAILABLE}: {text!r} is not a number of tasks. Example: {MIN_AVAILABLE}=2")
     if spec.mode.is_job or SCHEDULE in spec.labels:
         raise InvalidArgument(
@@ -43,7 +43,7 @@ def check_drain_timeout(spec: ServiceSpec) -> None:
 
 
 def min_available(labels: Mapping[str, str]) -> int:
-    return whole(labels.get(MIN_AVAILABLE, "")) or 0
+    return parse_whole_number(labels.get(MIN_AVAILABLE, "")) or 0
 
 
 def drain_timeout_ns(labels: Mapping[str, str]) -> int:

@@ -8,7 +8,7 @@ from typing import Final
 from api.errors import InvalidArgument
 from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
-from base.text import whole
+from base.text import parse_whole_number
 from manager.cron import schedule as cron
 
 PROMOTE: Final = "shoal.promote"
@@ -18,7 +18,7 @@ PROMOTE: Final = "shoal.promote"
 def check_canary(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for anything but a whole number from 1."""
     text = labels.get(CANARY)
-    if text is not None and not whole(text):
+    if text is not None and not parse_whole_number(text):
         raise InvalidArgument(f"label {CANARY}: {text!r} is not a number of tasks (example: 1)")
 
 
@@ -29,4 +29,4 @@ def can_have_canary(spec: ServiceSpec) -> bool:
 
 def count_of(spec: ServiceSpec) -> int:
     """The number of canary tasks; 0 without the label."""
-    return (whole(spec.labels.get(CANARY, "")) or 0) if can_have_canary(spec) else 0
+    return (parse_whole_number(spec.labels.get(CANARY, "")) or 0) if can_have_canary(spec) else 0

@@ -8,7 +8,7 @@ from api.rules.publishing import PREFIX, TAKE_PORTS, taken_ports
 from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
-from base.text import whole
+from base.text import parse_whole_number
 from manager.problems.datapaths import format_names
 from manager.spec.checks import service_problem
 from manager.store.view import View
@@ -24,7 +24,7 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
                 shared.setdefault((service_id, port), []).append(node.shown_name)
     for (service_id, port), nodes in sorted(shared.items()):
         service = view.get(Service, service_id)
-        if service is not None and whole(port.partition("/")[0]) not in taken_ports(service.spec.labels):
+        if service is not None and parse_whole_number(port.partition("/")[0]) not in taken_ports(service.spec.labels):
             yield service_problem(
                 "port",
                 service,

@@ -12,7 +12,7 @@ import msgspec
 from api.rules import publishing
 from api.types.lease import is_exclusive
 from api.types.objects import Hold, Node, Service, Task, TaskState
-from base.taskhealth import isolated
+from base.taskhealth import isolate_errors
 from manager import fencing
 from manager.data import locations, volumesets
 from manager.pendingtasks import sync_with_service
@@ -83,7 +83,7 @@ class Scheduler:
         limits: dict[str, locations.NodeLimit] = {}
         polls = False
         for stored in pending:
-            with isolated(stored.service_id):
+            with isolate_errors(stored.service_id):
                 task = _refresh_task(view, stored)
                 if (wait := _find_wait(view, task, nodes, now, self._is_confirmed)) is not None:
                     held.append(Decision(task, "", wait.reason, wait.hold))
@@ -163,7 +163,7 @@ def _decide(
         by_service.setdefault(task.service_id, []).append(task)
     sound: list[Task] = []
     for service_id, own in by_service.items():
-        with isolated(service_id):
+        with isolate_errors(service_id):
             decide(own, nodes.values(), (), now)
             sound += own
     return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits, replaced, successors)

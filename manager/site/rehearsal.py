@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from base.supervise import Work, alongside
+from base.supervise import Work, run_alongside
 from manager.leadership import Loops
 from manager.store.store import Store
 from manager.store.tables import SITE_BACKUP, SITE_RESTORE
@@ -76,7 +76,7 @@ async def _only_while(store: Store, is_allowed: Callable[[View], bool], run: Wor
     async with store.watch((SITE_RESTORE.name, SITE_BACKUP.name)) as watch:
         while True:
             await until(watch, allowed=True)
-            async with alongside(run()) as running, alongside(until(watch, allowed=False)) as suspended:
+            async with run_alongside(run()) as running, run_alongside(until(watch, allowed=False)) as suspended:
                 await asyncio.wait((running, suspended), return_when=asyncio.FIRST_COMPLETED)
                 if running.done():
                     return running.result()

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from api import errors
 from api.types.objects import Service
 from base.clock import Clock
-from base.taskhealth import Outcome, isolated, progress
+from base.taskhealth import Outcome, isolate_errors, report_progress
 from manager.store.memory import Action, Change, Decided, Decoded, Memory, Rejection, Transaction, decode_transaction
 from manager.store.pending import PendingView
 from manager.store.proposer import Applied, MemoryProposer, Proposer
@@ -72,9 +72,9 @@ class Batch:
 
     @contextmanager
     def isolate_errors(self, object_id: str) -> Iterator[Outcome]:
-        """As `base.taskhealth.isolated`. After an exception, nothing that the block has put is committed."""
+        """As `base.taskhealth.isolate_errors`. After an exception, nothing that the block has put is committed."""
         count, size = len(self.actions), self._bytes
-        with isolated(object_id) as outcome:
+        with isolate_errors(object_id) as outcome:
             yield outcome
         if outcome.failed:
             del self.actions[count:], self.decoded[count:]
@@ -198,7 +198,7 @@ class Store:
         self._own[index] = data, transaction
         self._pending_view.propose(index, transaction)
         applied = await asyncio.shield(self._last)
-        progress()
+        report_progress()
         _raise_rejection(applied.result)
         return value
 

@@ -3,7 +3,7 @@
 Invariant: a watcher misses nothing if it handles every batch, and rescans when told to.
 
 In a supervised loop, the time outside `next` counts as work, so a loop that hangs is reported. While the loop skips an
-object (`base.taskhealth.isolated`), it is told to rescan at intervals.
+object (`base.taskhealth.isolate_errors`), it is told to rescan at intervals.
 """
 
 from __future__ import annotations

@@ -53,12 +53,12 @@ class Campaign:
     def hears_leader(self) -> bool:
         return False
 
-    def voted(self) -> None:
+    def on_vote_granted(self) -> None:
         """A pre-candidate gave its vote to a rival: let the rival try."""
         self._raft.become_follower(self._raft.term, NOBODY)
 
     def tick(self) -> None:
-        if not self._raft.vote_is_durable():
+        if not self._raft.is_vote_durable():
             return  # the requests for votes have not left yet
         self._age += 1
         if self._age >= self._timeout:

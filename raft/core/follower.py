@@ -32,15 +32,15 @@ class Follower:
         """Was the leader heard within the shortest election timeout?"""
         return self._lease and self._silent < self._raft.limits.election_tick
 
-    def all_active(self) -> bool:
+    def are_all_active(self) -> bool:
         return self._all_active and self.hears_leader()
 
-    def voted(self) -> None:
+    def on_vote_granted(self) -> None:
         """Having voted, give the candidate time."""
         self._silent = 0
 
     def tick(self) -> None:
-        if self.leader == NOBODY and not self._raft.vote_is_durable():
+        if self.leader == NOBODY and not self._raft.is_vote_durable():
             return  # the candidate cannot have this member's vote yet
         self._silent += 1
         alone = set(self._raft.membership.voters) == {self._raft.id}
@@ -69,7 +69,7 @@ class Follower:
         if isinstance(message, Append):
             self._append(message)
         elif isinstance(message, Heartbeat):
-            self._heartbeat(message)
+            self._on_heartbeat(message)
         elif isinstance(message, InstallSnapshot):
             self._install(message)
         elif isinstance(message, TimeoutNow):
@@ -85,10 +85,10 @@ class Follower:
         if stretched:
             self._timeout = self._raft.draw_election_timeout()
 
-    def _heartbeat(self, message: Heartbeat) -> None:
+    def _on_heartbeat(self, message: Heartbeat) -> None:
         """The leader sends min(match, commit): this member has acknowledged that entry in this term."""
         raft = self._raft
-        differs = message.commit_term and raft.log.term(message.commit) not in (None, message.commit_term)
+        differs = message.commit_term and raft.log.term_at(message.commit) not in (None, message.commit_term)
         if message.commit > raft.log.last or differs:
             raft.rolled_back = True
             return
@@ -122,7 +122,7 @@ class Follower:
     def _install(self, message: InstallSnapshot) -> None:
         log, snapshot = self._raft.log, message.snapshot
         if snapshot.index > log.commit:
-            if log.term(snapshot.index) == snapshot.term:
+            if log.term_at(snapshot.index) == snapshot.term:
                 # the log holds the whole snapshot: keep the entries after it (thesis §5.1)
                 log.commit_to(snapshot.index)
             else:

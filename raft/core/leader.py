@@ -32,7 +32,7 @@ from raft.core.reads import PendingReads
 from raft.errors import HandingOver
 
 
-def _size(data: bytes) -> int:
+def _entry_size(data: bytes) -> int:
     """An entry's weight in the bound on uncommitted bytes: empty entries count too."""
     return len(data) + 64
 
@@ -66,7 +66,7 @@ class Leadership:
     def hears_leader(self) -> bool:
         return True
 
-    def voted(self) -> None:
+    def on_vote_granted(self) -> None:
         raise AssertionError("a leader has given its vote to itself")
 
     def tick(self) -> None:
@@ -88,16 +88,18 @@ class Leadership:
             else:
                 self._maybe_hand_over(self._transferee)
         self._heartbeat_age += 1
-        is_idle = self._announced == self._raft.log.last and self.all_active()
+        is_idle = self._announced == self._raft.log.last and self.are_all_active()
         if self._heartbeat_age >= (limits.idle_heartbeat_ticks if is_idle else limits.heartbeat_tick):
             self._send_heartbeats()
 
     def active(self) -> set[int]:
         """Members that were heard within an election timeout and can follow, and this member."""
-        heard = {peer for peer, progress in self.progress.items() if progress.follows(self._raft.limits.election_tick)}
+        heard = {
+            peer for peer, progress in self.progress.items() if progress.is_following(self._raft.limits.election_tick)
+        }
         return heard | {self._raft.id}
 
-    def all_active(self) -> bool:
+    def are_all_active(self) -> bool:
         return self.active() >= self.progress.keys()
 
     def has_timers(self) -> bool:
@@ -110,14 +112,14 @@ class Leadership:
         progress.silent = 0
         if isinstance(message, AppendReply):
             if message.reject:
-                self._rejected(message, progress)
+                self._on_append_rejected(message, progress)
             else:
-                self._accepted(message, progress)
+                self._on_append_accepted(message, progress)
         elif isinstance(message, HeartbeatReply):
-            progress.heard(self._raft.limits.inflight_max)
+            progress.record_heartbeat_response(self._raft.limits.inflight_max)
             if progress.needs_append(self._raft.log.last):
                 self._send_append(message.sender, even_empty=True)
-            self._reads.acknowledged(message.sender, message.read)
+            self._reads.record_acknowledgement(message.sender, message.read)
             self._respond_to_reads()
         elif isinstance(message, ReadIndex):
             self.read_index(message.sender, message.context)
@@ -130,7 +132,7 @@ class Leadership:
             raise InvalidArgument(f"the change is too large: {len(data)} of at most {limits.proposal_bytes_max} bytes")
         if self._transferee:
             raise HandingOver
-        if self._uncommitted_bytes + _size(data) > limits.uncommitted_bytes_max and self._uncommitted:
+        if self._uncommitted_bytes + _entry_size(data) > limits.uncommitted_bytes_max and self._uncommitted:
             raise Unavailable("too many changes wait for agreement")
         return self._append(EntryKind.DATA, data)
 
@@ -140,7 +142,7 @@ class Leadership:
             raise HandingOver
         if log.history.latest_index > log.commit or log.commit < self.start:
             raise Unavailable("another membership change is under way")
-        after = membership.changed(self._raft.membership, change)
+        after = membership.apply_change(self._raft.membership, change)
         if isinstance(change, membership.Promote):
             self._must_be_caught_up(change.raft_id)
         if isinstance(change, membership.Remove) and not quorum.has_majority(after.voters, self.active()):
@@ -155,8 +157,8 @@ class Leadership:
 
     def _append(self, kind: EntryKind, data: bytes) -> Entry:
         entry = self._raft.log.append(self._raft.term, kind, data)
-        self._uncommitted.append((entry.index, _size(data)))
-        self._uncommitted_bytes += _size(data)
+        self._uncommitted.append((entry.index, _entry_size(data)))
+        self._uncommitted_bytes += _entry_size(data)
         if kind is EntryKind.CHANGE:
             self._follow_membership()
         return entry
@@ -174,9 +176,9 @@ class Leadership:
         """Send new entries to everybody, once for all proposals since the last time. The commit index goes along with
         the next entries, or the next heartbeat: nobody waits for it."""
         if self._offered < self._raft.log.last:
-            self._offer()
+            self._send_appends()
 
-    def _offer(self) -> None:
+    def _send_appends(self) -> None:
         self._offered = self._raft.log.last
         for peer in self.progress:
             self._send_append(peer, even_empty=True)
@@ -187,7 +189,7 @@ class Leadership:
         if not progress.may_send(raft.limits.inflight_max):
             return False
         prev_index = progress.next - 1
-        prev_term = raft.log.term(prev_index)
+        prev_term = raft.log.term_at(prev_index)
         if prev_term is None:
             return self._send_snapshot(peer, progress)
         entries = raft.log.slice(progress.next, raft.limits.append_bytes_max)
@@ -204,7 +206,7 @@ class Leadership:
                 entries=entries,
             )
         )
-        progress.sent(prev_index + len(entries), len(entries))
+        progress.record_sent(prev_index + len(entries), len(entries))
         return True
 
     def _send_snapshot(self, peer: int, progress: Progress) -> bool:
@@ -215,10 +217,10 @@ class Leadership:
         self._raft.send(InstallSnapshot(to=peer, sender=self._raft.id, term=self._raft.term, snapshot=snapshot))
         return True
 
-    def _accepted(self, message: AppendReply, progress: Progress) -> None:
+    def _on_append_accepted(self, message: AppendReply, progress: Progress) -> None:
         if message.index > self._raft.log.last:
             return  # from another log: the peer has forced a new group
-        news = progress.accepted(message.index, self._raft.log.first)
+        news = progress.record_accepted(message.index, self._raft.log.first)
         if news and self._maybe_commit() and self._raft.role is not self:
             return
         while (
@@ -229,14 +231,14 @@ class Leadership:
             pass
         self._maybe_hand_over(message.sender)
 
-    def _rejected(self, message: AppendReply, progress: Progress) -> None:
+    def _on_append_rejected(self, message: AppendReply, progress: Progress) -> None:
         may_match, _ = self._raft.log.last_possible_match(message.hint_index, message.hint_term)
-        if progress.rejected(message.index, may_match):
+        if progress.record_rejected(message.index, may_match):
             self._send_append(message.sender, even_empty=True)
 
     def report_unreachable(self, peer: int) -> None:
         if peer in self.progress:
-            self.progress[peer].unreachable()
+            self.progress[peer].on_unreachable()
 
     def report_snapshot(self, peer: int, *, delivered: bool) -> None:
         if peer in self.progress:
@@ -244,7 +246,7 @@ class Leadership:
 
     # Commitment
 
-    def persisted(self) -> None:
+    def on_persisted(self) -> None:
         """Our own disk has caught up."""
         self._maybe_commit()
 
@@ -253,7 +255,7 @@ class Leadership:
         log = self._raft.log
         holds = {peer: progress.match for peer, progress in self.progress.items()} | {self._raft.id: log.stable}
         index, before = quorum.agreed_index(self._raft.membership.voters, holds), log.commit
-        if log.term(index) != self._raft.term or not log.commit_to(index):
+        if log.term_at(index) != self._raft.term or not log.commit_to(index):
             return False
         while self._uncommitted and self._uncommitted[0][0] <= log.commit:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
@@ -265,13 +267,13 @@ class Leadership:
         return True
 
     def _membership_committed(self) -> None:
-        self._offer()
+        self._send_appends()
         for peer in self._leaving:
             del self.progress[peer]
         self._leaving = set()
         if self._raft.id not in self._raft.membership.voters:
             # Removed by its own entry: wake a successor and step down (thesis §4.2.2).
-            self._send_timeout_now(self._furthest())
+            self._send_timeout_now(self._most_current_voter())
             self._raft.become_follower(self._raft.term, NOBODY)
 
     # Reads
@@ -286,7 +288,7 @@ class Leadership:
         self._respond_to_reads()
 
     def _respond_to_reads(self) -> None:
-        for requester, context, index in self._reads.confirmed(self._raft.membership.voters):
+        for requester, context, index in self._reads.take_confirmed(self._raft.membership.voters):
             if requester == self._raft.id:
                 self._raft.read_ready(context, index)
             else:
@@ -298,7 +300,7 @@ class Leadership:
 
     def _send_heartbeats(self) -> None:
         self._heartbeat_age = 0
-        raft, all_active = self._raft, self.all_active()
+        raft, all_active = self._raft, self.are_all_active()
         self._announced = raft.log.commit
         for peer, progress in self.progress.items():
             commit = min(progress.match, raft.log.commit)
@@ -310,7 +312,7 @@ class Leadership:
                     term=raft.term,
                     commit=commit,
                     read=self._reads.round,
-                    commit_term=raft.log.term(commit) or 0,
+                    commit_term=raft.log.term_at(commit) or 0,
                     all_active=all_active,
                 )
             )
@@ -318,7 +320,7 @@ class Leadership:
     # Handing over
 
     def transfer(self, to: int | None) -> None:
-        target = to if to is not None else self._furthest()
+        target = to if to is not None else self._most_current_voter()
         if target == self._raft.id:
             return
         if target not in self._raft.membership.voters:
@@ -334,7 +336,7 @@ class Leadership:
         prompt = [peer for peer in voters if self.progress[peer].prompt >= ticks]
         return max(prompt, key=lambda peer: self.progress[peer].match, default=NOBODY)
 
-    def _furthest(self) -> int:
+    def _most_current_voter(self) -> int:
         voters = [peer for peer in self._raft.membership.voters if peer in self.progress]
         return max(voters, key=lambda peer: (peer in self.active(), self.progress[peer].match), default=NOBODY)
 

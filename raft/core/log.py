@@ -13,7 +13,7 @@ from raft.core.messages import Entry, EntryKind, Snapshot, Stored
 
 
 class RaftLog:
-    """Pure: the caller persists the result of `take_unstable` and confirms with `persisted`."""
+    """Pure: the caller persists the result of `take_unstable` and confirms with `on_persisted`."""
 
     def __init__(self, stored: Stored) -> None:
         self.snapshot = stored.snapshot
@@ -43,7 +43,7 @@ class RaftLog:
     def last_term(self) -> int:
         return self._entries[-1].term if self._entries else self._base_term
 
-    def term(self, index: int) -> int | None:
+    def term_at(self, index: int) -> int | None:
         """The term at `index`; None for a compacted or future index."""
         if index == self._base:
             return self._base_term
@@ -63,7 +63,7 @@ class RaftLog:
                 break
         return tuple(self._entries[position : position + end])
 
-    def no_newer_than(self, last_index: int, last_term: int) -> bool:
+    def is_no_newer_than(self, last_index: int, last_term: int) -> bool:
         """Whether a log with this end is at least as up to date as this log (thesis §3.6.1)."""
         return (self.last_term, self.last) <= (last_term, last_index)
 
@@ -81,10 +81,10 @@ class RaftLog:
 
         Returns the last index now equal to the leader's, or None if `prev` does not match.
         """
-        if self.term(prev_index) != prev_term:
+        if self.term_at(prev_index) != prev_term:
             return None
         for position, entry in enumerate(entries):
-            if self.term(entry.index) == entry.term:
+            if self.term_at(entry.index) == entry.term:
                 continue
             if entry.index <= self.last:
                 self._truncate(entry.index)
@@ -111,9 +111,9 @@ class RaftLog:
         With this, both sides skip whole terms instead of stepping back entry by entry (thesis §3.5).
         """
         index = min(index, self.last)
-        while index > self._base and (self.term(index) or 0) > term:
+        while index > self._base and (self.term_at(index) or 0) > term:
             index -= 1
-        return index, self.term(index) or 0
+        return index, self.term_at(index) or 0
 
     def commit_to(self, index: int) -> bool:
         """Everything up to `index` is committed. Returns whether this is news."""
@@ -144,7 +144,7 @@ class RaftLog:
             return
         assert snapshot.index <= self.secret_paths
         base = max(self._base, snapshot.index - keep)
-        base_term = self.term(base)
+        base_term = self.term_at(base)
         assert base_term is not None
         self.snapshot = snapshot
         self.history.compact(snapshot.index)
@@ -164,7 +164,7 @@ class RaftLog:
     def base_for(self, snapshot_index: int, keep: int) -> tuple[int, int]:
         """Index and term of the base after `compact`: storage records them with the snapshot."""
         base = max(self._base, snapshot_index - keep)
-        return base, self.term(base) or 0
+        return base, self.term_at(base) or 0
 
     # For the shell
 
@@ -172,12 +172,12 @@ class RaftLog:
         return self._unsaved_snapshot is not None or self._taken < self.last
 
     def take_unstable(self) -> tuple[Snapshot | None, tuple[Entry, ...]]:
-        """Content to be persisted. Confirm with `persisted` before taking again."""
+        """Content to be persisted. Confirm with `on_persisted` before taking again."""
         start = self._taken + 1
         self._taken = self.last
         return self._unsaved_snapshot, tuple(self._entries[start - self._base - 1 :])
 
-    def persisted(self, snapshot: Snapshot | None) -> None:
+    def on_persisted(self, snapshot: Snapshot | None) -> None:
         """The content last taken is on disk (unless cut off since)."""
         if snapshot is not None and snapshot is self._unsaved_snapshot:
             self._unsaved_snapshot = None

@@ -28,7 +28,7 @@ class Role(Protocol):
 
     def hears_leader(self) -> bool: ...
 
-    def voted(self) -> None: ...
+    def on_vote_granted(self) -> None: ...
 
 
 class Member(ABC):
@@ -70,7 +70,7 @@ class Member(ABC):
         return self.rng.randrange(shortest, 2 * shortest)
 
     @abstractmethod
-    def vote_is_durable(self) -> bool:
+    def is_vote_durable(self) -> bool:
         """Whether the present term and vote are on disk."""
 
     @abstractmethod

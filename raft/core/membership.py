@@ -56,7 +56,7 @@ class UpdateAddr(msgspec.Struct, frozen=True, kw_only=True):
 Change = AddLearner | Promote | Remove | UpdateAddr
 
 
-def changed(now: Membership, change: Change) -> Membership:
+def apply_change(now: Membership, change: Change) -> Membership:
     """The membership after a change.
 
     Raises:

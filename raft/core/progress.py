@@ -44,7 +44,7 @@ class Progress:
         if self.denying is not None:
             self.denying += 1
 
-    def follows(self, election_tick: int) -> bool:
+    def is_following(self, election_tick: int) -> bool:
         """Whether the peer answers, and can take entries."""
         return self.silent <= election_tick and (self.denying or 0) <= 2 * election_tick
 
@@ -57,7 +57,7 @@ class Progress:
             return not self._probe_sent
         return self.flow is Flow.REPLICATE and len(self._inflight) < inflight_max
 
-    def sent(self, last_index: int, count: int) -> None:
+    def record_sent(self, last_index: int, count: int) -> None:
         """An Append with `count` entries ending at `last_index` is on its way."""
         if self.flow is Flow.PROBE:
             self._probe_sent = True
@@ -70,13 +70,13 @@ class Progress:
         self.pending_snapshot = index
         self.snapshot_age = 0
 
-    def heard(self, inflight_max: int) -> None:
+    def record_heartbeat_response(self, inflight_max: int) -> None:
         """A heartbeat was answered: the link works, so a stalled flow may try once more."""
         self._probe_sent = False
         if len(self._inflight) >= inflight_max:
             self._inflight.popleft()
 
-    def accepted(self, index: int, log_first: int) -> bool:
+    def record_accepted(self, index: int, log_first: int) -> bool:
         """The peer's log equals ours up to `index`. Returns whether this is news."""
         self._probe_sent = False
         while self._inflight and self._inflight[0] <= index:
@@ -93,7 +93,7 @@ class Progress:
             self.next = self.match + 1
         return news
 
-    def rejected(self, index: int, may_match: int) -> bool:
+    def record_rejected(self, index: int, may_match: int) -> bool:
         """The peer has no match at `index`; try after `may_match`. False for an old response."""
         if 0 < index <= self.match and self.denying is None:
             self.denying = 0
@@ -105,7 +105,7 @@ class Progress:
         self.next = max(min(index, may_match + 1), self.match + 1)
         return True
 
-    def unreachable(self) -> None:
+    def on_unreachable(self) -> None:
         """Messages on the way may be lost."""
         if self.flow is Flow.REPLICATE:
             self._become(Flow.PROBE)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 
-def majority(voters: Collection[int]) -> int:
+def majority_size(voters: Collection[int]) -> int:
     """How many voters make a majority."""
     return len(voters) // 2 + 1
 
 
 def has_majority(voters: Collection[int], agreeing: Collection[int]) -> bool:
     """Whether the agreeing hold a majority of the voters. Other ids don't count."""
-    return sum(voter in agreeing for voter in voters) >= majority(voters)
+    return sum(voter in agreeing for voter in voters) >= majority_size(voters)
 
 
 def agreed_index(voters: Collection[int], acknowledged: Mapping[int, int]) -> int:
@@ -20,4 +20,4 @@ def agreed_index(voters: Collection[int], acknowledged: Mapping[int, int]) -> in
     if not voters:
         return 0
     reached = sorted((acknowledged.get(voter, 0) for voter in voters), reverse=True)
-    return reached[majority(voters) - 1]
+    return reached[majority_size(voters) - 1]

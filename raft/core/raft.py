@@ -90,7 +90,7 @@ class Raft(Member):
         self.role.tick()
         self.former.tick()
         self.claims.tick()
-        self.removed = self.removed or self.claims.believed()
+        self.removed = self.removed or self.claims.is_removal_confirmed()
 
     def needs_ticks(self) -> bool:
         """False while further ticks would change nothing: this member leads alone, and waits for no write."""
@@ -99,11 +99,11 @@ class Raft(Member):
         # The grace period of an evicted member is counted in ticks.
         return bool(self.membership.evicted or self._outstanding) or self.has_ready()
 
-    def all_active(self) -> bool:
+    def are_all_active(self) -> bool:
         """Whether the leader is known to hear every member."""
         if self.leading is not None:
-            return self.leading.all_active()
-        return isinstance(self.role, Follower) and self.role.all_active()
+            return self.leading.are_all_active()
+        return isinstance(self.role, Follower) and self.role.are_all_active()
 
     def propose(self, data: bytes) -> Entry:
         """Append an entry of data. The entry counts once it comes out committed with the same term.
@@ -116,7 +116,7 @@ class Raft(Member):
         return self._must_lead().propose(data)
 
     def propose_change(self, change: Change) -> Entry:
-        """Append a membership change. Raises as `propose` and `membership.changed`."""
+        """Append a membership change. Raises as `propose` and `membership.apply_change`."""
         return self._must_lead().propose_change(change)
 
     def read_index(self, context: int) -> None:
@@ -155,7 +155,7 @@ class Raft(Member):
         if message.to != self.id or self.rolled_back or not self._from_own_group(message):
             return
         if message.term > self.term:
-            if not self._newer_term(message):
+            if not self._follow_newer_term(message):
                 return
         elif message.term < self.term:
             self._older_term(message)
@@ -169,20 +169,20 @@ class Raft(Member):
         """Handle messages across a removal, in either direction. They never change the term or the log."""
         if isinstance(message, Removed):
             self.claims.add(message)
-            self.removed = self.removed or self.claims.believed()
+            self.removed = self.removed or self.claims.is_removal_confirmed()
             return False
         if message.sender in self.log.history.at(self.log.commit).removed:
             if isinstance(message, PreVote | Vote):
                 self.former.campaign(message)
                 return False
             if isinstance(message, Heartbeat):
-                self.former.heartbeat(message)
+                self.former.on_heartbeat(message)
             return (message.sender, message.term) == (self.leader, self.term)  # a leader that removed itself hands over
         if isinstance(message, PreVote):
             self.claims.withdraw(message.sender)
         return message.sender not in self.claims
 
-    def _newer_term(self, message: Message) -> bool:
+    def _follow_newer_term(self, message: Message) -> bool:
         """Follow a higher term. False when the message is to be ignored."""
         if isinstance(message, PreVote | Vote):
             forced = isinstance(message, Vote) and message.transfer
@@ -209,7 +209,7 @@ class Raft(Member):
     def _respond_to_vote(self, message: PreVote | Vote) -> None:
         """Thesis §3.4, §3.6.1, §9.6. Learners and strangers answer too: they may have missed their own promotion to
         voters."""
-        new_enough = self.log.no_newer_than(message.last_index, message.last_term)
+        new_enough = self.log.is_no_newer_than(message.last_index, message.last_term)
         if isinstance(message, PreVote):
             rivals = isinstance(self.role, Campaign) and self.role.goes_before(message)
             granted = new_enough and message.term > self.term and not rivals
@@ -220,7 +220,7 @@ class Raft(Member):
         granted = new_enough and free
         if granted:
             self.vote = message.sender
-            self.role.voted()
+            self.role.on_vote_granted()
         self.send(VoteReply(to=message.sender, sender=self.id, term=self.term, granted=granted))
 
     def _must_lead(self) -> Leadership:
@@ -267,7 +267,7 @@ class Raft(Member):
             return self._disk_wait_ticks > self.limits.hung_disk_ticks
         return self.leading is None
 
-    def vote_is_durable(self) -> bool:
+    def is_vote_durable(self) -> bool:
         return (self.term, self.vote) == (self._durable.term, self._durable.vote)
 
     def read_ready(self, context: int, index: int) -> None:
@@ -295,7 +295,7 @@ class Raft(Member):
         )
 
     def _state_to_save(self) -> HardState | None:
-        if self.vote_is_durable() and not self.log.has_unstable():
+        if self.is_vote_durable() and not self.log.has_unstable():
             return None
         return HardState(term=self.term, vote=self.vote, commit=self.log.commit)
 
@@ -334,13 +334,13 @@ class Raft(Member):
         self._outstanding = False
         self._disk_wait_ticks = 0
 
-    def persisted(self, ready: Ready) -> None:
+    def on_persisted(self, ready: Ready) -> None:
         """The state of `ready` is on disk (called once, before its messages are sent)."""
         if ready.hard_state is not None:
             self._durable = ready.hard_state
-            self.log.persisted(ready.snapshot)
+            self.log.on_persisted(ready.snapshot)
             if self.leading is not None:
-                self.leading.persisted()
+                self.leading.on_persisted()
 
     def compact(self, snapshot: Snapshot, keep: int) -> None:
         """A snapshot of the applied state is on disk; `keep` entries before it stay for slow followers."""

@@ -25,10 +25,10 @@ class PendingReads:
         self.round += 1
         self._waiting.append((self.round, requester, context, index))
 
-    def acknowledged(self, peer: int, round_: int) -> None:
+    def record_acknowledgement(self, peer: int, round_: int) -> None:
         self._acknowledged[peer] = max(self._acknowledged.get(peer, 0), round_)
 
-    def confirmed(self, voters: Collection[int]) -> list[tuple[int, int, int]]:
+    def take_confirmed(self, voters: Collection[int]) -> list[tuple[int, int, int]]:
         """Take out (requester, context, index) of all reads whose round has a majority of responses."""
         agreed = quorum.agreed_index(voters, self._acknowledged | {self._own_id: self.round})
         done = []

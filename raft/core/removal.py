@@ -61,7 +61,7 @@ class RemovalClaims:
         outlived = any(peer in self._raft.membership.voters for peer in self.refuted)
         return outlived or self._leaderless_ticks < self._raft.limits.removal_grace_ticks
 
-    def believed(self) -> bool:
+    def is_removal_confirmed(self) -> bool:
         """Whether the claims amount to a removal."""
         raft = self._raft
         if not self._claims or raft.role.hears_leader():
@@ -99,7 +99,7 @@ class FormerMembers:
     def tick(self) -> None:
         self._now += 1
 
-    def heartbeat(self, message: Heartbeat) -> None:
+    def on_heartbeat(self, message: Heartbeat) -> None:
         """A former member acts as a leader."""
         limits = self._raft.limits
         if message.sender not in self._raft.membership.evicted or self._heartbeat_tick == self._now:

@@ -45,7 +45,7 @@ class HighWaterFile:
         except FileNotFoundError:
             return None
         fields, checksum = content[: _FIELDS.size], content[_FIELDS.size :]
-        if len(fields) != _FIELDS.size or checksum != _sum(fields):
+        if len(fields) != _FIELDS.size or checksum != _checksum(fields):
             return None
         return HighWaterMark(*_FIELDS.unpack(fields))
 
@@ -56,7 +56,7 @@ class HighWaterFile:
         with suppress(OSError):
             if self._file is None:
                 self._file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            os.pwrite(self._file, fields + _sum(fields), 0)
+            os.pwrite(self._file, fields + _checksum(fields), 0)
 
     def close(self) -> None:
         if self._file is not None:
@@ -70,5 +70,5 @@ def mark_as_rolled_back(log: Path) -> None:
         file.write(HighWaterMark(raft_id=0, writes=0, term=0, commit=0))
 
 
-def _sum(fields: bytes) -> bytes:
+def _checksum(fields: bytes) -> bytes:
     return blake2b(fields, digest_size=_SUM_BYTES).digest()

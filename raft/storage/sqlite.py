@@ -59,11 +59,11 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
     release."""
 
 
-def _position(index: int, term: int, kind: int) -> bytes:
+def _encode_position(index: int, term: int, kind: int) -> bytes:
     return b"%d %d %d" % (index, term, kind)
 
 
-def _sum(*parts: object) -> bytes:
+def _checksum(*parts: object) -> bytes:
     digest = blake2b(digest_size=8)
     for part in parts:
         data = part if isinstance(part, bytes) else str(part).encode()
@@ -91,7 +91,7 @@ class SqliteStorage:
         released = release_on_full_disk(path) if use_reserve else 0
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         try:
-            with self._reading():
+            with self._translate_read_errors():
                 self._db.execute("PRAGMA journal_mode=WAL").close()
                 self._db.execute("PRAGMA synchronous=FULL").close()
                 self._db.executescript(_SCHEMA).close()
@@ -141,7 +141,7 @@ class SqliteStorage:
             self._save(state, stored.hard_state, None, stored.entries)
 
     def load(self) -> Stored:
-        with self._reading():
+        with self._translate_read_errors():
             self._state = state = self._load_state()
             assert state is not None, "load comes after create"
             snapshot = self._load_record(SNAPSHOT, Snapshot, self._sealer) or Snapshot()
@@ -203,13 +203,13 @@ class SqliteStorage:
         """In a single statement: each statement gives Python's lock away, and waits for a busy event loop to get it
         back."""
         placeholders = ", ".join(["(?, ?, ?, ?, ?)"] * len(entries))
-        values = [*chain.from_iterable(map(self._row, entries))]
+        values = [*chain.from_iterable(map(self._to_row, entries))]
         self._db.execute(f"INSERT INTO entries VALUES {placeholders}", values).close()
 
-    def _row(self, entry: Entry) -> tuple[int, int, int, bytes, bytes]:
+    def _to_row(self, entry: Entry) -> tuple[int, int, int, bytes, bytes]:
         index, term, kind = entry.index, entry.term, int(entry.kind)
-        data = self._sealer.seal(entry.data, _position(index, term, kind))
-        return index, term, kind, data, _sum(index, term, kind, data)
+        data = self._sealer.seal(entry.data, _encode_position(index, term, kind))
+        return index, term, kind, data, _checksum(index, term, kind, data)
 
     def _keep_old(self, count: int) -> None:
         """Lay the present snapshot aside, and forget all but the `count` newest of these."""
@@ -242,7 +242,7 @@ class SqliteStorage:
         data = msgspec.msgpack.encode(value)
         if sealer is not None:
             data = sealer.seal(data, name.encode())
-        self._db.execute(_PUT, (name, data, _sum(name, data))).close()
+        self._db.execute(_PUT, (name, data, _checksum(name, data))).close()
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -261,7 +261,7 @@ class SqliteStorage:
         self._refill_reserves()
 
     @contextmanager
-    def _reading(self) -> Iterator[None]:
+    def _translate_read_errors(self) -> Iterator[None]:
         try:
             yield
         except sqlite3.OperationalError:
@@ -286,7 +286,7 @@ class SqliteStorage:
         if row is None:
             return None
         data, checksum = row
-        if _sum(name, data) != checksum:
+        if _checksum(name, data) != checksum:
             raise StorageCorrupt(f"{self.path}: the raft {name} record fails its checksum")
         if sealer is not None:
             data = sealer.open(data, name.encode())
@@ -299,8 +299,8 @@ class SqliteStorage:
                 expected += 1
                 if index != expected:
                     raise StorageCorrupt(f"{self.path}: raft entry {expected} is missing")
-                if _sum(index, term, kind, data) != checksum or kind not in set(EntryKind):
+                if _checksum(index, term, kind, data) != checksum or kind not in set(EntryKind):
                     raise StorageCorrupt(f"{self.path}: raft entry {index} fails its checksum")
-                yield Entry(index, term, EntryKind(kind), self._sealer.open(data, _position(index, term, kind)))
+                yield Entry(index, term, EntryKind(kind), self._sealer.open(data, _encode_position(index, term, kind)))
         if expected != state.last_index:
             raise StorageCorrupt(f"{self.path}: raft entry {expected + 1} is missing")

@@ -17,7 +17,7 @@ class TransportEvents(Protocol):
         """A working connection broke."""
         ...
 
-    def unreachable(self, peer: int) -> None:
+    def on_unreachable(self, peer: int) -> None:
         """Messages to the peer were dropped."""
         ...
 

@@ -29,7 +29,7 @@ from raft.transport.methods import (
     SNAPSHOT_STEP_S,
     Envelope,
     SnapshotChunk,
-    weight,
+    estimate_size,
 )
 
 log = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ class Link:
         if isinstance(message, InstallSnapshot):
             self._start_snapshot(message)
         elif len(self._queue) >= QUEUE_MESSAGES:
-            self._events.unreachable(self._peer)
+            self._events.on_unreachable(self._peer)
         else:
             self._queue.append(message)
             self._idle.clear()
@@ -88,7 +88,7 @@ class Link:
             call = self._channel.stream_unary(MESSAGES.path)()
             call.add_done_callback(self._stream_ended)
             try:
-                await self._stream(call)
+                await self._stream_queue(call)
             except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
                 log.debug("raft stream ended peer=%x addr=%s error=%s", self._peer, self.addr, error)
             finally:
@@ -96,7 +96,7 @@ class Link:
             self._queue.clear()
             self._idle.set()
             self._wake.clear()
-            self._events.unreachable(self._peer)
+            self._events.on_unreachable(self._peer)
             if self._written:
                 self._events.connection_lost(self._peer)
             await asyncio.sleep(RETRY_S)
@@ -111,7 +111,7 @@ class Link:
     def _stream_ended(self, _call: object) -> None:
         self._wake.set()
 
-    async def _stream(self, call: grpc.aio.StreamUnaryCall) -> None:
+    async def _stream_queue(self, call: grpc.aio.StreamUnaryCall) -> None:
         """Write the queue for as long as the call lives. (Not as a request iterator: after a broken call, grpc leaves
         the iterator's task behind.)"""
         while not call.done():
@@ -124,7 +124,7 @@ class Link:
             size = 0
             while self._queue and size < ENVELOPE_BYTES and len(messages) < ENVELOPE_MESSAGES:
                 messages.append(self._queue.popleft())
-                size += weight(messages[-1])
+                size += estimate_size(messages[-1])
             await call.write(MESSAGES.encode(Envelope(messages=tuple(messages), addr=self._own_addr)))
             self._written += 1
 
@@ -139,7 +139,7 @@ class Link:
         channel = self._channels(self.addr)
         call = channel.stream_unary(SNAPSHOT.path)()
         try:
-            for chunk in self._chunks(message):
+            for chunk in self._split_snapshot(message):
                 async with asyncio.timeout(SNAPSHOT_STEP_S):
                     await call.write(SNAPSHOT.encode(chunk))
             async with asyncio.timeout(SNAPSHOT_STEP_S):
@@ -153,7 +153,7 @@ class Link:
             await channel.close()
         self._events.snapshot_done(self._peer, delivered=delivered)
 
-    def _chunks(self, message: InstallSnapshot) -> Iterator[SnapshotChunk]:
+    def _split_snapshot(self, message: InstallSnapshot) -> Iterator[SnapshotChunk]:
         data = message.snapshot.data
         bare = msgspec.structs.replace(message.snapshot, data=b"")
         head = msgspec.structs.replace(message, snapshot=bare)

@@ -46,7 +46,7 @@ MESSAGES = Method("/shoal.Raft/Messages", Envelope, Ack, Shape.CLIENT_STREAM)
 SNAPSHOT = Method("/shoal.Raft/Snapshot", SnapshotChunk, Ack, Shape.CLIENT_STREAM)
 
 
-def weight(message: Message) -> int:
+def estimate_size(message: Message) -> int:
     """About how many bytes a message takes on the wire."""
     if isinstance(message, Append):
         return 64 + sum(len(entry.data) + 16 for entry in message.entries)

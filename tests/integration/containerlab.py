@@ -99,15 +99,15 @@ class Bench:
         wiring = ProcessIO(log_path=self.log(container_id), **(io or {}))
         folder = self.folder(container_id)
         folder.mkdir(parents=True)
-        first = spec.ProcessSettings(args, env=spec.environment([]), tty=wiring.tty, **(process or {}))
+        first = spec.ProcessSettings(args, env=spec.build_environment([]), tty=wiring.tty, **(process or {}))
         settings = {"readonly_rootfs": True, "hostname": "box"} | settings
         wanted = spec.ContainerSettings(id=container_id, process=first, rootfs=self.root, **settings)
         plan = ContainerPlan(container_id, folder, spec.build(wanted, self.host), wiring, self.exit_file(container_id))
         return container_id, await self.runtime.create(plan)
 
     async def exec(self, container_id: str, args: Sequence[str], **io: Any) -> Process:
-        settings = spec.ProcessSettings(args, env=spec.environment([]), tty=io.get("tty", False))
-        return await self.runtime.exec(container_id, hex_id(), spec.process(settings, self.host), ProcessIO(**io))
+        settings = spec.ProcessSettings(args, env=spec.build_environment([]), tty=io.get("tty", False))
+        return await self.runtime.exec(container_id, hex_id(), spec.build_process(settings, self.host), ProcessIO(**io))
 
 
 async def output(process: Process, runtime: MonitorRuntime | None = None, container_id: str = "") -> dict[int, bytes]:

@@ -44,7 +44,7 @@ def alone(body: Callable[[], Awaitable[None]]) -> None:
             for pid in relays():
                 os.kill(pid, signal.SIGKILL)
 
-    netns.in_new(inside)
+    netns.run_in_new_namespace(inside)
 
 
 def relays() -> list[int]:

@@ -140,13 +140,13 @@ class RecordedStep:
         assert not self.end, f"{self.name} ended twice"
         self.end = how
 
-    def cached(self) -> None:
+    def mark_cached(self) -> None:
         self._ended("cached")
 
     def done(self) -> None:
         self._ended("done")
 
-    def failed(self, error: str) -> None:
+    def mark_failed(self, error: str) -> None:
         self._ended(error)
 
 

@@ -15,7 +15,7 @@ from tests.integration.shoald import Api, running
 from tests.support.guards import tar
 from worker.engine.runtime import apparmor
 
-pytestmark = pytest.mark.skipif(not apparmor.enabled(), reason="for kernels with AppArmor: script/vm")
+pytestmark = pytest.mark.skipif(not apparmor.is_enabled(), reason="for kernels with AppArmor: script/vm")
 LABEL = "cat /proc/self/attr/current"
 OPEN = {"CapAdd": ["SYS_ADMIN"], "MaskedPaths": [], "ReadonlyPaths": []}
 """Nothing but the profile keeps this container from mounts and settings of the kernel."""

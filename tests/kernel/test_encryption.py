@@ -25,7 +25,7 @@ from tests.e2e.networks import addresses, check
 from tests.support.swarm_cli import wait_running
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.networks.overlay.esp import probe
-from worker.engine.networks.overlay.vxlan import PORT, mac
+from worker.engine.networks.overlay.vxlan import PORT, mac_for_address
 from worker.engine.syscalls.modules import need_bridge_filter
 
 pytestmark = pytest.mark.timeout(1200)
@@ -185,7 +185,7 @@ def vxlan(vni: int, target: str, payload: str) -> bytes:
     """A VXLAN packet with a UDP datagram for a task."""
     data = struct.pack("!HHHH", 9, 9, 8 + len(payload), 0) + payload.encode()
     header = struct.pack("!BBHHHBBH4s4s", 0x45, 0, 20 + len(data), 0, 0, 64, 17, 0, bytes(4), socket.inet_aton(target))
-    ethernet = bytes.fromhex(mac(target).replace(":", "")) + bytes.fromhex("020000000001") + b"\x08\0"
+    ethernet = bytes.fromhex(mac_for_address(target).replace(":", "")) + bytes.fromhex("020000000001") + b"\x08\0"
     return struct.pack("!II", 0x08000000, vni << 8) + ethernet + header + data
 
 

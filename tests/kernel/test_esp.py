@@ -179,7 +179,7 @@ def join(left: Host, right: Host) -> None:
 def own_hardware_address(host: Host) -> None:
     """Here the bridge itself is who is reached."""
     with IPRoute() as ip:
-        ip.link("set", index=socket.if_nametoindex(vxlan.BRIDGE), address=vxlan.mac(host.inner))
+        ip.link("set", index=socket.if_nametoindex(vxlan.BRIDGE), address=vxlan.mac_for_address(host.inner))
 
 
 class Seen:

@@ -11,7 +11,7 @@ from api.errors import Internal
 from worker.engine.runtime import apparmor, bubblewrap
 from worker.volumes import sandbox
 
-pytestmark = pytest.mark.skipif(not apparmor.enabled(), reason="for kernels with AppArmor: script/vm")
+pytestmark = pytest.mark.skipif(not apparmor.is_enabled(), reason="for kernels with AppArmor: script/vm")
 PROFILES = """
 profile bwrap {path} flags=(attach_disconnected) {{
   capability, network, unix, mount, umount, pivot_root, signal, ptrace,

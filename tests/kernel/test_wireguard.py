@@ -25,7 +25,7 @@ class Host:
     def __init__(self, number, directory):
         self.number, self.path = number, directory / f"net{number}"
         netns.create(self.path)
-        self.private_key, self.public_key = link.keys(directory / f"key{number}")
+        self.private_key, self.public_key = link.load_or_create_keys(directory / f"key{number}")
 
     def call(self, work, *arguments):
         return netns.call(self.path, lambda: work(*arguments))
@@ -41,11 +41,11 @@ class Host:
         ]
         address = f"198.18.0.{self.number}/16"
         plan = WireGuardPlan(phase=Phase.ENFORCED, address=address, port=PORT, data_port=4789, peers=peers)
-        nft = {"input": config.rules(plan, 7946), "text": True, "check": True, "env": tool_environment()}
+        nft = {"input": config.render_rules(plan, 7946), "text": True, "check": True, "env": tool_environment()}
         self.call(lambda: subprocess.run([program("nft"), "-f", "-"], **nft))
         self.call(link.ensure, IPv4Interface(address), link.MTU_MAX, "test")
-        settings = config.settings(plan, self.private_key, behind_nat=False)
-        self.call(lambda: link.wg("syncconf", LINK, link.STDIN, text=settings))
+        settings = config.render_settings(plan, self.private_key, behind_nat=False)
+        self.call(lambda: link.run_wg("syncconf", LINK, link.STDIN, text=settings))
 
     def overlay(self, remote):
         self.ip(

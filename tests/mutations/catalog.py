@@ -38,7 +38,7 @@ MUTATIONS = (
     Mutation(
         name="raft-commits-an-older-term",
         file="raft/core/leader.py",
-        old="log.term(index) != self._raft.term or not log.commit_to(index)",
+        old="log.term_at(index) != self._raft.term or not log.commit_to(index)",
         new="not log.commit_to(index)",
         loses="a committed entry, which a later leader overwrites",
         test="tests/unit/raft/test_paper.py::test_entries_of_older_terms_are_not_committed_by_counting",
@@ -183,7 +183,7 @@ MUTATIONS = (
     Mutation(
         name="retention-ignores-the-tags",
         file="worker/volumes/restic.py",
-        old=', f"--tag={_tags(owner, data)}"]',
+        old=', f"--tag={_format_tags(owner, data)}"]',
         new="]",
         loses="the snapshots of other swarms and of earlier volumes",
         test=(

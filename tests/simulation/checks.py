@@ -38,11 +38,11 @@ class Checker:
     def appended(self, member: Member, entries: tuple[Entry, ...]) -> None:
         """Log matching: an (index, term) has one content and one predecessor everywhere."""
         for entry in entries:
-            before = member.core.log.term(entry.index - 1)
+            before = member.core.log.term_at(entry.index - 1)
             if before is None:
                 continue  # cut off or compacted while it was persisted
             value = (entry.kind, entry.data, before)
-            if member.core.log.term(entry.index) == entry.term:
+            if member.core.log.term_at(entry.index) == entry.term:
                 known = self.entries.setdefault((entry.index, entry.term), value)
                 demand(known == value, f"log matching: entry {entry.index} of term {entry.term} differs")
 
@@ -58,7 +58,7 @@ class Checker:
         if core.leading is not None:
             demand(self.leaders[core.term] == core.id, f"two leaders in term {core.term}")
         for index in range(member.commit_seen + 1, core.log.commit + 1):
-            term = core.log.term(index)
+            term = core.log.term_at(index)
             if term is None:
                 continue
             if index not in self.committed:
@@ -70,7 +70,7 @@ class Checker:
         log = member.core.log
         for index, term in self.committed.items():
             if index >= log.first:
-                demand(log.term(index) == term, f"leader {member.core.id} lacks committed entry {index}")
+                demand(log.term_at(index) == term, f"leader {member.core.id} lacks committed entry {index}")
 
     def _is_durable(self, member: Member, index: int, term: int) -> None:
         """The first to commit an entry leads, and a majority has it on disk by then."""

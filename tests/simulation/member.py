@@ -182,7 +182,7 @@ class Member:
         self.disk.save(ready.hard_state, ready.snapshot, ready.entries)
 
     def _finish(self, ready: Ready, life: int) -> None:
-        self.core.persisted(ready)
+        self.core.on_persisted(ready)
         self.checker.stepped(self)
         self._send(list(ready.messages))
         if ready.snapshot is not None:
@@ -198,7 +198,7 @@ class Member:
             self._start_snapshot(life)
 
     def _start_snapshot(self, life: int) -> None:
-        term = self.core.log.term(self.applied)
+        term = self.core.log.term_at(self.applied)
         assert term is not None
         membership = self.core.log.history.at(self.applied)
         snapshot = Snapshot(index=self.applied, term=term, membership=membership, data=self.digest)

@@ -165,7 +165,7 @@ class Node:
 @contextlib.asynccontextmanager
 async def running(directory: Path) -> AsyncIterator[Node]:
     with RouteSocket() as route:
-        route.up(socket.if_nametoindex("lo"))
+        route.set_up(socket.if_nametoindex("lo"))
     connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=CA.decode()), force_close=True)
     async with aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session:
         node = Node(directory, session)
@@ -196,4 +196,4 @@ def runner(tools: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
         async with running(tmp_path / "http") as node:
             await test(node)
 
-    return lambda test: netns.in_new(lambda: asyncio.run(main(test)))
+    return lambda test: netns.run_in_new_namespace(lambda: asyncio.run(main(test)))

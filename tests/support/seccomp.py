@@ -10,7 +10,7 @@ def answer(
 ) -> str | int:
     """What the profile does with a call: "allow", or the error's number. Rules must not contradict each other, for
     libseccomp chooses their order."""
-    profile = seccomp.profile(caps, socketcall=socketcall)
+    profile = seccomp.build_profile(caps, socketcall=socketcall)
     found: set[str | int] = set()
     for rule in profile["syscalls"]:
         compared = rule.get("args", [])

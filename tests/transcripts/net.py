@@ -49,7 +49,7 @@ class Core:
         log = self.raft.log
         index = log.secret_paths
         snapshot = Snapshot(
-            index=index, term=log.term(index) or 0, membership=log.history.at(index), data=b"state@%d" % index
+            index=index, term=log.term_at(index) or 0, membership=log.history.at(index), data=b"state@%d" % index
         )
         base_index, base_term = log.base_for(index, keep)
         self.stored = msgspec.structs.replace(
@@ -98,7 +98,7 @@ class Net:
             ready = core.raft.ready()
             self._describe(raft_id, ready)
             core.save(ready)
-            core.raft.persisted(ready)
+            core.raft.on_persisted(ready)
             self._send(ready.messages)
             core.applied += ready.committed
             core.reads += ready.reads

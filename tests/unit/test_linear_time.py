@@ -44,7 +44,7 @@ from worker.engine.buildkit.session_messages import Packet, Stat
 from worker.engine.containers.config import binds, config, hostconfig, mounts
 from worker.engine.files.tarstream import TarReader
 from worker.engine.images import reference
-from worker.engine.images.filters import glob
+from worker.engine.images.filters import compile_glob
 from worker.engine.networks.dns import etcfiles, responses
 from worker.engine.networks.httpproxy import logformat
 from worker.engine.networks.probes import packets
@@ -183,7 +183,7 @@ def dns_query(questions: int, additional: int) -> bytes:
 
 
 def choose_mounts(host: HostConfig) -> None:
-    mounts.wanted(ContainerConfig(), host, lambda _: [], data_root=Path("/var/lib/shoal"))
+    mounts.plan_mounts(ContainerConfig(), host, lambda _: [], data_root=Path("/var/lib/shoal"))
 
 
 def log_difference(value: str) -> None:
@@ -223,7 +223,9 @@ CASES = {
     "mounts: typed": Case(
         choose_mounts, lambda count: HostConfig(mounts=[Mount(type="tmpfs", target=f"/{n}") for n in range(count)]), 30
     ),
-    "ports: overlapping ranges": Case(config._ports, lambda count: [f"{n + 1}-{count + 1}" for n in range(count)], 100),
+    "ports: overlapping ranges": Case(
+        config._expand_ports, lambda count: [f"{n + 1}-{count + 1}" for n in range(count)], 100
+    ),
     "ports: bindings of one port": Case(
         hostconfig.port_bindings, lambda count: {"80": [PortBinding(host_port="80")] * count}
     ),
@@ -231,7 +233,7 @@ CASES = {
         lambda text: hostconfig.parse_cpuset(text, "cpus"), lambda count: ",".join([f"0-{count}"] * count)
     ),
     # Only the pattern grows, because the name is the host's.
-    "image filter: stars": Case(lambda pattern: glob(pattern)("a" * 12), lambda count: "*" * count + "!", 1),
+    "image filter: stars": Case(lambda pattern: compile_glob(pattern)("a" * 12), lambda count: "*" * count + "!", 1),
     **texts("cron", partial(check_label, "shoal.schedule"), "«0-59,»0 * * * *", "«* »", "«1» * * * *", "*«/1» * * * *"),
     **texts("interval", partial(check_label, "shoal.schedule"), "@every «1s»", "@every «1»"),
     **texts("label names", check_label_names, "«shoal.x§,»", "«shoal.http.header.X-§,»a", "shoal.http.«a.»"),
@@ -269,7 +271,9 @@ CASES = {
         *("«-----BEGIN A-----\n»", "«-----BEGIN A-----\n-----END A-----\n»", "«RESTIC_PASSWORD=a\n»"),
     ),
     **texts("backup location", backups.refuse_password, "s3:«a:1»", "s3:«a»", "s3:a:«1»"),
-    **texts("PEM", refusing_with_value_error(lambda text: pem.blocks(text.encode(), "A")), "«-----BEGIN A-----\n»"),
+    **texts(
+        "PEM", refusing_with_value_error(lambda text: pem.extract_blocks(text.encode(), "A")), "«-----BEGIN A-----\n»"
+    ),
     **texts(
         "htpasswd",
         refusing_with_value_error(lambda text: httppolicy.read_users(text.encode())),
@@ -280,7 +284,7 @@ CASES = {
     **texts("passwd", lambda text: users.resolve("last", text, ""), "«a§:x:§:1::/:\n»last:x:1:1::/:", "«:»"),
     **texts("group", lambda text: users.resolve("0", "a:x:0:0::/:", text), "«g§:x:§:a\n»", "g:x:1:«b,»a"),
     **texts("resolv.conf", etcfiles.parse_resolv_conf, "«nameserver 10.0.0.1\n»", "search« a§»", "«options a§\n»"),
-    **texts("access log", lambda text: logformat.entry(text.encode()), "«a\t»", "«#22»"),
+    **texts("access log", lambda text: logformat.parse_entry(text.encode()), "«a\t»", "«#22»"),
     **texts("registry challenge", parse_challenge, "Bearer «a»", 'Bearer «a="b",»', 'Bearer a="«b»'),
     **texts("Git address", git.parse, "https://«a.git»", "https://a/b.git#«a/»", "https://a/b.git?«&»"),
     **texts("logins in a text", logins.without_logins, "«a://»", "«s3:a:»", "«password»", '«exec: "»', "a://«a:»"),

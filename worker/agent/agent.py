@@ -23,10 +23,10 @@ from api.types.usage import NodeUsage
 from api.types.volumeorders import VolumeOrders
 from base.clock import Clock
 from base.logsetup import add_context
-from base.supervise import OnFailure, supervised
+from base.supervise import OnFailure, run_supervised
 from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import ANNOUNCE_S, ASK_PAUSE_S, ASK_S, DESCRIBE_S
-from worker.agent.managers import Search, dismissed, identity_holder, leader_hint
+from worker.agent.managers import Search, identity_holder, is_removal_error, leader_hint
 from worker.agent.session import Session
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
@@ -63,7 +63,7 @@ class Agent:
         """
         Args:
             managers: addresses (`host:port`) to begin with, until a dispatcher names the managers.
-            connect: a channel to a manager with this node's identity (`ca.tls.channel`).
+            connect: a channel to a manager with this node's identity (`ca.tls.open_channel`).
             directory: where worker.db is kept (`<data-root>/swarm`).
             heard: called with every session message; the daemon watches role and root certificate.
             usage: what this host uses now (`worker.agent.hoststats`).
@@ -159,15 +159,19 @@ class Agent:
         """
         add_context(node_id=self._node_id)
         # A disk that fails must not end the daemon, so opening is repeated until it works.
-        await supervised(self._storage.open, name="agent/storage", on_failure=OnFailure.RESTART)
+        await run_supervised(self._storage.open, name="agent/storage", on_failure=OnFailure.RESTART)
         try:
             self._peers = await self._storage.managers()
             await self._tasks.start_up()
             if ready is not None:
                 ready.set()
             async with asyncio.TaskGroup() as group:
-                group.create_task(supervised(self._save_managers, name="agent/managers", on_failure=OnFailure.RESTART))
-                group.create_task(supervised(self._stay_connected, name="agent/session", on_failure=OnFailure.RESTART))
+                group.create_task(
+                    run_supervised(self._save_managers, name="agent/managers", on_failure=OnFailure.RESTART)
+                )
+                group.create_task(
+                    run_supervised(self._stay_connected, name="agent/session", on_failure=OnFailure.RESTART)
+                )
         finally:
             await self._tunnel_client.close()
             await self._tasks.close()
@@ -180,12 +184,12 @@ class Agent:
         while True:
             error, session_id = None, ""
             if addr := search.next([peer.addr for peer in self._peers], loop.time()):
-                error, session_id = await self._converse(addr, previous)
-            search.ended(error, loop.time(), had_session=bool(session_id))
+                error, session_id = await self._run_session(addr, previous)
+            search.record_attempt(error, loop.time(), had_session=bool(session_id))
             if session_id:
                 previous, logged = session_id, {}
             if error is not None:
-                if dismissed(error):
+                if is_removal_error(error):
                     self.is_removed = True
                     await self._tasks.retire_all()
                 _log_end(addr, error, again=logged.get(addr) == error.message)
@@ -194,7 +198,7 @@ class Agent:
             if pause_s := search.pause_s():
                 await asyncio.sleep(pause_s)
 
-    async def _converse(self, addr: str, previous: str) -> tuple[ShoalError | None, str]:
+    async def _run_session(self, addr: str, previous: str) -> tuple[ShoalError | None, str]:
         """One session with one manager, from the channel's begin to the end. Returns the error that ended the session,
         and the session's id, if the manager has given an id.
 
@@ -204,20 +208,20 @@ class Agent:
         description = self._description()
         channel = self._connect(addr)
 
-        async def heard(message: SessionMessage) -> None:
+        async def on_message(message: SessionMessage) -> None:
             if self._check is not None:
                 await self._check(addr, message, [] if session.session_id else self._peers)
-            self._heard(message)
+            self._on_session_message(message)
 
-        session: Session = Session(channel, self._tasks, heard, self._rng, self._clock, self._usage)
+        session: Session = Session(channel, self._tasks, on_message, self._rng, self._clock, self._usage)
         session.away_s = self._away_s
         self._session = session
         self._restart.clear()
         try:
             async with asyncio.TaskGroup() as group:
                 restart = group.create_task(self._restart.wait())
-                changed = group.create_task(self._changed(description))
-                talk = group.create_task(_ended(session, description, previous))
+                changed = group.create_task(self._wait_for_new_description(description))
+                talk = group.create_task(_run_until_ended(session, description, previous))
                 await asyncio.wait((restart, changed, talk), return_when=asyncio.FIRST_COMPLETED)
                 for each in (restart, changed, talk):
                     each.cancel()
@@ -228,15 +232,15 @@ class Agent:
             self._session = None
             await channel.close(None)
 
-    async def _changed(self, description: NodeDescription) -> None:
+    async def _wait_for_new_description(self, description: NodeDescription) -> None:
         """Wait until the node's description differs from the session's."""
         while self._description() == description:
             await asyncio.sleep(DESCRIBE_S)
 
-    def _heard(self, message: SessionMessage) -> None:
+    def _on_session_message(self, message: SessionMessage) -> None:
         self.problem = self.identity_holder = ""
         self.is_removed = False
-        self._tunnel_client.heard(message.tunnels)
+        self._tunnel_client.apply_orders(message.tunnels)
         if message.volumes is not None:
             self.volume_orders(message.volumes)
         if message.managers and message.managers != self._peers:
@@ -259,7 +263,7 @@ def _log_end(addr: str, error: ShoalError, *, again: bool) -> None:
     log.log(level, "session ended manager=%s leader=%s error=%s", addr, leader_hint(error.message) or "?", error)
 
 
-async def _ended(session: Session, description: NodeDescription, previous: str) -> ShoalError | None:
+async def _run_until_ended(session: Session, description: NodeDescription, previous: str) -> ShoalError | None:
     try:
         await session.run(description, previous)
     except ShoalError as error:

@@ -14,7 +14,7 @@ from api.types.dispatch import AssignmentsMessage
 T = TypeVar("T")
 
 
-def joined(parts: Sequence[AssignmentsMessage]) -> AssignmentsMessage:
+def join_parts(parts: Sequence[AssignmentsMessage]) -> AssignmentsMessage:
     """A message from its parts; undivided fields are in the first part. Raises Internal for parts of several
     messages."""
     first = parts[0]
@@ -37,7 +37,7 @@ def check_sequence(message: AssignmentsMessage, expected: int | None) -> None:
         raise Internal(f"assignment {message.sequence} came where {expected} was due")
 
 
-def combined(messages: Sequence[AssignmentsMessage]) -> list[AssignmentsMessage]:
+def combine_messages(messages: Sequence[AssignmentsMessage]) -> list[AssignmentsMessage]:
     """Fewer messages that lead to the same state. Those that remove objects without naming them stay separate."""
     result: list[AssignmentsMessage] = []
     for message in messages:
@@ -53,22 +53,24 @@ def _combine(first: AssignmentsMessage, second: AssignmentsMessage) -> Assignmen
     return replace(
         second,
         index=max(first.index, second.index),
-        update_tasks=_updated(first.update_tasks, second.update_tasks, second.remove_tasks, by_id),
-        remove_tasks=_removed(first.remove_tasks, second.update_tasks, second.remove_tasks, by_id),
-        update_networks=_updated(first.update_networks, second.update_networks, (), by_id),
-        update_services=_updated(first.update_services, second.update_services, second.remove_services, by_key),
-        remove_services=_removed(first.remove_services, second.update_services, second.remove_services, by_key),
-        update_dependencies=_updated(
+        update_tasks=_merge_updates(first.update_tasks, second.update_tasks, second.remove_tasks, by_id),
+        remove_tasks=_merge_removals(first.remove_tasks, second.update_tasks, second.remove_tasks, by_id),
+        update_networks=_merge_updates(first.update_networks, second.update_networks, (), by_id),
+        update_services=_merge_updates(first.update_services, second.update_services, second.remove_services, by_key),
+        remove_services=_merge_removals(first.remove_services, second.update_services, second.remove_services, by_key),
+        update_dependencies=_merge_updates(
             first.update_dependencies, second.update_dependencies, second.remove_dependencies, by_id
         ),
-        remove_dependencies=_removed(
+        remove_dependencies=_merge_removals(
             first.remove_dependencies, second.update_dependencies, second.remove_dependencies, by_id
         ),
         wireguard=first.wireguard if second.wireguard is None else second.wireguard,
     )
 
 
-def _updated(earlier: Sequence[T], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]) -> list[T]:
+def _merge_updates(
+    earlier: Sequence[T], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]
+) -> list[T]:
     """The latest version of each object, in the order of their first mention."""
     gone = set(remove)
     latest = {key(assignment): assignment for assignment in earlier if key(assignment) not in gone} | {
@@ -77,5 +79,7 @@ def _updated(earlier: Sequence[T], update: Sequence[T], remove: Sequence[str], k
     return list(latest.values())
 
 
-def _removed(earlier: Sequence[str], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]) -> list[str]:
+def _merge_removals(
+    earlier: Sequence[str], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]
+) -> list[str]:
     return sorted(set(earlier).difference(map(key, update)).union(remove))

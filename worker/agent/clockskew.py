@@ -13,7 +13,7 @@ class ClockSeen(msgspec.Struct, frozen=True):
     round_trip_s: float
 
 
-def compared(sent_ns: int, received_ns: int, theirs_ns: int) -> ClockSeen | None:
+def compare_clocks(sent_ns: int, received_ns: int, theirs_ns: int) -> ClockSeen | None:
     """Theirs was read between the two moments of ours. None: a manager of an older release does not report it."""
     if not theirs_ns:
         return None

@@ -56,7 +56,7 @@ def describe(
         hostname=socket.gethostname(),
         os="linux",
         architecture=platform.machine(),
-        nano_cpus=len(cpus.for_containers()) * NS,
+        nano_cpus=len(cpus.cpus_for_containers()) * NS,
         memory_bytes=memory_bytes(MEMINFO.read_text()),
         engine=EngineDescription(engine_version=engine_version, labels=dict(labels), plugins=sorted(plugins)),
         level=LEVEL,

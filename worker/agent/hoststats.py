@@ -36,18 +36,18 @@ class HostStats:
         self._unreachable = unreachable
         self._network = network
         self._findings = findings
-        self._ticks = ticks(STAT.read_text())
+        self._ticks = parse_cpu_ticks(STAT.read_text())
         self._last: NodeUsage | None = None
 
     def __call__(self) -> NodeUsage | None:
         """None until there are two readings to compare."""
-        now = ticks(STAT.read_text())
+        now = parse_cpu_ticks(STAT.read_text())
         if now[1] - self._ticks[1] < BETWEEN_TICKS:
             return self._last
-        used, size = disk(self._directory)
+        used, size = read_disk_usage(self._directory)
         memory = memory_used(MEMINFO.read_text())
         self._last = NodeUsage(
-            cpu=busy(self._ticks, now),
+            cpu=busy_permille(self._ticks, now),
             memory_bytes=memory,
             disk_bytes=used,
             disk_size=size,
@@ -56,14 +56,14 @@ class HostStats:
             network=self._network(),
             findings=self._findings(),
             background=[
-                BackgroundProblem(message=each.message) for each in taskhealth.problems() if not each.object_id
+                BackgroundProblem(message=each.message) for each in taskhealth.list_problems() if not each.object_id
             ][:BACKGROUND_PROBLEMS_MAX],
         )
         self._ticks = now
         return self._last
 
 
-def disk(directory: Path) -> tuple[int, int]:
+def read_disk_usage(directory: Path) -> tuple[int, int]:
     """Bytes (in use, in all) of the directory's file system, without root's reserve, as `df` counts; 0 if unknown."""
     try:
         found = os.statvfs(directory)
@@ -73,13 +73,13 @@ def disk(directory: Path) -> tuple[int, int]:
     return used * found.f_frsize, (used + found.f_bavail) * found.f_frsize
 
 
-def ticks(stat: str) -> tuple[int, int]:
+def parse_cpu_ticks(stat: str) -> tuple[int, int]:
     """(ticks with work, all ticks) since the host's start, of all CPUs together."""
     counted = [int(each) for each in stat.partition("\n")[0].split()[1 : COUNTED + 1]]
     return sum(counted) - sum(counted[at] for at in IDLE), sum(counted)
 
 
-def busy(before: tuple[int, int], now: tuple[int, int]) -> int:
+def busy_permille(before: tuple[int, int], now: tuple[int, int]) -> int:
     """Thousandths. The kernel's count of time at rest may go back a little."""
     return min(1000, max(0, 1000 * (now[0] - before[0]) // max(1, now[1] - before[1])))
 

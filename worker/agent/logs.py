@@ -38,7 +38,7 @@ class LogPublisher:
         self._owner = TaskOwner("logs")
         self._requests: dict[str, asyncio.Task[None]] = {}
 
-    def heard(self, session_id: str, orders: Iterable[LogsOrder]) -> None:
+    def apply_orders(self, session_id: str, orders: Iterable[LogsOrder]) -> None:
         """`orders` are all current requests: new ones begin, missing ones end."""
         wanted = {order.id: order for order in orders}
         for order_id in self._requests.keys() - wanted.keys():
@@ -84,9 +84,9 @@ class LogPublisher:
             async with asyncio.TaskGroup() as group:
                 while True:
                     moved.clear()
-                    for item in self._tasks.known():
+                    for item in self._tasks.known_tasks():
                         task, status = item.task, item.status
-                        if not status.container_id or not meant(task, wanted):
+                        if not status.container_id or not is_task_selected(task, wanted):
                             continue
                         if task.id not in ends:
                             over = ends[task.id] = asyncio.Event()
@@ -114,5 +114,5 @@ class LogPublisher:
                 await outbox.put(LogPiece(task_id=task_id, error=str(error)))
 
 
-def meant(task: Task, wanted: LogsWanted) -> bool:
+def is_task_selected(task: Task, wanted: LogsWanted) -> bool:
     return task.id == wanted.task_id if wanted.task_id else task.service_id == wanted.service_id

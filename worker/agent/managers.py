@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 
 from api.errors import Forbidden, ShoalError
 from api.rpc.errors import NoResponse
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_LONG_S,
@@ -45,7 +45,7 @@ class Search:
         self._began = now
         return self._tried
 
-    def ended(self, error: ShoalError | None, now: float, *, had_session: bool) -> None:
+    def record_attempt(self, error: ShoalError | None, now: float, *, had_session: bool) -> None:
         """The try is over, with or without an error."""
         if had_session and now - self._began > SESSION_SETTLED_S:
             self._failures = 0
@@ -74,7 +74,7 @@ def leader_hint(message: str) -> str:
     return match.group(1) if match else ""
 
 
-def dismissed(error: ShoalError) -> bool:
+def is_removal_error(error: ShoalError) -> bool:
     """Whether this node was removed from the swarm, by a manager's word. The node's tasks run elsewhere, or nowhere."""
     return isinstance(error, Forbidden) and error.message.endswith(" was removed from the swarm")
 
@@ -101,7 +101,7 @@ def choose(
 
 def backoff_s(failures: int, rng: random.Random) -> float:
     """The wait before the next try, after `failures` in a row (full jitter)."""
-    ceiling = backoff(failures, BACKOFF_FIRST_S, BACKOFF_MAX_S)
+    ceiling = backoff_delay(failures, BACKOFF_FIRST_S, BACKOFF_MAX_S)
     if failures > BACKOFF_SHORT_TRIES:
-        ceiling = backoff(failures - BACKOFF_SHORT_TRIES, 2 * BACKOFF_MAX_S, BACKOFF_LONG_S)
+        ceiling = backoff_delay(failures - BACKOFF_SHORT_TRIES, 2 * BACKOFF_MAX_S, BACKOFF_LONG_S)
     return ceiling * rng.random()

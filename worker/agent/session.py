@@ -37,8 +37,8 @@ from api.types.dispatch import (
 from api.types.objects import NodeDescription
 from api.types.usage import NodeUsage
 from base.clock import NS, Clock
-from worker.agent.assignments import check_sequence, combined, joined
-from worker.agent.clockskew import ClockSeen, compared
+from worker.agent.assignments import check_sequence, combine_messages, join_parts
+from worker.agent.clockskew import ClockSeen, compare_clocks
 from worker.agent.limits import (
     ASSIGNMENTS_WAITING_MAX,
     CALL_S,
@@ -115,12 +115,12 @@ class Session:
                 group.create_task(self._listen(SessionRequest(description=description, session_id=previous)))
                 async with asyncio.timeout(SESSION_START_S):
                     await self._started.wait()
-                group.create_task(self._beat())
+                group.create_task(self._send_heartbeats())
                 group.create_task(self._receive())
                 group.create_task(self._apply())
                 group.create_task(self._report())
         except ExceptionGroup as group_of:
-            raise _reason(group_of) from group_of
+            raise _choose_error(group_of) from group_of
         finally:
             await self._logs.close()
 
@@ -135,15 +135,17 @@ class Session:
                 self.session_id = message.session_id
                 if message.heartbeat_period_ns:
                     self._set_period(message.heartbeat_period_ns)
-                self._logs.heard(message.session_id, message.logs)
+                self._logs.apply_orders(message.session_id, message.logs)
                 self._started.set()
         raise Unavailable("the dispatcher ended the session")
 
-    async def _beat(self) -> None:
+    async def _send_heartbeats(self) -> None:
         with closing(Exchange(self._channel, DISPATCHER_HEARTBEAT)) as heartbeats:
             while True:
                 self._acknowledge.clear()
-                usages = await self._task_usage.since(self._tasks.pids(self._measured)) if self._measured else {}
+                usages = (
+                    await self._task_usage.measure_usage(self._tasks.pids(self._measured)) if self._measured else {}
+                )
                 sent_ns, sent_s = self._clock.now_ns(), lease.now_s()
                 request = HeartbeatRequest(
                     session_id=self.session_id,
@@ -161,7 +163,7 @@ class Session:
                     self._announced.set()
                 if response.running is not None:
                     self._compare(response.running)
-                self.clock = compared(sent_ns, self._clock.now_ns(), response.now_ns)
+                self.clock = compare_clocks(sent_ns, self._clock.now_ns(), response.now_ns)
                 self._set_period(response.period_ns)
                 if response.lease and self._tasks.lease is not None:
                     self._tasks.lease.renew(sent_s, response.period_ns / NS)
@@ -173,7 +175,7 @@ class Session:
     def _compare(self, running: Sequence[str]) -> None:
         """Raises Internal if the leader is wrong about a task twice in a row, which no message in transit explains.
         The complete assignment of the next session corrects both sides."""
-        before, self._disputed = self._disputed, self._tasks.disputed(running)
+        before, self._disputed = self._disputed, self._tasks.find_disputed(running)
         self._compared_at = self._clock.monotonic()
         if lasting := sorted(before & self._disputed):
             log.warning("the leader and this node disagree about running tasks task_ids=%s", ",".join(lasting))
@@ -188,7 +190,7 @@ class Session:
                 if part.more:
                     before.append(part)
                     continue
-                message, before = joined([*before, part]), []
+                message, before = join_parts([*before, part]), []
                 check_sequence(message, expected)
                 expected = message.sequence + 1
                 await self._received.put(message)
@@ -199,7 +201,7 @@ class Session:
         while True:
             waiting = [await self._received.get()]
             waiting += [self._received.get_nowait() for _ in range(self._received.qsize())]
-            for message in combined(waiting):
+            for message in combine_messages(waiting):
                 await self._assign(message)
 
     async def _assign(self, message: AssignmentsMessage) -> None:
@@ -225,7 +227,7 @@ class Session:
         self._period_s = max(HEARTBEAT_MIN_S, period_ns / NS)
 
 
-def _reason(failed: ExceptionGroup[Exception]) -> ShoalError:
+def _choose_error(failed: ExceptionGroup[Exception]) -> ShoalError:
     """The error for several failed parts: the first named error, or an internal failure."""
     leaves: list[Exception] = []
     groups: list[ExceptionGroup[Exception]] = [failed]

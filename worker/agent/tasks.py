@@ -39,7 +39,7 @@ class TaskManager:
 
     def __init__(self, storage: AgentStorage, engine: TaskEngine, clock: Clock, lease: Lease | None = None) -> None:
         self.lease = lease
-        self.reporter = Reporter(self._acknowledged)
+        self.reporter = Reporter(self._on_acknowledged)
         self._storage = storage
         self._engine = engine
         self._clock = clock
@@ -57,7 +57,7 @@ class TaskManager:
         """The last recorded status of every task on this node."""
         return {task_id: item.status for task_id, item in self._tasks.items()}
 
-    def disputed(self, running: Collection[str]) -> set[str]:
+    def find_disputed(self, running: Collection[str]) -> set[str]:
         """The tasks whose state here contradicts `running`, the tasks that the leader counts as running here."""
         here = {task_id: item for task_id, item in self._tasks.items() if item.status.state is TaskState.RUNNING}
         wanted = {task_id for task_id, item in here.items() if item.task.wanted and not item.retired}
@@ -82,7 +82,7 @@ class TaskManager:
         """As `TaskEngine.spent`."""
         return self._engine.counters(pid)
 
-    def known(self) -> list[AssignedTask]:
+    def known_tasks(self) -> list[AssignedTask]:
         """Every task on this node, also tasks still to be removed."""
         return list(self._tasks.values())
 
@@ -108,7 +108,7 @@ class TaskManager:
         for item in self._tasks.values():
             if not item.reported and not item.retired:
                 self.reporter.report(item.task.id, item.status)
-            self._control(item)
+            self._start_controller(item)
 
     async def assign(self, message: AssignmentsMessage) -> bool:
         """Take over a dispatcher's assignment. On return the tasks are durable and the controllers know them. Returns
@@ -128,7 +128,7 @@ class TaskManager:
         gone = {task_id for task_id in message.remove_tasks if task_id in self._tasks}
         if message.complete:
             gone |= self._tasks.keys() - wanted.keys()
-        changed = {task.id: self._merged(task) for task in wanted.values()}
+        changed = {task.id: self._merge_assignment(task) for task in wanted.values()}
         changed |= {task_id: replace(self._tasks[task_id], retired=True) for task_id in gone - wanted.keys()}
         await self._save_and_apply(changed)
         # Only now: a task that is being prepared needs its secrets until it knows that it must stop.
@@ -190,7 +190,7 @@ class TaskManager:
         if message.complete:
             self._index = message.index
 
-    def _merged(self, task: Task) -> AssignedTask:
+    def _merge_assignment(self, task: Task) -> AssignedTask:
         """Our record of a task after an assignment: the desired state is theirs, the status is ours."""
         known = self._tasks.get(task.id)
         if known is None:
@@ -210,23 +210,27 @@ class TaskManager:
         elif not item.reported:
             self.reporter.report(item.task.id, item.status)
         if controller is None:
-            self._control(item)
+            self._start_controller(item)
         elif item.retired:
             controller.retire()
         else:
             controller.update(item.task)
 
-    def _control(self, item: AssignedTask) -> None:
+    def _start_controller(self, item: AssignedTask) -> None:
         task_id = item.task.id
         task = replace(item.task, desired_state=TaskState.REMOVE) if item.retired else item.task
-        controller = Controller(task, item.status, self._engine, self._moved, self._clock, self._barrier, self.lease)
+        controller = Controller(
+            task, item.status, self._engine, self._on_status_change, self._clock, self._barrier, self.lease
+        )
         self._controllers[task_id] = controller
         # A controller keeps no state that could be half changed, so it can start again.
         self._owner.supervise(
-            partial(self._drive, task_id, controller), name=f"controller {task_id}", on_failure=OnFailure.RESTART
+            partial(self._run_controller, task_id, controller),
+            name=f"controller {task_id}",
+            on_failure=OnFailure.RESTART,
         )
 
-    async def _drive(self, task_id: str, controller: Controller) -> None:
+    async def _run_controller(self, task_id: str, controller: Controller) -> None:
         if self._controllers.get(task_id) is controller:  # otherwise only the removal of the record has failed
             await controller.run()
             del self._controllers[task_id]
@@ -236,7 +240,7 @@ class TaskManager:
         if task_id not in self._tasks:
             await self._storage.remove(task_id)
 
-    async def _moved(self, task_id: str, status: TaskStatus) -> None:
+    async def _on_status_change(self, task_id: str, status: TaskStatus) -> None:
         item = replace(self._tasks[task_id], status=status, reported=False)
         self._tasks[task_id] = item
         await self._storage.save([item])
@@ -245,7 +249,7 @@ class TaskManager:
         if not item.retired:
             self.reporter.report(task_id, status)
 
-    async def _acknowledged(self, settled: dict[str, TaskStatus]) -> None:
+    async def _on_acknowledged(self, settled: dict[str, TaskStatus]) -> None:
         done = []
         for task_id, status in settled.items():
             known = self._tasks.get(task_id)

@@ -34,7 +34,7 @@ class TaskStats:
         self._last: dict[str, TaskUsage] = {}
         self._read_at = 0.0
 
-    async def since(self, pids: Mapping[str, int]) -> dict[str, TaskUsage]:
+    async def measure_usage(self, pids: Mapping[str, int]) -> dict[str, TaskUsage]:
         """For these tasks, with the main processes of their containers. Tasks without two readings are left out."""
         now = self._clock.monotonic()
         if self._readings and now - self._read_at < BETWEEN_S:
@@ -45,7 +45,7 @@ class TaskStats:
                 async with asyncio.timeout(READ_S):
                     self._readings = await asyncio.to_thread(self._read, pids)
             self._last = {
-                task_id: _usage(before[task_id], reading)
+                task_id: _usage_between(before[task_id], reading)
                 for task_id, reading in self._readings.items()
                 if task_id in before and before[task_id].pid == reading.pid
             }
@@ -60,7 +60,7 @@ class TaskStats:
         }
 
 
-def _usage(before: _Reading, now: _Reading) -> TaskUsage:
+def _usage_between(before: _Reading, now: _Reading) -> TaskUsage:
     took_ns = max(1, int((now.at - before.at) * NS))
     nano_cpus = NS * max(0, now.counters.cpu_ns - before.counters.cpu_ns) // took_ns
     return TaskUsage(nano_cpus=nano_cpus, memory_bytes=now.counters.memory_bytes)

@@ -34,7 +34,7 @@ class TunnelClient:
         self._owner = TaskOwner("visits")
         self._known: set[str] = set()
 
-    def heard(self, orders: Iterable[TunnelRequest]) -> None:
+    def apply_orders(self, orders: Iterable[TunnelRequest]) -> None:
         """`orders` are all requests still known to the leader: new ones begin."""
         wanted = {order.id: order for order in orders}
         for order_id in wanted.keys() - self._known:

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from api.types.imagetransfer import IMAGES_SERVICE, BlobStatus, ImageDescription, ImageRequest, ImageSource
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.distribution.downloads import Download
 from worker.distribution.link import Peers
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import parse_config
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.images.reference import check_digest, digest_of
 from worker.engine.registry.download import LayerFetcher
 
@@ -71,7 +71,7 @@ class PeerFetch:
             try:
                 await self._fetch(source, description, ingestion)
             except ShoalError as error:
-                self._failed(source, error)
+                self._record_failure(source, error)
             else:
                 return description
         ingestion.layers.clear()
@@ -84,11 +84,13 @@ class PeerFetch:
         if len(diff_ids) != len(description.layers) or any(layer.size < 0 for layer in description.layers):
             raise InvalidArgument("the description of the image does not match its configuration")
         layers = [Descriptor(digest=check_digest(layer.digest), size=layer.size) for layer in description.layers]
-        await self._fetcher.fetch(_Blobs(self._peers, source, self._download), ingestion, layers, diff_ids, silent)
+        await self._fetcher.fetch(
+            _Blobs(self._peers, source, self._download), ingestion, layers, diff_ids, ignore_progress
+        )
         image = self._download.image
         log.info("image fetched from a node image=%s node=%s", image.reference or image.id, source.hostname)
 
-    def _failed(self, source: ImageSource, error: ShoalError) -> None:
+    def _record_failure(self, source: ImageSource, error: ShoalError) -> None:
         image, node = self._download.image, source.hostname or source.address.node_id
         log.warning("failed to fetch an image image=%s node=%s error=%s", image.reference or image.id, node, error)
         self._failures.append(f"node {node}: {error.message}")
@@ -103,7 +105,9 @@ class PeerFetch:
                     while waiting or asked:
                         if waiting:
                             source = waiting.pop(0)
-                            asked[await stack.enter_async_context(alongside(self._describe(source, check)))] = source
+                            asked[await stack.enter_async_context(run_alongside(self._describe(source, check)))] = (
+                                source
+                            )
                         pause_s = STAGGER_S if waiting else None
                         done, _ = await asyncio.wait(asked, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
                         for task in done:
@@ -112,7 +116,7 @@ class PeerFetch:
                             if (description := task.result()) is not None:
                                 return source, description
         for source in asked.values():
-            self._failed(source, Unavailable(f"no response within {limit_s:g} s"))
+            self._record_failure(source, Unavailable(f"no response within {limit_s:g} s"))
         return None
 
     async def _describe(self, source: ImageSource, check: Check | None) -> ImageDescription | None:
@@ -128,7 +132,7 @@ class PeerFetch:
         except NotFound:
             return None
         except ShoalError as error:
-            self._failed(source, error)
+            self._record_failure(source, error)
             return None
         return description
 
@@ -145,11 +149,11 @@ class _Blobs:
     async def open_blob(self, digest: str, offset: int) -> AsyncIterator[tuple[_Reader, int]]:
         async with self._peers.connect(self._source.address, IMAGES_SERVICE) as stream:
             await stream.send(ImageRequest(image=self._download.image, ticket=self._download.ticket, blob=digest))
-            while (await _in_time(stream.receive(BlobStatus))).pending:
+            while (await _run_with_timeout(stream.receive(BlobStatus))).pending:
                 pass
             yield _Reader(stream), 0
 
-    async def retried(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
         """The next attempt goes to another node."""
         return await work()
 
@@ -161,12 +165,12 @@ class _Reader:
 
     async def read(self, n: int = -1) -> bytes:
         """The next chunk, whatever its size."""
-        data = b"" if self._ended else await _in_time(self._stream.read())
+        data = b"" if self._ended else await _run_with_timeout(self._stream.read())
         self._ended = not data
         return data
 
 
-async def _in_time(work: Awaitable[T]) -> T:
+async def _run_with_timeout(work: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(SILENCE_S):
             return await work

@@ -14,7 +14,7 @@ _IMAGE_ID = re.compile(r"(?:sha256:)?[0-9a-f]{12,64}")
 """Shorter prefixes are likelier to be names, such as `db`."""
 
 
-def parsed(text: str) -> Reference | None:
+def parse_name(text: str) -> Reference | None:
     """None for an image ID, or anything else that is not a name."""
     try:
         return None if references.is_full_id(text) else references.parse(text).tagged()
@@ -25,7 +25,7 @@ def parsed(text: str) -> Reference | None:
 def local_build(index: Index, text: str, node_id: str) -> PinnedImage | None:
     """The pin for an image that a user has built, loaded or tagged here. None for an image that came from a registry
     under this name, one that a task has fetched, and the built-in image."""
-    name = parsed(text)
+    name = parse_name(text)
     if name is None or str(name) not in index.references:
         image = index.find(text) if _IMAGE_ID.fullmatch(text) else None
         return PinnedImage(id=image, node_id=node_id, exact=True) if image is not None else None
@@ -45,7 +45,7 @@ def build_with_id(index: Index, text: str, image: str, node_id: str) -> PinnedIm
     """The pin for a build that a client has chosen, whatever its name stands for by now. Raises InvalidArgument."""
     if not has_image(index, image):
         raise InvalidArgument(f"cannot pin {text} to {image}: this manager has no such image. Build it again")
-    name, record = parsed(text), index.images[image]
+    name, record = parse_name(text), index.images[image]
     names = [each for each in (str(name), *index.platforms) if index.references.get(each) == image]
     return PinnedImage(
         id=image,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.rpc.swarm_methods import IMAGES_NEEDED, MANAGER
 from api.types.imagetransfer import IMAGES_SERVICE, SYNC_SERVICE, ImageAck, NeededImages, NeededImagesRequest
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from worker.distribution import local
 from worker.distribution.link import SwarmLink
 from worker.distribution.server import ImageServer
@@ -74,7 +74,7 @@ class Replication:
                 if not failures:
                     log.warning("failed to fetch a spare copy of an image name=%s id=%s error=%s", name, image, error)
                 failures += 1
-                self._retries[image] = loop.time() + backoff(failures, SYNC_S / 2, RETRY_MAX_S), failures
+                self._retries[image] = loop.time() + backoff_delay(failures, SYNC_S / 2, RETRY_MAX_S), failures
             else:
                 self._retries.pop(image, None)
 
@@ -87,23 +87,25 @@ class Replication:
         except TimeoutError:
             raise Unavailable("no manager responds") from None
 
-    async def needed(self) -> set[str]:
+    async def needed_images(self) -> set[str]:
         """Of the managed images, those that a spec, a previous spec or a kept revision needs. Raises a ShoalError when
         no leader answers."""
         index = self._store.index
-        ids = {record.id for record in index.visible() if record.is_managed}
-        names = {local.parsed(name) for name, image in index.references.items() if image in ids}
+        ids = {record.id for record in index.visible_images() if record.is_managed}
+        names = {local.parse_name(name) for name, image in index.references.items() if image in ids}
         last = sorted({name.path.rpartition("/")[2] for name in names if name is not None})
         found = await self._ask(NeededImagesRequest(ids=sorted(ids), names=last))
-        named = (index.images_of(str(name)) for name in map(local.parsed, found.references) if name is not None)
+        named = (index.images_of(str(name)) for name in map(local.parse_name, found.references) if name is not None)
         return {*found.ids, *(image for images in named for image in images)}
 
-    async def pinned(self) -> set[str]:
+    async def pinned_images(self) -> set[str]:
         """The images that services are pinned to, which a prune keeps: no registry can bring them back. Without a
         leader, all that may be such an image."""
         index = self._store.index
         pulled = {image for name, image in index.references.items() if "@" in name}
-        ids = {each.id for each in index.visible() if each.pinned_as or (each.for_tasks and each.id not in pulled)}
+        ids = {
+            each.id for each in index.visible_images() if each.pinned_as or (each.for_tasks and each.id not in pulled)
+        }
         try:
             return set((await self._ask(NeededImagesRequest(ids=sorted(ids)))).ids) if ids else ids
         except ShoalError:

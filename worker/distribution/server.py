@@ -73,7 +73,7 @@ class ImageServer:
         """The image in the store, or in a download that began before the other node's."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + DESCRIPTION_S
-        while (description := await self._stored(request.image)) is None:
+        while (description := await self._describe_stored_image(request.image)) is None:
             download = self._downloads.get(request.image)
             if download is None or download.ticket >= request.ticket or loop.time() > deadline:
                 raise NotFound("it does not have the image")
@@ -82,8 +82,8 @@ class ImageServer:
             await asyncio.sleep(POLL_S)
         return description, None
 
-    async def _stored(self, wanted: WantedImage) -> ImageDescription | None:
-        index, name = self._store.index, local.parsed(wanted.reference)
+    async def _describe_stored_image(self, wanted: WantedImage) -> ImageDescription | None:
+        index, name = self._store.index, local.parse_name(wanted.reference)
         if wanted.reference:
             found = local.from_registry(index, name, wanted.id) if name is not None else None
         else:
@@ -93,13 +93,13 @@ class ImageServer:
         image, digest = found
         layers = [LayerBlob(digest=layer.blob, size=layer.blob_size) for layer in index.layers_of(image)]
         try:
-            documents = await self._documents(name.with_digest(digest), image) if name and not wanted.id else []
+            documents = await self._read_documents(name.with_digest(digest), image) if name and not wanted.id else []
             config = await self._store.config_bytes(image)
         except OSError:
             return None  # removed meanwhile
         return ImageDescription(config=config, layers=layers, digest=digest, documents=documents)
 
-    async def _documents(self, name: Reference, image: str) -> list[bytes]:
+    async def _read_documents(self, name: Reference, image: str) -> list[bytes]:
         index = self._store.index
         manifest = index.images[image].manifest
         if digest_of(manifest) == name.digest:

@@ -23,9 +23,9 @@ from worker.distribution.link import SwarmLink
 from worker.distribution.verify import check_description
 from worker.engine.images import reference as references
 from worker.engine.images.layers import chain_ids
-from worker.engine.images.model import no_such_image
-from worker.engine.images.platforms import HOST, suited
-from worker.engine.images.progress import Report, silent
+from worker.engine.images.model import no_such_image_error
+from worker.engine.images.platforms import HOST, choose_best
+from worker.engine.images.progress import Report, ignore_progress
 from worker.engine.images.store import ImageStore
 from worker.engine.interfaces import ImageView
 from worker.engine.registry.pull import KEPT_MANIFEST_MAX, ResolvedImage
@@ -60,7 +60,7 @@ class TaskImageSource:
 
     # --- pinned images ------------------------------------------------------------------------------------------
 
-    async def pinned(self, reference: str, pin: PinnedImage) -> str:
+    async def ensure_pinned(self, reference: str, pin: PinnedImage) -> str:
         """The ID of the image to run. Raises NotFound with Docker's text and the reason."""
         index, node_id = self._store.index, self.link.node_id if self.link is not None else ""
         own = local.own_copy(index, pin, node_id)
@@ -68,7 +68,7 @@ class TaskImageSource:
             if own not in pin.images:
                 log.warning("a task uses this node's own build, not the pinned one image=%s id=%s", reference, own)
             return own
-        image = suited(pin.platforms, HOST) or pin.id
+        image = choose_best(pin.platforms, HOST) or pin.id
         try:
             await self.fetch_pinned(image)
         except ShoalError as error:
@@ -77,10 +77,10 @@ class TaskImageSource:
                 log.warning("no node has the pinned build; using this node's image=%s id=%s", reference, rebuilt.id)
                 return rebuilt.id
             reason = f"failed to fetch build {short_id(image)} from other nodes: {error.message}"
-            raise NotFound(f"{no_such_image(reference).message} ({reason})") from error
+            raise NotFound(f"{no_such_image_error(reference).message} ({reason})") from error
         await self._store.amend(image, unused_since_ns=0)
         # Only a registry says what a digest stands for, because nodes never look one up again.
-        if (name := local.parsed(pin.name)) is not None and not name.digest:
+        if (name := local.parse_name(pin.name)) is not None and not name.digest:
             await self._store.name_for_tasks(name, image)
         return image
 
@@ -114,7 +114,7 @@ class TaskImageSource:
 
     async def pull(self, reference: str, auth: AuthConfig | None = None, progress: Report | None = None) -> str:
         prefetch = partial(self._layers_from_peers, reference)
-        return await self._registries.pull_for_task(reference, auth, progress or silent, prefetch)
+        return await self._registries.pull_for_task(reference, auth, progress or ignore_progress, prefetch)
 
     @asynccontextmanager
     async def _layers_from_peers(self, reference: str, found: ResolvedImage) -> AsyncIterator[None]:
@@ -185,6 +185,6 @@ def _disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if not diskerrors.fails(error):
+        if not diskerrors.is_disk_failure(error):
             raise
         raise Internal(diskerrors.describe(error)) from error

@@ -37,15 +37,15 @@ class IdMap(msgspec.Struct, frozen=True):
     @property
     def root(self) -> tuple[int, int]:
         """(uid, gid) outside of a container's root."""
-        return self.outside(0, 0)
+        return self.to_host_ids(0, 0)
 
-    def outside(self, uid: int, gid: int) -> tuple[int, int]:
+    def to_host_ids(self, uid: int, gid: int) -> tuple[int, int]:
         """Raises InvalidArgument for an id outside of the ranges."""
-        return _outside(self.uids, uid), _outside(self.gids, gid)
+        return _to_host_id(self.uids, uid), _to_host_id(self.gids, gid)
 
-    def inside(self, uid: int, gid: int) -> tuple[int, int]:
+    def to_container_ids(self, uid: int, gid: int) -> tuple[int, int]:
         """NOBODY for an id outside of the ranges."""
-        return _inside(self.uids, uid), _inside(self.gids, gid)
+        return _to_container_id(self.uids, uid), _to_container_id(self.gids, gid)
 
     def capability_outside(self, value: bytes) -> bytes:
         """A `security.capability` attribute in the host's form. The capability is in force only in namespaces of this
@@ -66,7 +66,7 @@ class IdMap(msgspec.Struct, frozen=True):
 SAME = IdMap()
 
 
-def joined(ranges: Sequence[tuple[int, int]]) -> tuple[Range, ...]:
+def join_ranges(ranges: Sequence[tuple[int, int]]) -> tuple[Range, ...]:
     """The host's ranges, from (first id, size). Containers see them as a single range from 0 on."""
     found, inside = [], 0
     for outside, size in ranges:
@@ -75,7 +75,7 @@ def joined(ranges: Sequence[tuple[int, int]]) -> tuple[Range, ...]:
     return tuple(found)
 
 
-def _outside(ranges: Sequence[Range], number: int) -> int:
+def _to_host_id(ranges: Sequence[Range], number: int) -> int:
     for each in ranges:
         if each.inside <= number < each.inside + each.size:
             return number - each.inside + each.outside
@@ -84,7 +84,7 @@ def _outside(ranges: Sequence[Range], number: int) -> int:
     return number
 
 
-def _inside(ranges: Sequence[Range], number: int) -> int:
+def _to_container_id(ranges: Sequence[Range], number: int) -> int:
     for each in ranges:
         if each.outside <= number < each.outside + each.size:
             return number - each.outside + each.inside

@@ -240,7 +240,7 @@ class Runtime(Protocol):
         """The exit of an exec with `keep_exit` is known elsewhere; idempotent."""
         ...
 
-    async def known(self) -> list[str]:
+    async def known_ids(self) -> list[str]:
         """Ids of all containers with any remains, for reconciliation after a crash."""
         ...
 
@@ -345,7 +345,7 @@ class Sandbox(msgspec.Struct, frozen=True):
 class Networks(Protocol):
     @property
     def edition(self) -> int:
-        """Another number after each change of the known networks: `at_rest` may answer something else."""
+        """Another number after each change of the known networks: `stopped_endpoints` may answer something else."""
         ...
 
     async def check(self, request: NetworkRequest) -> None:
@@ -367,11 +367,11 @@ class Networks(Protocol):
         """At the end: everything back; idempotent."""
         ...
 
-    async def sandbox(self, container_id: str) -> Sandbox | None:
+    async def sandbox_of(self, container_id: str) -> Sandbox | None:
         """The present endpoints (after connect/disconnect, after the daemon's restart)."""
         ...
 
-    def at_rest(
+    def stopped_endpoints(
         self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
         """The endpoints of a container that does not run, by the networks' names. `requested`: by name or id; `names`:

@@ -37,12 +37,12 @@ class Remap(msgspec.Struct, frozen=True):
         name = "+".join(f"{each.outside}-{each.size}" for each in (*self.ids.uids, *self.ids.gids))
         return None if self.directory is None else self.directory / f"userns-{name}"
 
-    def seen(self, path: Path) -> Path:
+    def remapped_path(self, path: Path) -> Path:
         """A path below the data root, with the owners seen by containers. Mounts there are not shown."""
         return path if self.directory is None else self.directory / "data" / path.relative_to(self.data_root)
 
     @contextlib.contextmanager
-    def acting(self) -> Iterator[None]:
+    def act_as_container_root(self) -> Iterator[None]:
         """Files made by this thread belong to the containers' root user."""
         with contextlib.nullcontext() if self.directory is None else userns.making_files_as(*self.ids.root):
             yield
@@ -50,19 +50,24 @@ class Remap(msgspec.Struct, frozen=True):
     def allows(self, path: Path, right: int) -> bool:
         """Whether the root user of containers has a right (os.R_OK, os.X_OK) to the host's path. Blocking."""
         info, (uid, gid) = path.stat(), self.ids.root
-        if self.directory is None or NOBODY not in self.ids.inside(info.st_uid, info.st_gid):
+        if self.directory is None or NOBODY not in self.ids.to_container_ids(info.st_uid, info.st_gid):
             return True
         return bool(info.st_mode >> (6 if info.st_uid == uid else 3 if info.st_gid == gid else 0) & right)
 
-    def overlay(self, lower: Sequence[Path], upper: Path, work: Path, target: Path) -> None:
-        """`mounts.overlay` of directories below the data root, with the owners of containers. Raises OSError."""
-        with self.acting():  # the kernel keeps the mounting user for its own files in `work`
-            mounts.overlay([self.seen(path) for path in lower], self.seen(upper), self.seen(work), target)
+    def mount_overlay(self, lower: Sequence[Path], upper: Path, work: Path, target: Path) -> None:
+        """`mounts.mount_overlay` of directories below the data root, with the owners of containers. Raises OSError."""
+        with self.act_as_container_root():  # the kernel keeps the mounting user for its own files in `work`
+            mounts.mount_overlay(
+                [self.remapped_path(path) for path in lower],
+                self.remapped_path(upper),
+                self.remapped_path(work),
+                target,
+            )
 
     def readonly_overlay(self, lower: Sequence[Path], target: Path) -> None:
-        """`overlay` without an upper directory."""
-        with self.acting():
-            mounts.overlay([self.seen(path) for path in lower], None, None, target)
+        """`mount_overlay` without an upper directory."""
+        with self.act_as_container_root():
+            mounts.mount_overlay([self.remapped_path(path) for path in lower], None, None, target)
 
     def start_up(self) -> None:
         """Make the namespace and its mount, if missing. Blocking. Raises Internal on an unsuitable host."""
@@ -96,7 +101,7 @@ class Remap(msgspec.Struct, frozen=True):
         for name in ("lower", "upper", "work", "merged"):
             (path / name).mkdir(parents=True)
         try:
-            self.overlay([path / "lower"], path / "upper", path / "work", path / "merged")
+            self.mount_overlay([path / "lower"], path / "upper", path / "work", path / "merged")
             mounts.umount(path / "merged")
         finally:
             remove_tree(path)

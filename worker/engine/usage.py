@@ -77,13 +77,13 @@ class Usage:
     async def _reckon_containers(self) -> list[ContainerSummary]:
         index = self._images.store.index
         found = await self._containers.list(all=True)
-        written = await self._sizes([self._containers.upper(container.id) for container in found])
+        written = await self._measure_sizes([self._containers.upper(container.id) for container in found])
         images = {id: index.size(index.images[id]) for id in {each.image_id for each in found} & index.images.keys()}
         return [
             msgspec.structs.replace(container, size_rw=size, size_root_fs=size + images.get(container.image_id, 0))
             for container, size in zip(found, written, strict=True)
         ]
 
-    async def _sizes(self, roots: Sequence[Root | Path]) -> list[int]:
+    async def _measure_sizes(self, roots: Sequence[Root | Path]) -> list[int]:
         """A single thread for all: for many small directories quicker than a call for each."""
         return await self._images.store.disk.run(lambda: [tree_bytes([root]) for root in roots])

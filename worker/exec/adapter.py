@@ -48,14 +48,14 @@ from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from base import cpus
 from base.clock import NS
 from base.supervise import to_its_end
-from worker.engine.containers.dockerpaths import of_dockerd
+from worker.engine.containers.dockerpaths import is_dockerd_path
 from worker.engine.containers.lifecycle.health import RETRIES
 from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
 from worker.engine.reserve import usage
-from worker.exec.containerconfig import create_body, endpoints, named_volumes
-from worker.exec.dependencies import DependencyStore, filled, target_path, used
+from worker.exec.containerconfig import build_endpoints, create_body, named_volumes
+from worker.exec.dependencies import DependencyStore, expand_templates, list_references, target_path
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read
 from worker.exec.slowstart import FailedChecks
@@ -215,7 +215,7 @@ class EngineAdapter:
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""
-        return self.dependencies.files(self._task_with_secrets(container_id))
+        return self.dependencies.files_for(self._task_with_secrets(container_id))
 
     async def variables_of(self, container_id: str) -> Sequence[str]:
         """Likewise, for variables from secrets."""
@@ -245,7 +245,7 @@ class EngineAdapter:
         known = self._ids.get(task.id)
         if known is not None:
             with contextlib.suppress(NotFound):
-                return _observation(await self._containers.inspect(known))
+                return _to_observation(await self._containers.inspect(known))
             self._ids.pop(task.id, None)
             self._with_secrets.pop(known, None)
             self._health.pop(known, None)
@@ -254,7 +254,7 @@ class EngineAdapter:
             self._unsure.discard(task.id)
             if task.id in self._ids:
                 with contextlib.suppress(NotFound):
-                    return _observation(await self._containers.inspect(self._ids[task.id]))
+                    return _to_observation(await self._containers.inspect(self._ids[task.id]))
         return Observation(Phase.ABSENT)
 
     async def _look(self) -> None:
@@ -266,20 +266,20 @@ class EngineAdapter:
     async def prepare(self, task: Task) -> None:
         """Make sure of the image and the volumes, create the container under the task's name."""
         await self.dependencies.ready(task)
-        task = filled(task)
+        task = expand_templates(task)
         interfaces = (
             await self._networks.interfaces() if task.host_ports and publishing.values_by_port(task.labels) else {}
         )
         body = create_body(
             task,
-            len(cpus.for_containers()),
+            len(cpus.cpus_for_containers()),
             memory_bytes=usage.host_memory().limit,
             options=self._options,
             of_interface=lambda name: interfaces.get(name, ()),
         )
         await _require_bind_sources(task)
-        await self._networks.require_encryption(endpoints(task))
-        image_id = await self._images.for_task(task)
+        await self._networks.require_encryption(build_endpoints(task))
+        image_id = await self._images.ensure_for_task(task)
         # Whole or not at all, also when the task is told to end meanwhile.
         await to_its_end(self._create(task, body, image_id))
 
@@ -288,13 +288,15 @@ class EngineAdapter:
             self._volumes.require_identities(task.volumes)
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
-            secret_paths = [target_path(kind, target) for kind, _, _, target in used(task.spec.container_spec)]
+            secret_paths = [
+                target_path(kind, target) for kind, _, _, target in list_references(task.spec.container_spec)
+            ]
             options = CreateOptions(
                 secret_paths=secret_paths, secret_env=bool(task.spec.container_spec.secret_env), image_id=image_id
             )
             response = await self._containers.create(task.name, body, options)
             try:
-                for network_id, settings in list(endpoints(task).items())[1:]:
+                for network_id, settings in list(build_endpoints(task).items())[1:]:
                     await self._containers.connect_network(response.id, network_id, settings)
             except BaseException:
                 await self._containers.remove(response.id, force=True, volumes=True)
@@ -386,7 +388,7 @@ async def _require_bind_sources(task: Task) -> None:
     directory; a service must not, on whatever node it lands."""
     for mount in task.spec.container_spec.mounts:
         made = mount.bind_options is not None and mount.bind_options.create_mountpoint
-        if mount.type != "bind" or made or not mount.source.startswith("/") or of_dockerd(mount.source):
+        if mount.type != "bind" or made or not mount.source.startswith("/") or is_dockerd_path(mount.source):
             continue  # the engine refuses malformed paths, and knows what stands in for dockerd's own paths
         await pathcalls.probe(mount.source)  # a disconnected file system would look like a missing path
         if not await pathcalls.run(mount.source, partial(os.path.lexists, mount.source)):
@@ -396,7 +398,7 @@ async def _require_bind_sources(task: Task) -> None:
             )
 
 
-def _health(state: ContainerState) -> str:
+def _health_of(state: ContainerState) -> str:
     return "" if state.health is UNSET else state.health.status
 
 
@@ -408,7 +410,7 @@ def _failed_checks(container: ContainerInspect) -> FailedChecks:
     return FailedChecks(health.failing_streak, retries, health.log[-1].exit_code, health.log[-1].output)
 
 
-def _observation(container: ContainerInspect) -> Observation:
+def _to_observation(container: ContainerInspect) -> Observation:
     state: ContainerState = container.state
     phase = _PHASES.get(state.status, Phase.EXITED)
     error = state.error or (OUT_OF_MEMORY if state.oom_killed else "")
@@ -417,11 +419,11 @@ def _observation(container: ContainerInspect) -> Observation:
         container_id=container.id,
         pid=state.pid if phase is Phase.RUNNING else 0,
         exit_code=state.exit_code,
-        health=_health(state) if phase is Phase.RUNNING else "",
+        health=_health_of(state) if phase is Phase.RUNNING else "",
         failed_checks=_failed_checks(container),
         exposes_port=bool(container.config.exposed_ports),
         error=error if phase is Phase.EXITED else "",
-        ports=_ports(container) if phase is Phase.RUNNING else (),
+        ports=_published_ports(container) if phase is Phase.RUNNING else (),
         anonymous_volumes=_anonymous_volumes(container),
     )
 
@@ -432,7 +434,7 @@ def _anonymous_volumes(container: ContainerInspect) -> tuple[str, ...]:
     return tuple(sorted(mount.destination[:300] for mount in generated)[:20])
 
 
-def _ports(container: ContainerInspect) -> tuple[PortConfig, ...]:
+def _published_ports(container: ContainerInspect) -> tuple[PortConfig, ...]:
     """The published ports. A port on several addresses of the host counts once."""
     found = [
         PortConfig(

@@ -15,7 +15,7 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import Mount
 from base.clock import Clock
 from worker.engine.files import pathcalls
-from worker.exec.dependencies import filled
+from worker.exec.dependencies import expand_templates
 from worker.exec.predecessors import Hold, LocalTask, hold_for, shared_uses
 
 
@@ -50,7 +50,7 @@ class StartBarrier:
             self._notify()
 
     def _add(self, task: Task) -> LocalTask:
-        local = LocalTask(task, _mounts(task), started=False)
+        local = LocalTask(task, _mounts_of(task), started=False)
         self._slots.setdefault((task.service_id, task.slot), {})[task.id] = None
         if any(map(is_persistent, local.mounts)):
             self._with_data[task.id] = None
@@ -121,11 +121,11 @@ class StartBarrier:
         self._changed = asyncio.Event()
 
 
-def _mounts(task: Task) -> list[Mount]:
+def _mounts_of(task: Task) -> list[Mount]:
     mounts = task.spec.container_spec.mounts
     if any("{{" in mount.source for mount in mounts):
         with contextlib.suppress(InvalidArgument):  # such a task is rejected when it is prepared
-            return filled(task).spec.container_spec.mounts
+            return expand_templates(task).spec.container_spec.mounts
     return mounts
 
 

@@ -54,7 +54,7 @@ def create_body(
     spec = task.spec.container_spec
     if not spec.image:
         raise InvalidArgument("ContainerSpec: image reference must be provided")
-    host = _host(task, cpus, of_interface)
+    host = _build_host_config(task, cpus, of_interface)
     host.oom_score_adj = oom_score_of(task.spec, memory_bytes, has_route=httplabels.HOST in task.labels)
     if runoptions.options_in(task.labels):
         if not options:
@@ -72,15 +72,15 @@ def create_body(
         open_stdin=spec.open_stdin,
         stdin_once=spec.wait_for_attach,
         stop_signal=spec.stop_signal,
-        healthcheck=_health(spec.healthcheck),
-        labels=labels(task),
+        healthcheck=_health_config(spec.healthcheck),
+        labels=build_labels(task),
         exposed_ports={port: Empty() for port in host.port_bindings or {}} or None,
         host_config=host,
-        networking_config=NetworkingConfig(endpoints_config=_first(endpoints(task), host)),
+        networking_config=NetworkingConfig(endpoints_config=_first_endpoint(build_endpoints(task), host)),
     )
 
 
-def endpoints(task: Task) -> dict[str, EndpointSettings]:
+def build_endpoints(task: Task) -> dict[str, EndpointSettings]:
     """The task's endpoints on swarm networks, by the networks' ids. Without any the task is on the node's own
     bridge."""
     overlays = {
@@ -105,7 +105,7 @@ def endpoints(task: Task) -> dict[str, EndpointSettings]:
     }
 
 
-def _first(wanted: dict[str, EndpointSettings], host: HostConfig) -> dict[str, EndpointSettings]:
+def _first_endpoint(wanted: dict[str, EndpointSettings], host: HostConfig) -> dict[str, EndpointSettings]:
     """A container is created on a single network; it joins the others before its start. A network of the swarm wins
     over the host's: services with both are made for the former's addresses."""
     for network_id, settings in wanted.items():
@@ -114,7 +114,7 @@ def _first(wanted: dict[str, EndpointSettings], host: HostConfig) -> dict[str, E
     return {}
 
 
-def labels(task: Task) -> dict[str, str]:
+def build_labels(task: Task) -> dict[str, str]:
     """The user's container labels, and the labels of the task, which can't be overridden."""
     ours = {
         "node.id": task.node_id,
@@ -136,7 +136,7 @@ def named_volumes(task: Task) -> list[Mount]:
     ]
 
 
-def _host(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -> HostConfig:
+def _build_host_config(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -> HostConfig:
     spec, dns = task.spec.container_spec, task.spec.container_spec.dns_config or DNSConfig()
     host = HostConfig(
         ipc_mode="private",
@@ -152,23 +152,23 @@ def _host(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -
         dns=list(dns.nameservers) or None,
         dns_search=list(dns.search) or None,
         dns_options=list(dns.options) or None,
-        security_opt=_security(spec.privileges or Privileges()) or None,
+        security_opt=_security_options(spec.privileges or Privileges()) or None,
         sysctls=dict(spec.sysctls) or None,
         cap_add=list(spec.capability_add) or None,
         cap_drop=list(spec.capability_drop) or None,
         ulimits=[Ulimit(name=each.name, soft=each.soft, hard=each.hard) for each in spec.ulimits],
-        port_bindings=_bindings(task, of_interface) or None,
+        port_bindings=_port_bindings(task, of_interface) or None,
     )
     if any(attachment.target == HOST_NETWORK for attachment in task.spec.networks):
         host.network_mode = HOST_NETWORK
-    _limit(host, task.spec.resources, cpus)
+    _apply_limits(host, task.spec.resources, cpus)
     driver = task.spec.log_driver
     if driver is not None:  # without a name the engine's default driver gets the options
         host.log_config = LogConfig(type=driver.name, config=dict(driver.options))
     return host
 
 
-def _bindings(task: Task, of_interface: Callable[[str], Sequence[str]]) -> dict[str, list[PortBinding] | None]:
+def _port_bindings(task: Task, of_interface: Callable[[str], Sequence[str]]) -> dict[str, list[PortBinding] | None]:
     """Ports of mode host; the engine chooses unnamed host ports. All other ports are the mesh's."""
     found: dict[str, list[PortBinding] | None] = {}
     addresses = publishing.values_by_port(task.labels)
@@ -195,7 +195,7 @@ def _extra_hosts(lines: list[str]) -> list[str]:
     return [f"{name}:{address}" for address, *names in parts for name in names]
 
 
-def _security(privileges: Privileges) -> list[str]:
+def _security_options(privileges: Privileges) -> list[str]:
     options = ["no-new-privileges"] if privileges.no_new_privileges else []
     if privileges.seccomp is not None and privileges.seccomp.mode == "unconfined":
         options.append("seccomp=unconfined")
@@ -206,7 +206,7 @@ def _security(privileges: Privileges) -> list[str]:
     return options
 
 
-def _health(check: HealthCheck | None) -> HealthConfig | None:
+def _health_config(check: HealthCheck | None) -> HealthConfig | None:
     if check is None:
         return None
     config = HealthConfig(**msgspec.structs.asdict(check))
@@ -214,7 +214,7 @@ def _health(check: HealthCheck | None) -> HealthConfig | None:
     return config
 
 
-def _limit(host: HostConfig, resources: ResourceRequirements | None, cpus: int) -> None:
+def _apply_limits(host: HostConfig, resources: ResourceRequirements | None, cpus: int) -> None:
     if resources is None:
         return
     if resources.limits is not None:

@@ -33,11 +33,11 @@ from worker.exec.step import (
     Action,
     Observation,
     Phase,
-    about_to_start,
-    failure,
+    failure_status,
+    is_about_to_start,
     needs_listeners,
     needs_ports,
-    step,
+    next_step,
     stop_grace_ns,
     watch_s,
 )
@@ -187,17 +187,17 @@ class Controller:
                 log.warning("container not observed task_id=%s error=%s", self.task.id, error)
                 await self._pause()
                 continue
-            if about_to_start(self.task, self.status, seen):
+            if is_about_to_start(self.task, self.status, seen):
                 await self._barrier.resolve_links(self.task)
             if seen.phase is not Phase.RUNNING and (self._ending.is_set() or self.status.state.terminal):
                 self._exited = True
                 self._barrier.release(self.task)
-            hold = self._barrier.hold(self.task) if about_to_start(self.task, self.status, seen) else None
-            next_ = step(self.task, self.status, seen, self._clock.now_ns(), hold.reason if hold else "")
+            hold = self._barrier.hold(self.task) if is_about_to_start(self.task, self.status, seen) else None
+            next_ = next_step(self.task, self.status, seen, self._clock.now_ns(), hold.reason if hold else "")
             if next_.status is not None:
                 # The managers start a successor when they hear of the end, so an unhealthy exclusive task stops first.
                 stops = self._lease is not None and next_.status.state.terminal and seen.phase is Phase.RUNNING
-                if stops and await _caught(self._work(Action.STOP, seen)) is not None:
+                if stops and await _run_catching_errors(self._perform_action(Action.STOP, seen)) is not None:
                     await self._pause()
                     continue
                 await self._move(next_.status)
@@ -206,12 +206,15 @@ class Controller:
             else:
                 assert next_.action is not None
                 self.has_observed = True
-                await self._act(next_.action, seen)
+                await self._try_action(next_.action, seen)
 
     async def _observe(self) -> Observation:
         seen = await self._engine.observe(self.task)
         if needs_ports(self.task, self.status, seen):
-            results = [await self._engine.closed_port(seen.container_id, [port]) for port in readiness.ports(self.task)]
+            results = [
+                await self._engine.closed_port(seen.container_id, [port])
+                for port in readiness.ports_to_check(self.task)
+            ]
             seen = replace(seen, closed=tuple(closed for closed in results if closed is not None))
         if needs_listeners(self.task, self.status, seen):
             seen = replace(seen, listens=await self._engine.listens(seen.container_id))
@@ -232,7 +235,7 @@ class Controller:
         await self._report(self.task.id, status)
         self.status = status
 
-    async def _act(self, action: Action, seen: Observation) -> None:
+    async def _try_action(self, action: Action, seen: Observation) -> None:
         error = None
         # secrets and configs come from a manager, who may be away
         if action is Action.START and self.task.spec.container_spec.has_dependencies:
@@ -244,7 +247,7 @@ class Controller:
             if self._ending.is_set():
                 return
         if error is None:
-            error = await self._perform(self._work(action, seen), interruptible=action in _INTERRUPTIBLE)
+            error = await self._perform(self._perform_action(action, seen), interruptible=action in _INTERRUPTIBLE)
         if error is None or (action is Action.PREPARE and self._ending.is_set()):
             return
         if action in (Action.PREPARE, Action.START):
@@ -256,14 +259,14 @@ class Controller:
     async def _fail(self, action: Action, error: ShoalError) -> None:
         """The task failed with its preparation or start; the exit code is the engine's for such a failure."""
         text = error.message if action is Action.PREPARE else f"starting container failed: {error.message}"
-        status = failure(self.status, text, self._clock.now_ns())
+        status = failure_status(self.status, text, self._clock.now_ns())
         if action is Action.START:
             with contextlib.suppress(ShoalError):
                 seen = await self._engine.observe(self.task)
                 status = replace(status, container_id=seen.container_id, exit_code=seen.exit_code)
         await self._move(status)
 
-    async def _work(self, action: Action, seen: Observation) -> None:
+    async def _perform_action(self, action: Action, seen: Observation) -> None:
         match action:
             case Action.PREPARE:
                 await self._engine.prepare(self.task)
@@ -290,10 +293,10 @@ class Controller:
     async def _perform(self, work: Coroutine[Any, Any, None], *, interruptible: bool) -> ShoalError | None:
         """Run `work`. A request to stop the task cancels interruptible work. Returns the error."""
         if not interruptible:
-            return await _caught(work)
+            return await _run_catching_errors(work)
         async with asyncio.TaskGroup() as group:
             ending = group.create_task(self._ending.wait())
-            working = group.create_task(_caught(work))
+            working = group.create_task(_run_catching_errors(work))
             await asyncio.wait((ending, working), return_when=asyncio.FIRST_COMPLETED)
             ending.cancel()
             working.cancel()
@@ -308,13 +311,13 @@ class Controller:
             pass
 
 
-async def _caught(work: Awaitable[None]) -> ShoalError | None:
+async def _run_catching_errors(work: Awaitable[None]) -> ShoalError | None:
     try:
         await work
     except ShoalError as error:
         return error
     except Exception as error:
-        if diskerrors.fails(error):
+        if diskerrors.is_disk_failure(error):
             return Internal(diskerrors.describe(error))
         log.exception("unexpected error in the engine")
         return Internal("internal error; see the node's log")

@@ -49,7 +49,7 @@ class DependencyStore:
         missing in the swarm."""
         if task.spec.container_spec.has_dependencies:
             await self._changed.wait()
-            self.files(task)
+            self.files_for(task)
             self.variables(task)
 
     def variables(self, task: Task) -> list[str]:
@@ -64,13 +64,13 @@ class DependencyStore:
                 raise NotFound(f"secret {secret} not found")
             data = dependency.spec.data
             if dependency.spec.templating is not None:
-                data = self._filled(task, f"secret {secret}", data, hidden=True)
+                data = self._render_template(task, f"secret {secret}", data, hidden=True)
             found.append(f"{name}={secretenv.value_of(name, data)}")
         return found
 
-    def files(self, task: Task) -> Sequence[SecretFile]:
+    def files_for(self, task: Task) -> Sequence[SecretFile]:
         """The files for the task's container. Raises NotFound, Unavailable."""
-        wanted = used(task.spec.container_spec)
+        wanted = list_references(task.spec.container_spec)
         if wanted and not self._changed.is_set():
             raise Unavailable("no manager has sent the secrets and configs of this task yet")
         found = []
@@ -80,35 +80,41 @@ class DependencyStore:
                 raise NotFound(f"{kind} {name} not found")
             data = dependency.spec.data
             if dependency.spec.templating is not None:
-                data = self._filled(task, f"{kind} {name}", data, hidden=kind == "secret")
+                data = self._render_template(task, f"{kind} {name}", data, hidden=kind == "secret")
             uid, gid = int(target.uid or 0), int(target.gid or 0)
             found.append(
                 SecretFile(target_path(kind, target), data, uid, gid, target.mode & 0o777, target.mode == DIRECTORY)
             )
         return found
 
-    def _filled(self, task: Task, what: str, data: bytes, *, hidden: bool) -> bytes:
+    def _render_template(self, task: Task, what: str, data: bytes, *, hidden: bool) -> bytes:
         """A template's data for a single task. The task's other secrets and configs go by the names of their files."""
         spec = task.spec.container_spec
-        variables = dict(entry.split("=", 1) for entry in filled(task).spec.container_spec.env if "=" in entry)
+        variables = dict(
+            entry.split("=", 1) for entry in expand_templates(task).spec.container_spec.env if "=" in entry
+        )
 
         def content(wanted: Kind, name: str) -> str:
-            ids = (dependency_id for kind, dependency_id, _, file in used(spec) if (kind, file.name) == (wanted, name))
-            return _text(self._held[next(ids, "")].spec.data)
+            ids = (
+                dependency_id
+                for kind, dependency_id, _, file in list_references(spec)
+                if (kind, file.name) == (wanted, name)
+            )
+            return _decode(self._held[next(ids, "")].spec.data)
 
         functions = {
             "env": lambda name: variables.get(name, ""),
             "secret": lambda name: content("secret", name),
             "config": lambda name: content("config", name),
         }
-        return templates.expand(_text(data), names_of(task), what, functions, hidden=hidden).encode(*_CODEC)
+        return templates.expand(_decode(data), names_of(task), what, functions, hidden=hidden).encode(*_CODEC)
 
 
 _CODEC = ("utf-8", "surrogateescape")
 """From any bytes to a text, and back to the same bytes."""
 
 
-def _text(data: bytes) -> str:
+def _decode(data: bytes) -> str:
     return data.decode(*_CODEC)
 
 
@@ -117,13 +123,13 @@ def names_of(task: Task) -> Record:
     return templates.of_task(task, hostname=socket.gethostname(), architecture=platform.machine(), os="linux")
 
 
-def filled(task: Task) -> Task:
+def expand_templates(task: Task) -> Task:
     """The task with its placeholders filled in. Raises InvalidArgument."""
     container = templates.expand_container(task.spec.container_spec, names_of(task))
     return replace(task, spec=replace(task.spec, container_spec=container))
 
 
-def used(spec: ContainerSpec) -> list[tuple[Kind, str, str, FileTarget]]:
+def list_references(spec: ContainerSpec) -> list[tuple[Kind, str, str, FileTarget]]:
     """(kind, id, name, file) of each. Pure."""
     secrets: list[tuple[Kind, str, str, FileTarget]] = [
         ("secret", each.secret_id, each.secret_name, each.file) for each in spec.secrets if each.file is not None

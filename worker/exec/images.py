@@ -51,7 +51,7 @@ class ImageApi(Protocol):
         """As `pull`; while the registry is down, other nodes provide the image."""
         ...
 
-    async def pinned(self, reference: str, pin: PinnedImage) -> str:
+    async def ensure_pinned(self, reference: str, pin: PinnedImage) -> str:
         """Get the image that a service is pinned to; returns the ID of the image to run."""
         ...
 
@@ -75,11 +75,11 @@ class TaskImages:
         self.refused_logins: dict[str, tuple[str, str]] = {}
         """By service whose last task started with the local image: the `login_digest`, and the registry's refusal."""
 
-    async def for_task(self, task: Task) -> str:
+    async def ensure_for_task(self, task: Task) -> str:
         """Returns when the task's image is here: its ID for a pinned image, else "". Raises as `ensure`."""
         reference, pin = task.spec.container_spec.image, task.spec.pinned_image
         if pin is not None:
-            return await self._images.pinned(reference, pin)
+            return await self._images.ensure_pinned(reference, pin)
         await self.ensure(reference, decode_auth(task.registry_auth))
         error = self._lookups[reference].error if reference in self._lookups else ""
         self.refused_logins.pop(task.service_id, None)

@@ -65,13 +65,13 @@ class Hold(msgspec.Struct, frozen=True):
 def hold_for(new: LocalTask, others: Iterable[LocalTask], now: float) -> Hold | None:
     """Why `new` must not start yet; None if it may. `others`: at least those of its service, and those with data."""
     for old in others:
-        hold = _hold_in_slot(new, old) if _same_slot(new.task, old.task) else _hold_for_data(new, old)
+        hold = _hold_in_slot(new, old) if _is_same_slot(new.task, old.task) else _hold_for_data(new, old)
         if hold is not None and (hold.until is None or now < hold.until):
             return hold
     return None
 
 
-def _same_slot(one: Task, other: Task) -> bool:
+def _is_same_slot(one: Task, other: Task) -> bool:
     return (one.service_id, one.slot) == (other.service_id, other.slot)
 
 
@@ -93,20 +93,20 @@ def _hold_for_data(new: LocalTask, old: LocalTask) -> Hold | None:
     """For a task of another slot or service."""
     if old.stopping_since is None:
         return None
-    for names in _by_target(new.mounts):
-        for written in _by_target(written_data(old.mounts)):
+    for names in _group_by_target(new.mounts):
+        for written in _group_by_target(written_data(old.mounts)):
             shared = shared_mount(names, written)
             if shared is None or place_of(written[0]) in TIME_ZONE_FILES:
                 continue
             # If the user runs these two side by side on this data, their programs support that. A web server must not
             # stay down while a worker on the same volume finishes a long job.
-            uses = _uses(new.task.service_id, names, written)
+            uses = _shared_uses(new.task.service_id, names, written)
             if not any(known.covers(use) for known in old.shared_with for use in uses):
                 return _hold_for_mount(old, shared)
     return None
 
 
-def _by_target(mounts: Iterable[Mount]) -> Iterable[list[Mount]]:
+def _group_by_target(mounts: Iterable[Mount]) -> Iterable[list[Mount]]:
     """Each mount under all its names. Sharing may have been noted before a link was resolved, so one name is enough."""
     names: dict[str, list[Mount]] = {}
     for mount in mounts:
@@ -122,12 +122,12 @@ def _hold_for_mount(old: LocalTask, mount: Mount) -> Hold:
 def shared_uses(one: LocalTask, other: LocalTask) -> set[Use]:
     """How `one` uses the data of `other`, if the two are meant to run at once. The old and the new task of a slot do
     not count: they overlap only during a `start-first` update."""
-    if not (one.is_active and other.is_active) or _same_slot(one.task, other.task):
+    if not (one.is_active and other.is_active) or _is_same_slot(one.task, other.task):
         return set()
-    return _uses(one.task.service_id, one.mounts, other.mounts)
+    return _shared_uses(one.task.service_id, one.mounts, other.mounts)
 
 
-def _uses(service_id: str, mounts: list[Mount], others: list[Mount]) -> set[Use]:
+def _shared_uses(service_id: str, mounts: list[Mount], others: list[Mount]) -> set[Use]:
     """Of the data that a service's `mounts` have in common with `others`."""
     uses = set()
     for mount, other in product(mounts, others):

@@ -27,7 +27,7 @@ LIMIT_NS: Final = 30 * NS
 LISTENERS_MAX: Final = 5
 
 
-def ports(task: Task) -> list[int]:
+def ports_to_check(task: Task) -> list[int]:
     """Returns the routed ports that are checked."""
     if task.job_iteration is not None or task.labels.get(PORT_CHECK) == "false":
         return []
@@ -39,14 +39,14 @@ def find_awaited(task: Task, closed: Sequence[ClosedPort]) -> ClosedPort | None:
     for closed_port in closed:
         if closed_port.port in task.awaited_ports:
             return closed_port
-    return closed[0] if closed and len(closed) == len(ports(task)) else None
+    return closed[0] if closed and len(closed) == len(ports_to_check(task)) else None
 
 
-def while_closed(
+def status_while_closed(
     task: Task, status: TaskStatus, closed: ClosedPort, now_ns: int, *, healthy: bool
 ) -> TaskStatus | None:
     """The status of a task whose port refuses; None if it counts as running all the same."""
-    waited_ns, text = now_ns - status.timestamp, _text(task, closed)
+    waited_ns, text = now_ns - status.timestamp, _describe_closed_ports(task, closed)
     if not status.port_check:
         if waited_ns < QUIET_NS:
             return status
@@ -70,16 +70,16 @@ def pause_s(status: TaskStatus, now_ns: int) -> float:
     return min(max((now_ns - status.timestamp) / NS / 5, 0.02), 0.5)
 
 
-def _text(task: Task, closed: ClosedPort) -> str:
+def _describe_closed_ports(task: Task, closed: ClosedPort) -> str:
     text = f"port {closed.port} refuses the HTTP proxy's connections"
     if same := [listener for listener in closed.listeners if listener.port == closed.port]:
-        return f"{text}: the program listens on {_listed(same)}. Let it listen on 0.0.0.0:{closed.port}"
+        return f"{text}: the program listens on {_format_listeners(same)}. Let it listen on 0.0.0.0:{closed.port}"
     if closed.listeners:
         names = [route.name for route in httplabels.routes(task.labels) if route.backend.port == closed.port]
         label = f"{httplabels.prefix_of(names[0])}port" if names else httplabels.PORT
-        return f"{text}: the program listens on {_listed(closed.listeners)}. Check the label {label}"
+        return f"{text}: the program listens on {_format_listeners(closed.listeners)}. Check the label {label}"
     return f"{text}: the program listens on no port yet"
 
 
-def _listed(listeners: list[Listener]) -> str:
-    return ", ".join(hostport.joined(listener.address, listener.port) for listener in listeners[:LISTENERS_MAX])
+def _format_listeners(listeners: list[Listener]) -> str:
+    return ", ".join(hostport.join_host_port(listener.address, listener.port) for listener in listeners[:LISTENERS_MAX])

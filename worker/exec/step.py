@@ -104,7 +104,7 @@ _MESSAGES = {
 """The words in `docker service ps`. A failure keeps the message of the state before."""
 
 
-def step(task: Task, status: TaskStatus, seen: Observation, now_ns: int, hold: str = "") -> Step:
+def next_step(task: Task, status: TaskStatus, seen: Observation, now_ns: int, hold: str = "") -> Step:
     """The next step for a task.
 
     Args:
@@ -113,15 +113,15 @@ def step(task: Task, status: TaskStatus, seen: Observation, now_ns: int, hold: s
         hold: why the container must not start yet (`worker.exec.predecessors`); empty if it may.
     """
     if status.state.terminal:
-        return _ended(task, seen)
+        return _step_when_ended(task, seen)
     if task.desired_state > TaskState.RUNNING:
-        return _stopping(status, seen, now_ns)
-    if hold and about_to_start(task, status, seen):
+        return _step_when_stopping(status, seen, now_ns)
+    if hold and is_about_to_start(task, status, seen):
         return Step(action=Action.HOLD) if status.err == hold else Step(status=replace(status, err=hold))
     return _STEPS[max(status.state, TaskState.ASSIGNED)](task, status, seen, now_ns)
 
 
-def about_to_start(task: Task, status: TaskStatus, seen: Observation) -> bool:
+def is_about_to_start(task: Task, status: TaskStatus, seen: Observation) -> bool:
     """Whether the task is prepared and should run, and its container has not been started."""
     prepared = status.state in (TaskState.READY, TaskState.STARTING)
     return prepared and task.desired_state is TaskState.RUNNING and seen.phase is Phase.CREATED
@@ -133,7 +133,7 @@ def needs_ports(task: Task, status: TaskStatus, seen: Observation) -> bool:
     if not has_started or task.desired_state is not TaskState.RUNNING:
         return False
     if status.state is TaskState.RUNNING:
-        return len(readiness.ports(task)) > 1
+        return len(readiness.ports_to_check(task)) > 1
     return status.state is TaskState.STARTING
 
 
@@ -149,7 +149,7 @@ def needs_listeners(task: Task, status: TaskStatus, seen: Observation) -> bool:
         return False
     if seen.health:
         return seen.health == HEALTHY or _may_start_slowly(task, seen)
-    return bool(readiness.ports(task))
+    return bool(readiness.ports_to_check(task))
 
 
 def watch_s(status: TaskStatus, now_ns: int) -> float:
@@ -170,7 +170,7 @@ def _may_start_slowly(task: Task, seen: Observation) -> bool:
     return task.start_checks is not StartChecks.ALWAYS
 
 
-def failure(status: TaskStatus, error: str, now_ns: int) -> TaskStatus:
+def failure_status(status: TaskStatus, error: str, now_ns: int) -> TaskStatus:
     """The status after an action failed: rejected before the start was tried, failed from then on."""
     state = TaskState.FAILED if status.state >= TaskState.STARTING else TaskState.REJECTED
     error = error.encode(errors="backslashreplace").decode()  # a file name may not be UTF-8, which no record can hold
@@ -187,7 +187,7 @@ def stop_grace_ns(task: Task) -> int:
 # --- by state ----------------------------------------------------------------------------------------------------
 
 
-def _ended(task: Task, seen: Observation) -> Step:
+def _step_when_ended(task: Task, seen: Observation) -> Step:
     if seen.phase is Phase.RUNNING:
         return Step(action=Action.STOP)
     if task.desired_state < TaskState.REMOVE:
@@ -195,55 +195,55 @@ def _ended(task: Task, seen: Observation) -> Step:
     return Step(action=Action.DONE if seen.phase is Phase.ABSENT else Action.REMOVE)
 
 
-def _stopping(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_stopping(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     if seen.phase is Phase.RUNNING:
         return Step(action=Action.STOP)
-    return _reach(TaskState.SHUTDOWN, status, seen, now_ns)
+    return _step_to_state(TaskState.SHUTDOWN, status, seen, now_ns)
 
 
-def _assigned(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
-    return _reach(TaskState.ACCEPTED, status, seen, now_ns)
+def _step_when_assigned(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+    return _step_to_state(TaskState.ACCEPTED, status, seen, now_ns)
 
 
-def _accepted(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
-    return _reach(TaskState.PREPARING, status, seen, now_ns)
+def _step_when_accepted(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+    return _step_to_state(TaskState.PREPARING, status, seen, now_ns)
 
 
-def _preparing(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_preparing(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     if seen.phase is Phase.ABSENT:
         return Step(action=Action.PREPARE)
-    return _reach(TaskState.READY, status, seen, now_ns)
+    return _step_to_state(TaskState.READY, status, seen, now_ns)
 
 
-def _ready(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_ready(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     if seen.phase is Phase.ABSENT:
-        return _vanished(status, now_ns)
+        return _step_when_vanished(status, now_ns)
     if task.desired_state < TaskState.RUNNING:
         return Step(action=Action.IDLE)  # prepared ahead; the restart delay or an update holds the task here
-    return _reach(TaskState.STARTING, status, seen, now_ns)
+    return _step_to_state(TaskState.STARTING, status, seen, now_ns)
 
 
-def _starting(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_starting(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     if seen.phase is Phase.CREATED:
         return Step(action=Action.START)
     if seen.phase is Phase.RUNNING:
         if seen.health in (STARTING, UNHEALTHY):
-            return _not_healthy_yet(task, status, seen, now_ns)
-        if (waiting := _closed(task, status, seen, now_ns)) is not None:
+            return _step_when_not_healthy_yet(task, status, seen, now_ns)
+        if (waiting := _step_when_port_closed(task, status, seen, now_ns)) is not None:
             return waiting
         # That the program had no port earlier in its start says nothing about the version.
         started = replace(status, listens=status.listens or None, early_ns=seen.early_ns)
-        return _reach(TaskState.RUNNING, replace(started, closed_ports=_closed_ports(task, seen)), seen, now_ns)
-    return _over(status, seen, now_ns)
+        return _step_to_state(TaskState.RUNNING, replace(started, closed_ports=_closed_ports(task, seen)), seen, now_ns)
+    return _step_when_exited(status, seen, now_ns)
 
 
-def _not_healthy_yet(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_not_healthy_yet(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     """The container runs; the task runs after a successful health check."""
     is_unhealthy = seen.health == UNHEALTHY
     if not _may_start_slowly(task, seen):
-        return _unhealthy(status, seen, now_ns) if is_unhealthy else Step(action=Action.WAIT)
+        return _step_when_unhealthy(status, seen, now_ns) if is_unhealthy else Step(action=Action.WAIT)
     if is_unhealthy and slowstart.has_failed(task, status, seen.failed_checks):
-        return _unhealthy(status, seen, now_ns)
+        return _step_when_unhealthy(status, seen, now_ns)
     listens = bool(seen.listens)
     waiting = slowstart.update_status(status, seen.failed_checks, now_ns, listens=listens, is_unhealthy=is_unhealthy)
     if waiting != status:
@@ -252,56 +252,56 @@ def _not_healthy_yet(task: Task, status: TaskStatus, seen: Observation, now_ns: 
     return Step(action=Action.WATCH if is_unhealthy or not status.listens else Action.WAIT)
 
 
-def _running(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_running(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     if seen.phase is Phase.RUNNING:
         # A task that release 0.4.0 has started lacks its anonymous volumes, and may keep its state for months.
         if list(seen.anonymous_volumes) != status.anonymous_volumes:
             return Step(status=replace(status, anonymous_volumes=list(seen.anonymous_volumes)))
         if seen.health == UNHEALTHY:
-            return _unhealthy(status, seen, now_ns)
-        observed = replace(status, listens=_listens(status, seen), closed_ports=_closed_ports(task, seen))
+            return _step_when_unhealthy(status, seen, now_ns)
+        observed = replace(status, listens=_is_listening(status, seen), closed_ports=_closed_ports(task, seen))
         if observed != status:
             return Step(status=observed)
         may_open_port = bool(status.closed_ports) or (_is_deployed_server(task) and not status.listens)
         return Step(action=Action.WATCH if may_open_port else Action.WAIT)
-    return _over(status, seen, now_ns)
+    return _step_when_exited(status, seen, now_ns)
 
 
 _STEPS = {
-    TaskState.ASSIGNED: _assigned,
-    TaskState.ACCEPTED: _accepted,
-    TaskState.PREPARING: _preparing,
-    TaskState.READY: _ready,
-    TaskState.STARTING: _starting,
-    TaskState.RUNNING: _running,
+    TaskState.ASSIGNED: _step_when_assigned,
+    TaskState.ACCEPTED: _step_when_accepted,
+    TaskState.PREPARING: _step_when_preparing,
+    TaskState.READY: _step_when_ready,
+    TaskState.STARTING: _step_when_starting,
+    TaskState.RUNNING: _step_when_running,
 }
 
 
-def _over(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_when_exited(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     """The container has ended without an order to stop."""
     if seen.phase is Phase.ABSENT:
-        return _vanished(status, now_ns)
+        return _step_when_vanished(status, now_ns)
     if seen.phase is Phase.CREATED:
-        return Step(status=failure(status, "task: container is not running", now_ns))
+        return Step(status=failure_status(status, "task: container is not running", now_ns))
     if seen.exit_code == 0 and not seen.error:
-        return _reach(TaskState.COMPLETE, status, seen, now_ns)
+        return _step_to_state(TaskState.COMPLETE, status, seen, now_ns)
     error = non_zero_exit(seen.exit_code)
-    ended = failure(status, f"{error}: {seen.error}" if seen.error else error, now_ns)
+    ended = failure_status(status, f"{error}: {seen.error}" if seen.error else error, now_ns)
     return Step(status=replace(ended, container_id=seen.container_id, exit_code=seen.exit_code))
 
 
-def _unhealthy(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
-    """An unhealthy container has failed its task; `_ended` stops it."""
-    ended = failure(status, UNHEALTHY_CONTAINER, now_ns)
+def _step_when_unhealthy(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+    """An unhealthy container has failed its task; `_step_when_ended` stops it."""
+    ended = failure_status(status, UNHEALTHY_CONTAINER, now_ns)
     return Step(status=replace(ended, container_id=seen.container_id, check_output=seen.failed_checks.summary))
 
 
-def _closed(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
+def _step_when_port_closed(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
     """The task is not stopped: a program that sets up its data may refuse connections for a long time."""
     closed = readiness.find_awaited(task, seen.closed)
     if closed is None:
         return None
-    waiting = readiness.while_closed(task, status, closed, now_ns, healthy=seen.health == HEALTHY)
+    waiting = readiness.status_while_closed(task, status, closed, now_ns, healthy=seen.health == HEALTHY)
     if waiting is None:
         return None
     if waiting == status:
@@ -311,21 +311,21 @@ def _closed(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> S
 
 def _closed_ports(task: Task, seen: Observation) -> list[int]:
     """A task's only routed port is awaited in any case, so no record of it is needed."""
-    return [closed.port for closed in seen.closed] if len(readiness.ports(task)) > 1 else []
+    return [closed.port for closed in seen.closed] if len(readiness.ports_to_check(task)) > 1 else []
 
 
-def _listens(status: TaskStatus, seen: Observation) -> bool | None:
+def _is_listening(status: TaskStatus, seen: Observation) -> bool | None:
     """Without a health check, a task runs before its program has had the time to listen. So only a healthy one is known
     to do without a port."""
     is_known = seen.listens or (seen.listens is not None and seen.health == HEALTHY)
     return seen.listens if is_known else status.listens
 
 
-def _vanished(status: TaskStatus, now_ns: int) -> Step:
-    return Step(status=failure(status, f"No such container: {status.container_id or 'removed'}", now_ns))
+def _step_when_vanished(status: TaskStatus, now_ns: int) -> Step:
+    return Step(status=failure_status(status, f"No such container: {status.container_id or 'removed'}", now_ns))
 
 
-def _reach(state: TaskState, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
+def _step_to_state(state: TaskState, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     assert state > status.state, f"a task never goes back: {status.state.name} -> {state.name}"
     return Step(
         status=TaskStatus(
@@ -337,7 +337,7 @@ def _reach(state: TaskState, status: TaskStatus, seen: Observation, now_ns: int)
             exit_code=seen.exit_code if seen.phase is Phase.EXITED and state.terminal else 0,
             ports=list(seen.ports),
             anonymous_volumes=list(seen.anonymous_volumes) or status.anonymous_volumes,
-            listens=_listens(status, seen),
+            listens=_is_listening(status, seen),
             early_ns=status.early_ns,
             closed_ports=[] if state.terminal else status.closed_ports,
             ran_at=status.ran_at or (now_ns if state is TaskState.RUNNING else 0),

@@ -21,7 +21,7 @@ from api.rpc.client import call_stream
 from api.rpc.swarm_methods import TUNNEL_RELAY
 from api.types.peers import PEER_PORT, PeerAddress, PeerGreeting, PeerHello, RelayRequest
 from base.clock import Clock
-from base.supervise import OnFailure, TaskOwner, alongside, supervised
+from base.supervise import OnFailure, TaskOwner, run_alongside, run_supervised
 from ca.identity import Identity
 from worker.agent.tunnels import Streams, forward
 from worker.peers import tls
@@ -80,7 +80,9 @@ class PeerChannel:
         """Accept connections on `host` until cancelled."""
         try:
             while self._listens:
-                await supervised(partial(self._accept_all, host), name="peers/listener", on_failure=OnFailure.RESTART)
+                await run_supervised(
+                    partial(self._accept_all, host), name="peers/listener", on_failure=OnFailure.RESTART
+                )
                 await asyncio.sleep(LISTEN_RETRY_S)
             await asyncio.Event().wait()
         finally:
@@ -146,7 +148,9 @@ class PeerChannel:
                     # Another program may have the port, and never respond.
                     async with asyncio.timeout(DIRECT_S if not manager and has_other else HANDSHAKE_S):
                         async with opening:
-                            link = await (self._relayed(manager, peer, attempt) if manager else self._direct(peer))
+                            link = await (
+                                self._connect_relayed(manager, peer, attempt) if manager else self._connect_direct(peer)
+                            )
                         stream = await self._handshake(link, peer, attempt)
                 except (ShoalError, OSError) as error:
                     if opening.expired():
@@ -162,7 +166,7 @@ class PeerChannel:
         self._direct_failed.pop(peer.node_id, None)  # the node is down, which says nothing about firewalls
         raise Unavailable(f"failed to connect to node {peer.node_id} ({'; '.join(failures[:2]) or 'no address'})")
 
-    async def _direct(self, peer: PeerAddress) -> socket.socket:
+    async def _connect_direct(self, peer: PeerAddress) -> socket.socket:
         connection = socket.socket(socket.AF_INET6 if ":" in peer.addr else socket.AF_INET)
         try:
             connection.setblocking(False)
@@ -174,7 +178,7 @@ class PeerChannel:
             raise
         return connection
 
-    async def _relayed(self, manager: str, peer: PeerAddress, stack: AsyncExitStack) -> socket.socket:
+    async def _connect_relayed(self, manager: str, peer: PeerAddress, stack: AsyncExitStack) -> socket.socket:
         channel = self._connect_manager(manager)
         stack.push_async_callback(channel.close)
         call = call_stream(channel, TUNNEL_RELAY, RelayRequest(node_id=peer.node_id))
@@ -185,7 +189,7 @@ class PeerChannel:
         stack.callback(near.close)
         reader, writer = await asyncio.open_connection(sock=far)
         stack.callback(writer.close)
-        await stack.enter_async_context(alongside(forward(opened.tunnel_id, channel, reader, writer)))
+        await stack.enter_async_context(run_alongside(forward(opened.tunnel_id, channel, reader, writer)))
         return near
 
     async def _handshake(self, link: socket.socket, peer: PeerAddress, stack: AsyncExitStack) -> PeerStream:
@@ -193,12 +197,12 @@ class PeerChannel:
         stack.callback(link.close)
 
         async def start_tls() -> Streams:
-            context = tls.context(identity, server=False)
+            context = tls.make_context(identity, server=False)
             streams = await asyncio.open_connection(sock=link, ssl=context, server_hostname="", limit=READ_AHEAD_BYTES)
             stack.callback(_abort, streams[1])
             return streams
 
-        reader, writer = await _secured(link, start_tls())
+        reader, writer = await _start_tls(link, start_tls())
         certificate = tls.peer_certificate(writer)
         stream = PeerStream(reader, writer, tls.node_of(certificate, identity))
         if stream.peer.node_id != peer.node_id:
@@ -242,7 +246,7 @@ class PeerChannel:
 
         async def start_tls(stack: AsyncExitStack) -> Streams:
             reader = asyncio.StreamReader(CHUNK_BYTES)
-            protocol, context = asyncio.StreamReaderProtocol(reader), tls.context(identity, server=True)
+            protocol, context = asyncio.StreamReaderProtocol(reader), tls.make_context(identity, server=True)
             transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=context)
             writer = asyncio.StreamWriter(transport, protocol, reader, loop)
             stack.callback(_abort, writer)
@@ -251,7 +255,7 @@ class PeerChannel:
         with suppress(OSError, ShoalError):  # the client reports these
             async with AsyncExitStack() as stack:
                 async with asyncio.timeout(HANDSHAKE_S):
-                    reader, writer = await _secured(connection, start_tls(stack))
+                    reader, writer = await _start_tls(connection, start_tls(stack))
                     stream = PeerStream(reader, writer, tls.node_of(tls.peer_certificate(writer), identity))
                     await stream.send(PeerGreeting(intermediates_pem=identity.intermediates_pem))
                     hello = await stream.receive(PeerHello)
@@ -276,10 +280,10 @@ class PeerChannel:
             await stream.fail(Unavailable(f"node {self._identity().node_id} closed the connection"))
 
 
-async def _secured(link: socket.socket, handshake: Coroutine[Any, Any, Streams]) -> Streams:
+async def _start_tls(link: socket.socket, handshake: Coroutine[Any, Any, Streams]) -> Streams:
     """asyncio leaks the transport of a TLS handshake that is cancelled at its very start. So a cancellation breaks the
     connection instead, and the handshake fails by itself."""
-    async with alongside(handshake) as task:
+    async with run_alongside(handshake) as task:
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:

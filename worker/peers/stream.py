@@ -80,7 +80,7 @@ class PeerStream:
             self._writer.writelines((_HEADER.pack(kind, len(payload)), payload))
             await self._writer.drain()
         except OSError as error:
-            raise self._lost(error) from None
+            raise self._connection_lost_error(error) from None
 
     async def _read_frame(self) -> tuple[int, bytes]:
         try:
@@ -89,9 +89,9 @@ class PeerStream:
                 raise InvalidArgument(f"node {self.peer.node_id} sent a frame of {size} bytes")
             payload = await self._reader.readexactly(size)
         except asyncio.IncompleteReadError:
-            raise self._lost("it was closed") from None
+            raise self._connection_lost_error("it was closed") from None
         except OSError as error:
-            raise self._lost(error) from None
+            raise self._connection_lost_error(error) from None
         if kind == _Kind.ERROR:
             details = self._decode(payload, PeerFailure).details
             raise from_details(details) or Unavailable(details)
@@ -103,5 +103,5 @@ class PeerStream:
         except msgspec.DecodeError as error:
             raise InvalidArgument(f"node {self.peer.node_id} sent an invalid message: {error}") from None
 
-    def _lost(self, cause: object) -> Unavailable:
+    def _connection_lost_error(self, cause: object) -> Unavailable:
         return Unavailable(f"lost the connection to node {self.peer.node_id}: {cause}")

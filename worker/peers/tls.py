@@ -22,7 +22,7 @@ from ca.identity import Identity
 
 
 @lru_cache(maxsize=4)
-def context(identity: Identity, *, server: bool) -> ssl.SSLContext:
+def make_context(identity: Identity, *, server: bool) -> ssl.SSLContext:
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     made.minimum_version = ssl.TLSVersion.TLSv1_3
     made.check_hostname = False

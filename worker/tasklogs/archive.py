@@ -16,9 +16,9 @@ from api.types.logsearch import LoggedTask
 from base.clock import Clock
 from base.supervise import OnFailure, TaskOwner, to_its_end
 from worker.engine.containers.model import ContainerRecord
-from worker.engine.logs.drivers.options import readable
+from worker.engine.logs.drivers.options import is_readable
 from worker.tasklogs import files
-from worker.tasklogs.retention import KeptLog, Limits, shortfall, surplus
+from worker.tasklogs.retention import KeptLog, Limits, bytes_to_free, select_surplus
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +36,7 @@ def logged_task(record: ContainerRecord) -> LoggedTask | None:
     image, but not a task's name."""
     labels = record.config.labels or {}
     task_id = labels.get(TASK_ID_LABEL)
-    if not task_id or not record.name.endswith(f".{task_id}") or not readable(record.host_config.log_config):
+    if not task_id or not record.name.endswith(f".{task_id}") or not is_readable(record.host_config.log_config):
         return None
     service, _, slot = record.name.removesuffix(f".{task_id}").rpartition(".")
     return LoggedTask(
@@ -112,7 +112,7 @@ class LogArchive:
 
     def _collect(self) -> None:
         known, self._logs, plain = self._logs, {}, []
-        for directory in files.directories(self.root):
+        for directory in files.list_directories(self.root):
             if directory.name in known:
                 self._logs[directory.name] = known[directory.name]
             elif directory.stem in self._arriving or self._stop.is_set():
@@ -127,8 +127,8 @@ class LogArchive:
         if self._stop.is_set() or not (self._logs or plain):
             return
         disk = shutil.disk_usage(self.root)
-        lacking = shortfall(disk.free, disk.used + disk.free)
-        deleted = surplus([*self._logs.values(), *plain], self._limits, self._clock.now_ns(), lacking)
+        lacking = bytes_to_free(disk.free, disk.used + disk.free)
+        deleted = select_surplus([*self._logs.values(), *plain], self._limits, self._clock.now_ns(), lacking)
         for expired in deleted:
             self._logs.pop(expired.task.container_id, None)
             shutil.rmtree(self.root / expired.task.container_id, ignore_errors=True)

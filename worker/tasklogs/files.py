@@ -118,5 +118,5 @@ def read(directory: Path) -> KeptLog | None:
     return KeptLog(task, (directory / ABOUT).stat().st_mtime_ns, blocks * BLOCK_BYTES)
 
 
-def directories(root: Path) -> list[Path]:
+def list_directories(root: Path) -> list[Path]:
     return list(root.iterdir()) if root.is_dir() else []

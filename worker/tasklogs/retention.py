@@ -31,12 +31,12 @@ class KeptLog(NamedTuple):
     size: int
 
 
-def shortfall(free_bytes: int, disk_bytes: int) -> int:
+def bytes_to_free(free_bytes: int, disk_bytes: int) -> int:
     """How many bytes have to be freed so that the disk is not nearly full."""
     return max(0, min(int(TIGHT_SHARE * disk_bytes), TIGHT_BYTES) - free_bytes)
 
 
-def surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfall_bytes: int = 0) -> list[KeptLog]:
+def select_surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfall_bytes: int = 0) -> list[KeptLog]:
     """Logs beyond the age limit; then those of the service that takes the most, so that one service cannot displace
     the others. A service loses its oldest log first, and the first failure of each hour last."""
     logs = sorted(logs, key=lambda kept: kept.task.ended_ns or kept.kept_ns)

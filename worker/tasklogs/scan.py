@@ -52,20 +52,20 @@ def scan(job: Job) -> Iterator[LogMatches]:
         if job.search.removed_only or Path(path).exists():
             seen.add(task.container_id)
             if not job.search.removed_only:
-                yield from _matches(task, Path(path), job.search)
-    for directory in files.directories(Path(job.root)):
+                yield from _find_matches(task, Path(path), job.search)
+    for directory in files.list_directories(Path(job.root)):
         kept = files.task_of(directory)
         if kept is not None and kept.container_id not in seen and job.search.selects(kept):
             if 0 < kept.ended_ns < job.search.since_ns - LATE_LINES_NS:
                 yield LogMatches(task=kept)
             else:
-                yield from _matches(kept, directory / files.PLAIN, job.search)
+                yield from _find_matches(kept, directory / files.PLAIN, job.search)
 
 
-def _matches(task: LoggedTask, path: Path, search: LogSearch) -> Iterator[LogMatches]:
+def _find_matches(task: LoggedTask, path: Path, search: LogSearch) -> Iterator[LogMatches]:
     pattern, batch, size, error = re.compile(search.pattern), [], 0, ""
     try:
-        for line in _last(path, search):
+        for line in _read_tail(path, search):
             text = line.log.removesuffix("\n").removesuffix("\r")
             if pattern.search(text):
                 batch.append(MatchedLine(time=line.time, text=text, stderr=line.stream == "stderr"))
@@ -78,19 +78,19 @@ def _matches(task: LoggedTask, path: Path, search: LogSearch) -> Iterator[LogMat
     yield LogMatches(task=task, lines=batch, error=error)
 
 
-def _last(path: Path, search: LogSearch) -> Iterator[LogLine]:
-    lines = _joined(_entries(path, search), search.since_ns)
+def _read_tail(path: Path, search: LogSearch) -> Iterator[LogLine]:
+    lines = _join_partial_lines(_read_entries(path, search), search.since_ns)
     if search.tail is None:
         yield from lines
     elif search.tail <= TAIL_MAX:
         yield from deque(lines, maxlen=search.tail)
     else:
         skipped = sum(1 for _ in lines) - search.tail
-        lines = _joined(_entries(path, search), search.since_ns)
+        lines = _join_partial_lines(_read_entries(path, search), search.since_ns)
         yield from (line for at, line in enumerate(lines) if at >= skipped)
 
 
-def _joined(entries: Iterable[LogLine], since_ns: int) -> Iterator[LogLine]:
+def _join_partial_lines(entries: Iterable[LogLine], since_ns: int) -> Iterator[LogLine]:
     """A long line is logged in parts."""
     begun: dict[str, LogLine] = {}
     for entry in entries:
@@ -106,7 +106,7 @@ def _joined(entries: Iterable[LogLine], since_ns: int) -> Iterator[LogLine]:
     yield from begun.values()
 
 
-def _entries(path: Path, search: LogSearch) -> Iterator[LogLine]:
+def _read_entries(path: Path, search: LogSearch) -> Iterator[LogLine]:
     if path.name == files.PLAIN:
         yield from _kept_entries(path.parent)
         return

@@ -15,7 +15,7 @@ import msgspec
 
 from api.errors import Internal, Unavailable
 from api.types.logsearch import LogMatches, LogSearch
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.engine.containers.model import ContainerRecord
 from worker.tasklogs.archive import logged_task
 from worker.tasklogs.scan import CPU_S, LENGTH, Job
@@ -48,7 +48,7 @@ class LogSearcher:
                 process.stdin.write(msgspec.msgpack.encode(job))
                 process.stdin.close()
                 while True:
-                    async with alongside(_receive(process)) as receiving:
+                    async with run_alongside(_receive(process)) as receiving:
                         while not (await asyncio.wait([receiving], timeout=KEEPALIVE_S))[0]:
                             yield LogMatches()
                     if (matches := receiving.result()) is None:

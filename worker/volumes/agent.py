@@ -17,7 +17,7 @@ from api.types.objects import Task
 from api.types.volumeorders import ServeOrder, VolumeOrders, VolumeReport
 from api.types.volumepeers import QUERY, READ, PassRequest, Query
 from api.types.volumesets import Phase
-from base.supervise import OnFailure, TaskOwner, alongside
+from base.supervise import OnFailure, TaskOwner, run_alongside
 from worker.agent.agent import Agent
 from worker.engine.volumes.model import VolumeRecord
 from worker.peers.channel import PeerChannel
@@ -26,7 +26,7 @@ from worker.volumes.copies import STANDBY, TEMPORARY
 from worker.volumes.inventory import InventoryReporter
 from worker.volumes.jobs import RETRY_S, Jobs, is_old, message_of
 from worker.volumes.node import NodeVolumes
-from worker.volumes.source import Source, permits
+from worker.volumes.source import Source, permits_mode
 
 log = logging.getLogger(__name__)
 
@@ -87,19 +87,21 @@ class VolumeAgent:
         self._finishing = {order_id: self._finishing.get(order_id) or asyncio.Event() for order_id in due}
         for order_id in filter(due.get, due):
             self._finishing[order_id].set()
-        wanted = self._wanted(orders)
+        wanted = self._wanted_jobs(orders)
         for key in self._running.keys() - wanted.keys():
             self._running.pop(key).cancel()
         for key in wanted.keys() - self._running.keys():
             self._running[key] = self._owner.supervise(wanted[key], name="job", on_failure=OnFailure.RESTART)
 
-    def _wanted(self, orders: VolumeOrders) -> dict[Hashable, Work]:
+    def _wanted_jobs(self, orders: VolumeOrders) -> dict[Hashable, Work]:
         """A job starts again when its key changes."""
         jobs, key = self._jobs, msgspec.msgpack.encode
         wanted: dict[Hashable, Work] = {}
         for transfer in orders.transfers:
             wanted[transfer.id, *transfer.volumes] = partial(jobs.transfer, transfer, self._finishing[transfer.id])
-        wanted |= {key(each): partial(jobs.standby, each) for each in orders.standbys if each.source is not None}
+        wanted |= {
+            key(each): partial(jobs.refresh_standby, each) for each in orders.standbys if each.source is not None
+        }
         wanted |= {key(each): partial(jobs.set_aside, each) for each in orders.set_aside}
         wanted |= {each.id: partial(jobs.back_up, each, self._finishing[each.id]) for each in orders.backups}
         wanted |= {("unused", each): partial(jobs.watch_unused, each, names) for each, names in orders.unused.items()}
@@ -136,12 +138,15 @@ class VolumeAgent:
             raise InvalidArgument("no request has arrived") from None
         with suppress(TimeoutError):
             async with asyncio.timeout(ORDER_WAIT_S):
-                while self._permission(stream, request) is None:
+                while self._find_permission(stream, request) is None:
                     await self._changed.wait()
-        if (order := self._permission(stream, request)) is None:
+        if (order := self._find_permission(stream, request)) is None:
             raise Forbidden(f"the leader has not named node {stream.peer.node_id} for this copy")
         serving = self._sources[order.id].serve_pass(stream, request, order)
-        async with alongside(serving) as served, alongside(self._withdrawn(stream, request)) as withdrawn:
+        async with (
+            run_alongside(serving) as served,
+            run_alongside(self._wait_until_withdrawn(stream, request)) as withdrawn,
+        ):
             await asyncio.wait((served, withdrawn), return_when=asyncio.FIRST_COMPLETED)
             if not served.done():
                 raise Forbidden("the leader has cancelled this copy")
@@ -150,12 +155,12 @@ class VolumeAgent:
             except OSError as error:
                 raise Conflict(message_of(error)) from None
 
-    def _permission(self, stream: PeerStream, request: PassRequest) -> ServeOrder | None:
+    def _find_permission(self, stream: PeerStream, request: PassRequest) -> ServeOrder | None:
         named = (order for order in self._orders.serve if (order.id, order.peer) == (request.id, stream.peer.node_id))
-        return next((order for order in named if permits(order, request.mode)), None)
+        return next((order for order in named if permits_mode(order, request.mode)), None)
 
-    async def _withdrawn(self, stream: PeerStream, request: PassRequest) -> None:
-        while self._permission(stream, request) is not None:
+    async def _wait_until_withdrawn(self, stream: PeerStream, request: PassRequest) -> None:
+        while self._find_permission(stream, request) is not None:
             await self._changed.wait()
 
     async def _serve_query(self, stream: PeerStream) -> None:

@@ -22,7 +22,7 @@ from api.types.volumeorders import BackupOrder, ServeOrder, VolumeReport
 from api.types.volumepeers import Mode, Snapshot
 from base.ids import swarm_id
 from base.locks import KeyedLocks
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.engine.files import pathcalls
 from worker.engine.volumes.options import check_name
 from worker.volumes.copies import Copies
@@ -40,15 +40,15 @@ COMMAND_S = 3600.0
 AT_ONCE = 2
 
 
-async def _nothing(*_: object) -> None:
+async def _do_nothing(*_: object) -> None:
     pass
 
 
 class Observer(NamedTuple):
     copying: Callable[[Replica], None] = lambda _: None
-    await_turn: Callable[[], Awaitable[None]] = _nothing
+    await_turn: Callable[[], Awaitable[None]] = _do_nothing
     """Returns when no other backup of the swarm uses the repository."""
-    waiting: Callable[[str], Awaitable[None]] = _nothing
+    waiting: Callable[[str], Awaitable[None]] = _do_nothing
     """Gets the description of a lock, and an empty text when that has gone."""
     turn: asyncio.Event | None = None
     """Set while the repository is reserved for this run."""
@@ -67,11 +67,11 @@ class Backups:
         """Raises the reason if no snapshot was made. The report has an error if only the retention failed."""
         observer = observer or Observer()
         restic = Restic(order.repository, self._cache, observer.waiting)
-        async with self._slot(observer.turn or asyncio.Event()):
+        async with self._hold_slot(observer.turn or asyncio.Event()):
             return await (self._check if order.check else self._back_up)(order, restic, observer)
 
     @asynccontextmanager
-    async def _slot(self, turn: asyncio.Event) -> AsyncIterator[None]:
+    async def _hold_slot(self, turn: asyncio.Event) -> AsyncIterator[None]:
         """A run that got its turn before this daemon restarted needs no slot: those that have one may wait for it."""
         held = asyncio.Event()
 
@@ -80,8 +80,8 @@ class Backups:
                 held.set()
                 await asyncio.Event().wait()
 
-        async with alongside(hold()):
-            async with alongside(held.wait()) as first, alongside(turn.wait()) as second:
+        async with run_alongside(hold()):
+            async with run_alongside(held.wait()) as first, run_alongside(turn.wait()) as second:
                 await asyncio.wait((first, second), return_when=asyncio.FIRST_COMPLETED)
             yield
 
@@ -89,7 +89,7 @@ class Backups:
         await observer.await_turn()
         self._known.check(order, await restic.find())
         await restic.check()
-        async with self._copies.temporary(f"restore-{swarm_id()}") as directory:
+        async with self._copies.temporary_directory(f"restore-{swarm_id()}") as directory:
             await download(restic, order.check, None, directory)
         log.info("backup checked name=%s snapshot=%s", order.name, order.check)
         return VolumeReport(id=order.id, done=True)
@@ -100,10 +100,10 @@ class Backups:
         if missing or not (order.volumes or order.binds):
             raise NotFound(f"volume {', '.join(missing)} does not exist on node {socket.gethostname()}")
         source = Source(self._local, await self._bind_directories(order), order.container_id)
-        repository_id = await restic.find(expected=self._known.expects(order))
+        repository_id = await restic.find(expected=self._known.was_used_before(order))
         self._known.check(order, repository_id)  # before anything is frozen
         # The same path each time, so that plain restic groups the snapshots.
-        async with self._copies.temporary(
+        async with self._copies.temporary_directory(
             f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
         ) as directory:
             replica, contents, freeze_ns = await self._copy(order, source, directory, observer)
@@ -112,7 +112,7 @@ class Backups:
                 repository_id = repository_id or await restic.find(expected=False) or await restic.create()
                 snapshot = await restic.back_up(directory, contents)
         await self._known.remember(order.repository.location, repository_id)
-        notices, error, keep = _notices(replica), "", order.keep
+        notices, error, keep = _collect_notices(replica), "", order.keep
         if keep and not contents.files:
             notices, keep = [*notices, "the snapshot has no files, so no older one was removed"], {}
         try:
@@ -145,7 +145,7 @@ class Backups:
         replica = Replica(directory, order.id, lambda: source.connect(serve), self._local.store.owner)
         if await asyncio.to_thread(has_reflinks, directory):
             device = directory.stat().st_dev
-            trees = {name: source.tree(name) for name in order.volumes}
+            trees = {name: source.tree_path(name) for name in order.volumes}
             replica.originals = {name: tree for name, tree in trees.items() if tree.stat().st_dev == device}
         observer.copying(replica)
         await replica.describe()
@@ -169,7 +169,7 @@ class Backups:
             files=sum(each.files for each in replica.summaries.values()),
             size=sum(each.size for each in replica.summaries.values()),
             digests={name: each.digest for name, each in replica.summaries.items()},
-            origins=_origins(order, replica),
+            origins=_collect_origins(order, replica),
         )
         return replica, snapshot, freeze_ns
 
@@ -194,7 +194,7 @@ class Backups:
             raise Unavailable(f"the backup command did not finish in {COMMAND_S:g} s") from None
 
 
-def _origins(order: BackupOrder, replica: Replica) -> dict[str, str]:
+def _collect_origins(order: BackupOrder, replica: Replica) -> dict[str, str]:
     origins = {}
     for volume in replica.volumes:
         expected = order.identities.get(volume.name)
@@ -205,7 +205,7 @@ def _origins(order: BackupOrder, replica: Replica) -> dict[str, str]:
     return origins | {name: origin_of_directory(path) for name, path in order.binds.items()}
 
 
-def _notices(replica: Replica) -> list[str]:
+def _collect_notices(replica: Replica) -> list[str]:
     notices = [f"{replica.repaired}, and was repaired"] if replica.repaired else []
     links = [f"{name}/{path}" for name, each in replica.summaries.items() for path in each.binary_links]
     if links:

@@ -64,17 +64,17 @@ class Copies:
     def ids(self) -> list[str]:
         return sorted(path.name for path in self._root.glob("*") if _ID.fullmatch(path.name))
 
-    def side(self, copy_id: str, side: str = "a") -> Path:
+    def side_directory(self, copy_id: str, side: str = "a") -> Path:
         if not _ID.fullmatch(copy_id) or side not in ("a", "b"):
             raise InvalidArgument(f"invalid copy name {copy_id!r}")
         self._root.mkdir(mode=0o700, exist_ok=True)
         return self._root / copy_id / side
 
     @asynccontextmanager
-    async def temporary(self, copy_id: str) -> AsyncIterator[Path]:
+    async def temporary_directory(self, copy_id: str) -> AsyncIterator[Path]:
         async with self.locks.of(copy_id):
             try:
-                directory = self.side(copy_id)
+                directory = self.side_directory(copy_id)
                 directory.mkdir(mode=0o700, parents=True, exist_ok=True)
                 yield directory
             finally:
@@ -82,18 +82,18 @@ class Copies:
 
     def complete(self, copy_id: str) -> Complete | None:
         try:
-            return msgspec.json.decode(self._marker(copy_id).read_bytes(), type=Complete)
+            return msgspec.json.decode(self._marker_path(copy_id).read_bytes(), type=Complete)
         except FileNotFoundError:
             return None
         except msgspec.DecodeError as error:
-            raise Conflict(f"{self._marker(copy_id)} is damaged: {error}") from None
+            raise Conflict(f"{self._marker_path(copy_id)} is damaged: {error}") from None
 
-    def _marker(self, copy_id: str) -> Path:
-        return self.side(copy_id).with_name(COMPLETE)
+    def _marker_path(self, copy_id: str) -> Path:
+        return self.side_directory(copy_id).with_name(COMPLETE)
 
     async def mark_complete(self, copy_id: str, complete: Complete) -> None:
         """The side must be on disk already."""
-        await to_its_end(asyncio.to_thread(write_durably, self._marker(copy_id), msgspec.json.encode(complete)))
+        await to_its_end(asyncio.to_thread(write_durably, self._marker_path(copy_id), msgspec.json.encode(complete)))
         faultpoint.reach("copy.complete")
 
     def require_free_names(self, names: Collection[str], generation: int) -> None:
@@ -113,17 +113,17 @@ class Copies:
                 name, labels = old_copy_name(name, complete.taken_at, "standby"), {OLD_COPY_LABEL: name}
                 log.warning("a standby copy is no longer refreshed, and is kept as a volume volume=%s", name)
             record = VolumeRecord(name=name, labels=labels, created_ns=volume.created_ns, generation=generation)
-            await to_its_end(self._store.install(record, self.side(copy_id, complete.side) / volume.name))
-        await self._unmark(copy_id)
+            await to_its_end(self._store.install(record, self.side_directory(copy_id, complete.side) / volume.name))
+        await self._mark_incomplete(copy_id)
 
-    async def _unmark(self, copy_id: str) -> None:
-        marker = self._marker(copy_id)
+    async def _mark_incomplete(self, copy_id: str) -> None:
+        marker = self._marker_path(copy_id)
         if marker.exists():
             marker.unlink()
             await to_its_end(asyncio.to_thread(sync_directory, marker.parent))
 
     async def remove(self, copy_id: str) -> None:
-        await self._unmark(copy_id)
+        await self._mark_incomplete(copy_id)
         await to_its_end(asyncio.to_thread(remove_tree, self._root / copy_id))
 
     async def give_up(self, copy_id: str) -> None:

@@ -32,7 +32,7 @@ async def with_data(paths: Sequence[str]) -> dict[str, str]:
 def has_files_at(volume: Path, path: str) -> bool:
     """Return whether this directory of a volume has an entry. Containers write there, so no link leads outside."""
     try:
-        with Root(volume).opened() as top:
+        with Root(volume).open_top() as top:
             descriptor = openat2.open_in_root(top, path, os.O_RDONLY | os.O_DIRECTORY)
     except OSError:  # a mount would hide no files there
         return False

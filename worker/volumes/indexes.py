@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from api.errors import Internal
 from base import libc
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.peers.stream import PeerStream
 from worker.volumes import programs, relay, sandbox
 from worker.volumes.checksums.main import ORIGINAL, VOLUME
@@ -106,7 +106,7 @@ class Index:
             "reread": reread,
             "skip_large": reflinks and not live,
         }
-        await _exchange(stream, "serve", files, options, readable={VOLUME: self._tree})
+        await _run_exchange(stream, "serve", files, options, readable={VOLUME: self._tree})
         self._own = new
         for path in report.values("altered"):
             log.warning("a file has changed without a write; check the disk directory=%s file=%r", self._tree, path)
@@ -121,7 +121,7 @@ class Index:
         files = {"index": self._own, "source_index": self._source, "candidates": _File(self._scratch)}
         files |= {"file_list": file_list, "report": report}
         readable = {ORIGINAL: original} if original is not None else {}
-        await _exchange(stream, "prepare", files, {}, received, writable={VOLUME: self._tree}, readable=readable)
+        await _run_exchange(stream, "prepare", files, {}, received, writable={VOLUME: self._tree}, readable=readable)
         return Changes(file_list.content(), int(report.values("size")[0]))
 
     async def check(self, progress: relay.Counted, *, compare: bool = False, reread: bool = False) -> Summary:
@@ -131,22 +131,22 @@ class Index:
         files["source_index"] = self._source if compare else None
         options = {"settled_before": time.time_ns(), "reread": reread}
         await asyncio.sleep(2 * TICK_NS / 1e9)  # a later write then gets a later ctime
-        async with _helper("check", files, options, readable={VOLUME: self._tree}, stdout=subprocess.PIPE) as child:
+        async with _run_helper("check", files, options, readable={VOLUME: self._tree}, stdout=subprocess.PIPE) as child:
             assert child.process.stdout is not None
             while await child.process.stdout.read(1 << 16):
                 progress(0)
-            await _succeeded(child, "read")
+            await _require_success(child, "read")
         self._own, self._source = new, None
         count, size, digest = (report.values(name)[0] for name in ("files", "size", "digest"))
         return Summary(int(count), int(size), digest, *map(report.values, ("different", "altered", "binary_links")))
 
 
-async def _exchange(
+async def _run_exchange(
     stream: PeerStream,
     command: str,
     files: Mapping[str, _File | None],
     options: Mapping[str, int],
-    received: relay.Counted = relay.uncounted,
+    received: relay.Counted = relay.ignore_size,
     **trees: Mapping[str, Path],
 ) -> None:
     """Run a command that talks to the helper at the other end of the stream."""
@@ -154,20 +154,20 @@ async def _exchange(
         ours, theirs = map(stack.enter_context, socket.socketpair())
         theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
         async with (
-            _helper(command, files, options, stdin=theirs.fileno(), stdout=theirs.fileno(), **trees) as child,
-            alongside(relay.from_stream(stream, ours, received)) as receiving,
+            _run_helper(command, files, options, stdin=theirs.fileno(), stdout=theirs.fileno(), **trees) as child,
+            run_alongside(relay.from_stream(stream, ours, received)) as receiving,
         ):
             theirs.close()
             await relay.to_stream(ours, stream, lambda size: received(0))
             if await child.process.wait() and receiving.done():
                 await receiving  # an error of the other side is the cause
-            await _succeeded(child, "write" if "writable" in trees else "read")
+            await _require_success(child, "write" if "writable" in trees else "read")
             await stream.end()
             await receiving
 
 
 @asynccontextmanager
-async def _helper(
+async def _run_helper(
     command: str, files: Mapping[str, _File | None], options: Mapping[str, int], **more: Any
 ) -> AsyncIterator[programs.Child]:
     with ExitStack() as stack:
@@ -180,11 +180,11 @@ async def _helper(
         # Without CAP_SYS_ADMIN, a scan would not see the extended attributes `trusted.*`.
         capabilities = (*sandbox.READ, *sandbox.WRITE) if "writable" in more else (*sandbox.READ, "SYS_ADMIN")
         argv = [*sandbox.PYTHON, "-c", _START, command, *words]
-        async with sandbox.running(argv, capabilities, pass_fds=[*descriptors.values()], **more) as child:
+        async with sandbox.run_child(argv, capabilities, pass_fds=[*descriptors.values()], **more) as child:
             yield child
 
 
-async def _succeeded(child: programs.Child, action: str) -> None:
+async def _require_success(child: programs.Child, action: str) -> None:
     code, errors = await child.result()
     if code:
         reason = programs.first_lines(errors.strip().rpartition("\n")[2]) or f"exit code {code}"

@@ -13,7 +13,7 @@ from api.types.mountsharing import is_system_path
 from api.types.volumeidentity import OLD_COPY_LABEL, Claim, Inventory, KnownVolume, WatchedVolume
 from api.types.volumeorders import ClaimOrder, VolumeOrders, VolumeReport
 from worker.engine.volumes.model import VolumeRecord
-from worker.engine.volumes.pruning import plain
+from worker.engine.volumes.pruning import is_plain_directory
 from worker.volumes.local import LocalVolumes, empty_directories
 
 POLL_S = 5.0
@@ -43,7 +43,7 @@ class InventoryReporter:
             polls = bool(orders.claims)
             if orders.inventory_id:
                 await self._store_claims(orders)
-                inventory = await self._inventory(orders)
+                inventory = await self._take_inventory(orders)
                 # Nothing tells the daemon of the first write to a volume.
                 polls = polls or not all(volume.has_data for volume in inventory.watched.values())
                 report = VolumeReport(id=orders.inventory_id, inventory=inventory)
@@ -65,7 +65,7 @@ class InventoryReporter:
                 if (claim := claim_for(record, order)) != record.claim:
                     await store.set_claim(record, claim)
 
-    async def _inventory(self, orders: VolumeOrders) -> Inventory:
+    async def _take_inventory(self, orders: VolumeOrders) -> Inventory:
         store, named = self._local.store, {name for order in orders.claims for name in order.volumes}
         mounts = await self._other_mounts(named)
         volumes = {
@@ -80,14 +80,14 @@ class InventoryReporter:
         }
         removed = {name: found for name in named if (found := store.removals.of(name))}
         seen = {order.claim.set_id: order.version for order in orders.claims}
-        watched = await self._watched([*orders.watched, *orders.expected])
+        watched = await self._inspect_watched([*orders.watched, *orders.expected])
         absent = [name for name in orders.expected if store.find(name) is None]
         # A volume with options may be shared storage, so it does not count as data of this node.
         with_data = {name for name, volume in watched.items() if volume.has_data}
         empty = [name for name in orders.expected if name not in absent and name not in with_data]
         return Inventory(volumes=volumes, removed=removed, seen=seen, watched=watched, absent=absent, empty=empty)
 
-    async def _watched(self, names: Sequence[str]) -> dict[str, WatchedVolume]:
+    async def _inspect_watched(self, names: Sequence[str]) -> dict[str, WatchedVolume]:
         store = self._local.store
         identities = {name: identity for name in names if (identity := store.identity(name)) is not None}
         if not identities:
@@ -101,20 +101,22 @@ class InventoryReporter:
     async def _other_mounts(self, names: set[str]) -> Mapping[str, dict[str, str]]:
         """Only the container shows the volumes that its image declares."""
         found: dict[str, dict[str, str]] = {}
-        for user in await self._local.users(names):
+        for user in await self._local.list_users(names):
             if TASK_ID_LABEL in user.labels:
-                others = {mount.destination: kind for mount in user.mounts if mount.rw and (kind := self._kind(mount))}
+                others = {
+                    mount.destination: kind for mount in user.mounts if mount.rw and (kind := self._kind_of(mount))
+                }
                 for mount in user.mounts:
                     found.setdefault(mount.name, {}).update(others)
         return found
 
-    def _kind(self, mount: MountPoint) -> str:
+    def _kind_of(self, mount: MountPoint) -> str:
         if mount.type == "bind":
             return "" if is_system_path(mount.source) else "bind"
         record = self._local.store.find(mount.name) if mount.type == "volume" else None
         if record is None or record.claim is not None:
             return ""
-        return "anonymous" if record.anonymous else "" if plain(record) else "external"
+        return "anonymous" if record.anonymous else "" if is_plain_directory(record) else "external"
 
 
 def claim_for(record: VolumeRecord, order: ClaimOrder) -> Claim | None:

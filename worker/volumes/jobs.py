@@ -20,10 +20,10 @@ from api.types.volumeorders import BackupOrder, SetAsideOrder, StandbyOrder, Tra
 from api.types.volumepeers import READ, Mode
 from api.types.volumesets import Progress, TransferKind
 from base import diskerrors
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.clock import NS
-from base.supervise import alongside, to_its_end
-from worker.engine.containers.dockerpaths import of_dockerd
+from base.supervise import run_alongside, to_its_end
+from worker.engine.containers.dockerpaths import is_dockerd_path
 from worker.engine.files import pathcalls
 from worker.engine.volumes.model import VolumeRecord
 from worker.peers.channel import PeerChannel
@@ -47,7 +47,9 @@ def message_of(error: Exception) -> str:
     if isinstance(error, ShoalError):
         return error.message
     if isinstance(error, OSError):
-        return f"node {socket.gethostname()}: {diskerrors.describe(error) if diskerrors.fails(error) else error}"
+        return (
+            f"node {socket.gethostname()}: {diskerrors.describe(error) if diskerrors.is_disk_failure(error) else error}"
+        )
     log.error("a volume job failed", exc_info=error)
     return f"internal error; see the log of node {socket.gethostname()}"
 
@@ -78,12 +80,12 @@ class Jobs:
         self._standbys: dict[str, dict[str, Replica]] = {}
         """By copy ID and side. A failover uses their checksums after the standby's job has ended."""
 
-    def _replica(self, copy_id: str, side: str, order_id: str, source: PeerAddress) -> Replica:
-        directory, owner = self._copies.side(copy_id, side), self._local.store.owner
+    def _make_replica(self, copy_id: str, side: str, order_id: str, source: PeerAddress) -> Replica:
+        directory, owner = self._copies.side_directory(copy_id, side), self._local.store.owner
         return Replica(directory, order_id, lambda: self._peers.connect(source, READ), owner)
 
     @asynccontextmanager
-    async def _showing(self, order_id: str, progress: Callable[[], Progress]) -> AsyncIterator[None]:
+    async def _report_progress(self, order_id: str, progress: Callable[[], Progress]) -> AsyncIterator[None]:
         async def show() -> None:
             shown = Progress()
             while True:
@@ -92,7 +94,7 @@ class Jobs:
                     shown = progress()
                     await self._report(VolumeReport(id=order_id, progress=shown))
 
-        async with alongside(show()):
+        async with run_alongside(show()):
             yield
 
     # --- moves, failovers and restores ----------------------------------------------------------------------------
@@ -136,11 +138,14 @@ class Jobs:
         )
 
     async def _copy(self, order: TransferOrder, finishing: asyncio.Event) -> None:
-        replica = self._replica(order.id, "a", order.id, order.source)
+        replica = self._make_replica(order.id, "a", order.id, order.source)
         self._copies.require_free_names(order.volumes, order.generation)
-        async with self._showing(order.id, lambda: replica.progress):
+        async with self._report_progress(order.id, lambda: replica.progress):
             if not finishing.is_set():
-                async with alongside(self._catch_up(order, replica)) as live, alongside(finishing.wait()) as due:
+                async with (
+                    run_alongside(self._catch_up(order, replica)) as live,
+                    run_alongside(finishing.wait()) as due,
+                ):
                     await asyncio.wait((live, due), return_when=asyncio.FIRST_COMPLETED)
                     if not due.done():
                         await live
@@ -152,7 +157,7 @@ class Jobs:
 
     async def _catch_up(self, order: TransferOrder, replica: Replica) -> None:
         for path in order.binds:
-            if not of_dockerd(path) and not await pathcalls.run(path, partial(os.path.lexists, path)):
+            if not is_dockerd_path(path) and not await pathcalls.run(path, partial(os.path.lexists, path)):
                 raise NotFound(f"node {socket.gethostname()} lacks {path}, which the service mounts")
         await replica.describe()
         for task in order.images:
@@ -171,7 +176,7 @@ class Jobs:
         if order.kind is TransferKind.RESTORE:
             if missing := [name for name in order.restored.values() if self._local.store.find(name) is None]:
                 raise NotFound(f"the restored volume {missing[0]} does not exist on node {socket.gethostname()}")
-            self._local.existing(order.restored)
+            self._local.find_existing(order.restored)
             await self._local.require_unused([*order.restored, *order.restored.values()])
             if order.adopts and not order.restored and not any(map(self._local.store.identity, order.volumes)):
                 raise NotFound(f"volume {order.volumes[0]} does not exist on node {socket.gethostname()}")
@@ -179,7 +184,7 @@ class Jobs:
                 return
         else:
             complete = self._copies.complete(copy_id)
-            side = self._copies.side(copy_id, complete.side if complete is not None else "a")
+            side = self._copies.side_directory(copy_id, complete.side if complete is not None else "a")
             if complete is None or not all((side / volume.name).is_dir() for volume in complete.volumes):
                 raise NotFound(f"node {socket.gethostname()} has no complete copy of the volumes")
             if complete.digests:
@@ -188,7 +193,7 @@ class Jobs:
 
     async def _require_unchanged(self, order: TransferOrder, copy_id: str, complete: Complete) -> None:
         replica = self._standbys.get(copy_id, {}).get(complete.side)
-        replica = replica or self._replica(copy_id, complete.side, order.id, order.source)
+        replica = replica or self._make_replica(copy_id, complete.side, order.id, order.source)
         if await replica.digests() != complete.digests:
             await self._copies.install(copy_id, complete, complete.taken_at, as_old=True)
             raise Conflict(
@@ -204,11 +209,11 @@ class Jobs:
 
     # --- standby copies -------------------------------------------------------------------------------------------
 
-    async def standby(self, order: StandbyOrder) -> None:
+    async def refresh_standby(self, order: StandbyOrder) -> None:
         assert order.source is not None
         copy_id = f"{STANDBY}{order.set_id}"
         async with self._copies.locks.of(copy_id):
-            replicas = {side: self._replica(copy_id, side, order.set_id, order.source) for side in "ab"}
+            replicas = {side: self._make_replica(copy_id, side, order.set_id, order.source) for side in "ab"}
             known = set(self._copies.ids())
             self._standbys = {key: each for key, each in self._standbys.items() if key in known} | {copy_id: replicas}
             failures, refreshed = 0, False
@@ -234,19 +239,19 @@ class Jobs:
                     if failures > 1:  # one failure is common: a task restarted during the freeze
                         await self._report(VolumeReport(id=order.set_id, error=message_of(error)))
                     # Each attempt may freeze the service, so attempts slow down to the interval.
-                    await asyncio.sleep(backoff(failures, RETRY_S, order.interval_ns / NS, factor=4))
+                    await asyncio.sleep(backoff_delay(failures, RETRY_S, order.interval_ns / NS, factor=4))
 
     async def _refresh(self, order: StandbyOrder, copy_id: str, replicas: dict[str, Replica]) -> None:
         last = self._copies.complete(copy_id)
         side = "b" if last is not None and last.side == "a" else "a"
         replica = replicas[side]
-        async with self._showing(order.set_id, lambda: replica.progress):
+        async with self._report_progress(order.set_id, lambda: replica.progress):
             await replica.describe()
             await replica.converge()
             taken_at = time.time_ns()
             result = await replica.run_pass(Mode.FROZEN)
             await replica.flush()
-        if last is not None and (_lost_a_volume(last, replica) or self._was_emptied(last, replica)):
+        if last is not None and (_has_lost_volume(last, replica) or self._was_emptied(last, replica)):
             await self._copies.install(copy_id, last, last.taken_at, as_old=True)
         complete = Complete(
             side=side,
@@ -328,7 +333,7 @@ class Jobs:
             await self._report(VolumeReport(id=order.id, progress=progress, waiting=text))
 
         try:
-            async with self._showing(order.id, lambda: replicas[0].progress if replicas else Progress()):
+            async with self._report_progress(order.id, lambda: replicas[0].progress if replicas else Progress()):
                 report = await self._backups.run(order, Observer(replicas.append, await_turn, show, turn))
         except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
             report = VolumeReport(id=order.id, error=message_of(error))
@@ -357,7 +362,7 @@ def _refresh_delay_s(order: StandbyOrder, last: Complete, *, is_fresh: bool) -> 
     return min(remaining_s, REFRESH_S) if is_fresh else 0
 
 
-def _lost_a_volume(last: Complete, replica: Replica) -> bool:
+def _has_lost_volume(last: Complete, replica: Replica) -> bool:
     """Whether a volume of the last copy was removed on the source, or recreated. The last copy is then kept."""
     now = {volume.name: volume.created_ns for volume in replica.volumes}
     return any(now.get(volume.name) != volume.created_ns for volume in last.volumes)

@@ -23,7 +23,7 @@ from worker.engine.files.root import Root
 from worker.engine.runtime import freezer
 from worker.engine.runtime.runtimes import Runtimes
 from worker.engine.volumes.model import VolumeRecord
-from worker.engine.volumes.pruning import plain
+from worker.engine.volumes.pruning import is_plain_directory
 from worker.engine.volumes.store import VolumeStore
 from worker.volumes import filesystems
 
@@ -45,24 +45,24 @@ class LocalVolumes:
         self._frozen = frozen
         self._freezing = asyncio.Lock()
 
-    def existing(self, names: Collection[str]) -> list[VolumeRecord]:
+    def find_existing(self, names: Collection[str]) -> list[VolumeRecord]:
         """Raises Conflict for a volume whose data is not in the data root."""
         records = [record for name in names if (record := self.store.find(name)) is not None]
         for record in records:
-            if not plain(record):
+            if not is_plain_directory(record):
                 raise Conflict(f"volume {record.name} has a driver or driver options, so Shoal cannot copy its data")
         return records
 
     async def size(self, record: VolumeRecord) -> int:
         """Allocated bytes; -1 if unknown."""
-        return await filesystems.used_bytes(self.store.data(record.name)) if plain(record) else -1
+        return await filesystems.used_bytes(self.store.data(record.name)) if is_plain_directory(record) else -1
 
-    async def users(self, names: Collection[str]) -> Sequence[ContainerSummary]:
+    async def list_users(self, names: Collection[str]) -> Sequence[ContainerSummary]:
         """The running and paused containers that mount one of the volumes."""
         return await self._containers.list(filters={"volume": list(names)}) if names else []
 
     async def require_unused(self, names: Collection[str]) -> None:
-        for user in await self.users(names):
+        for user in await self.list_users(names):
             raise Conflict(f"container {container_name(user)} on node {socket.gethostname()} uses the volume")
 
     async def remove(self, name: str) -> None:
@@ -106,7 +106,7 @@ class LocalVolumes:
             raise Conflict(f"the backup command exited with code {code}" + (f": {output}" if output else ""))
 
     @asynccontextmanager
-    async def stopped(self, names: Collection[str]) -> AsyncIterator[None]:
+    async def keep_unused(self, names: Collection[str]) -> AsyncIterator[None]:
         """Raises Conflict unless no container uses the volumes during the block."""
         mounts = self.store.mount_count(names)
         await self.require_unused(names)
@@ -116,7 +116,7 @@ class LocalVolumes:
             raise Conflict("a container mounted the volume during the copy")
 
     @asynccontextmanager
-    async def frozen(self, names: Collection[str], limit_ns: int, also: str = "") -> AsyncIterator[list[int]]:
+    async def freeze(self, names: Collection[str], limit_ns: int, also: str = "") -> AsyncIterator[list[int]]:
         """Pause all containers with the volumes, and the container `also`, for the block. Afterwards the yielded list
         has the duration in ns.
 
@@ -125,7 +125,10 @@ class LocalVolumes:
         loop, duration = asyncio.get_running_loop(), list[int]()
         async with self._freezing, AsyncExitStack() as thaw:
             mounts = self.store.mount_count(names)
-            found = [*await self.users(names), *(await self._containers.list(filters={"id": [also]}) if also else ())]
+            found = [
+                *await self.list_users(names),
+                *(await self._containers.list(filters={"id": [also]}) if also else ()),
+            ]
             users = [*{user.id for user in found if user.state == "running"}]
             began = loop.time()
             thaw.callback(lambda: duration.append(int((loop.time() - began) * NS) if users else 0))
@@ -145,7 +148,7 @@ class LocalVolumes:
                     f"copying the last changes took longer than the freeze limit of {limit_ns / NS:g} s "
                     "(label shoal.volumes.max-freeze)"
                 ) from None
-            running = any(user.state != "paused" for user in await self.users(names))
+            running = any(user.state != "paused" for user in await self.list_users(names))
             if running or self.store.mount_count(names) != mounts:
                 raise Conflict("a container was started or unpaused during the copy")
 

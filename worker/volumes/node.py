@@ -12,7 +12,7 @@ from api.errors import Internal, ShoalError, Upstream
 from api.types.container import TASK_ID_LABEL
 from api.types.mountsharing import bound_device
 from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
-from worker.engine.volumes.pruning import plain
+from worker.engine.volumes.pruning import is_plain_directory
 from worker.volumes import directories
 from worker.volumes.backups import Backups
 from worker.volumes.copies import TEMPORARY, Copies
@@ -72,7 +72,7 @@ class NodeVolumes:
             if query.subdirectories:
                 return QueryResult(volumes=await self._filled_subdirectories(query.subdirectories))
             if query.repository is None:
-                return QueryResult(volumes=await self._volumes(sizes=query.sizes))
+                return QueryResult(volumes=await self._list_volumes(sizes=query.sizes))
             if query.restore is not None:
                 return QueryResult(set_aside=await self.restores.restore(query.repository, query.restore))
             return QueryResult(snapshots=await self.restores.snapshots(query.repository))
@@ -84,23 +84,23 @@ class NodeVolumes:
         for name in names:
             volume, _, path = name.partition("/")
             record = self.local.store.find(volume)
-            if record is None or not plain(record):
+            if record is None or not is_plain_directory(record):
                 continue
             if await asyncio.to_thread(directories.has_files_at, self.local.store.data(volume), path):
                 filled.append(VolumeInfo(name=name))
         return filled
 
-    async def _volumes(self, *, sizes: bool) -> list[VolumeInfo]:
+    async def _list_volumes(self, *, sizes: bool) -> list[VolumeInfo]:
         records, measured = self.local.store.all(), {}
         with suppress(TimeoutError):
             async with asyncio.timeout(SIZES_S):
                 if sizes:
                     for record in sorted(records, key=lambda each: each.anonymous):
                         measured[record.name] = await self.local.size(record)
-        data = {record.name: self.local.store.data(record.name) for record in records if plain(record)}
+        data = {record.name: self.local.store.data(record.name) for record in records if is_plain_directory(record)}
         empty = await asyncio.to_thread(empty_directories, data)
         writers: dict[str | None, list[str]] = {}
-        for user in await self.local.users([record.name for record in records if record.holders]):
+        for user in await self.local.list_users([record.name for record in records if record.holders]):
             if TASK_ID_LABEL not in user.labels:
                 for mount in user.mounts:
                     if mount.rw:

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from api.errors import NotSupported, Unavailable
 from api.types.victims import COPY_PROGRAM
-from base.supervise import alongside, to_its_end
+from base.supervise import run_alongside, to_its_end
 from worker.engine.runtime import bubblewrap
 
 INTERRUPT_S = 3.0
@@ -67,7 +67,7 @@ def require(program: str) -> str:
 
 
 @asynccontextmanager
-async def running(
+async def run_child(
     argv: Sequence[str],
     environment: Mapping[str, str] | None = None,
     *,
@@ -77,19 +77,19 @@ async def running(
 ) -> AsyncIterator[Child]:
     """`options`: for `asyncio.create_subprocess_exec`. Leaving the block ends the child and its descendants."""
     if sandbox is None:
-        async with _started(argv[0], argv, environment, pass_fds=pass_fds, **options) as child:
+        async with _start_child(argv[0], argv, environment, pass_fds=pass_fds, **options) as child:
             yield child
         return
     program = require(argv[0])
     require("bwrap")
-    async with bubblewrap.command(program, argv[1:], sandbox) as command:
+    async with bubblewrap.sandbox_command(program, argv[1:], sandbox) as command:
         descriptors = [*pass_fds, *command.descriptors]
-        async with _started(argv[0], command.argv, environment, pass_fds=descriptors, **options) as child:
+        async with _start_child(argv[0], command.argv, environment, pass_fds=descriptors, **options) as child:
             yield child._replace(sandboxed=command)
 
 
 @asynccontextmanager
-async def _started(
+async def _start_child(
     name: str, argv: Sequence[str], environment: Mapping[str, str] | None, **options: Any
 ) -> AsyncIterator[Child]:
     options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, **options}
@@ -105,7 +105,7 @@ async def _started(
     )
     try:
         assert process.stderr is not None
-        async with alongside(_excerpt(process.stderr)) as errors:
+        async with run_alongside(_read_excerpt(process.stderr)) as errors:
             yield Child(name, process, errors)
     finally:
         await to_its_end(_end(process))
@@ -124,13 +124,13 @@ async def _end(process: asyncio.subprocess.Process) -> None:
         with suppress(ProcessLookupError, TimeoutError):
             os.killpg(process.pid, signal.SIGINT)
             async with asyncio.timeout(INTERRUPT_S):
-                await _drained(process)
+                await _wait_until_drained(process)
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-        await _drained(process)
+        await _wait_until_drained(process)
 
 
-async def _drained(process: asyncio.subprocess.Process) -> None:
+async def _wait_until_drained(process: asyncio.subprocess.Process) -> None:
     """Until no descendant holds the child's pipes: none of them writes to a copy any more."""
     for pipe in filter(None, (process.stdout, process.stderr)):
         while await pipe.read(1 << 16):
@@ -138,7 +138,7 @@ async def _drained(process: asyncio.subprocess.Process) -> None:
     await process.wait()
 
 
-async def _excerpt(pipe: asyncio.StreamReader) -> str:
+async def _read_excerpt(pipe: asyncio.StreamReader) -> str:
     first, last = b"", b""
     while data := await pipe.read(1 << 16):
         room = ERROR_BYTES - len(first)
@@ -150,9 +150,9 @@ async def output(
     argv: Sequence[str], environment: Mapping[str, str] | None = None, *, stall_s: float = 0, **options: Any
 ) -> tuple[int, bytes, str]:
     """Exit code, standard output, and standard error. Raises Stalled after `stall_s` without progress."""
-    async with running(argv, environment, stdout=subprocess.PIPE, **options) as child:
+    async with run_child(argv, environment, stdout=subprocess.PIPE, **options) as child:
         assert child.process.stdout is not None
-        async with alongside(child.process.stdout.read()) as reading:
+        async with run_alongside(child.process.stdout.read()) as reading:
             if stall_s:
                 await _watch(child, reading, stall_s)
             data = await reading

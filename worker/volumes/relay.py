@@ -13,11 +13,11 @@ Counted = Callable[[int], None]
 """Gets the size of each chunk."""
 
 
-def uncounted(size: int) -> None:
+def ignore_size(size: int) -> None:
     pass
 
 
-async def to_stream(source: socket.socket, stream: PeerStream, counted: Counted = uncounted) -> None:
+async def to_stream(source: socket.socket, stream: PeerStream, counted: Counted = ignore_size) -> None:
     loop = asyncio.get_running_loop()
     source.setblocking(False)
     with suppress(ConnectionError):  # the child has ended
@@ -26,7 +26,7 @@ async def to_stream(source: socket.socket, stream: PeerStream, counted: Counted 
             await stream.write(data)
 
 
-async def from_stream(stream: PeerStream, target: socket.socket, counted: Counted = uncounted) -> None:
+async def from_stream(stream: PeerStream, target: socket.socket, counted: Counted = ignore_size) -> None:
     loop = asyncio.get_running_loop()
     target.setblocking(False)
     target.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * CHUNK_BYTES)

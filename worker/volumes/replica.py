@@ -18,7 +18,7 @@ from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, Volum
 from api.types.volumesets import Progress
 from base import faultpoint
 from base.clock import NS
-from base.supervise import alongside, to_its_end
+from base.supervise import run_alongside, to_its_end
 from worker.engine.files.tree import remove_tree
 from worker.engine.volumes.options import check_name
 from worker.peers.stream import PeerStream
@@ -75,7 +75,7 @@ class Replica:
         try:
             async with asyncio.timeout(watchdog.PREPARATION_S), self._connect() as stream:
                 await stream.send(PassRequest(id=self._order_id, mode=Mode.DESCRIBE))
-                manifest = self._checked(await stream.receive(Manifest))
+                manifest = self._check_manifest(await stream.receive(Manifest))
         except TimeoutError:
             raise Internal(f"the source did not measure its volumes in {watchdog.PREPARATION_S:g} s") from None
         self._total = sum(each.size for each in manifest.volumes)
@@ -84,7 +84,7 @@ class Replica:
         filesystems.require_space(self.directory, self._total - shared - self._copied)
         return manifest.volumes
 
-    def _checked(self, manifest: Manifest) -> Manifest:
+    def _check_manifest(self, manifest: Manifest) -> Manifest:
         if manifest.owner != self._owner:
             raise Conflict("the two nodes have different userns-remap ranges, so file owners would not match")
         for volume in manifest.volumes:
@@ -109,11 +109,11 @@ class Replica:
         """
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         watch = watchdog.Watchdog(self.directory)
-        result = await watch.run(self._pass(mode, watch, flush=flush))
-        if different := self._first(lambda summary: summary.different):
+        result = await watch.run(self._run_pass(mode, watch, flush=flush))
+        if different := self._first_path(lambda summary: summary.different):
             log.warning("a copy differs from its source, and is repaired file=%s", different)
-            result = await watch.run(self._pass(mode, watch, flush=flush))
-            if again := self._first(lambda summary: summary.different):
+            result = await watch.run(self._run_pass(mode, watch, flush=flush))
+            if again := self._first_path(lambda summary: summary.different):
                 raise Internal(f"the copy of {again} on node {socket.gethostname()} differs from its source")
             self.repaired = f"the copy of {different} on node {socket.gethostname()} differed from its source"
         return result
@@ -124,10 +124,10 @@ class Replica:
         await watch.run(self._check(watch))
         return {name: each.digest for name, each in self.summaries.items()}
 
-    def _first(self, paths: Callable[[Summary], list[str]]) -> str:
+    def _first_path(self, paths: Callable[[Summary], list[str]]) -> str:
         return next((repr(f"{name}/{path}") for name, each in self.summaries.items() for path in paths(each)), "")
 
-    async def _pass(self, mode: Mode, watch: watchdog.Watchdog, *, flush: bool) -> PassResult:
+    async def _run_pass(self, mode: Mode, watch: watchdog.Watchdog, *, flush: bool) -> PassResult:
         live = mode is Mode.LIVE
         reread = live and time.monotonic() > self._read_at + REREAD_S
         if reread or not self._indexed:  # before the source freezes anything
@@ -137,7 +137,7 @@ class Replica:
         watch.allow(watchdog.PREPARATION_S)
         async with self._connect() as stream:
             await stream.send(request)
-            manifest = self._checked(await stream.receive(Manifest))
+            manifest = self._check_manifest(await stream.receive(Manifest))
             if not manifest.indexed:  # a leader of an old release may order such a copy
                 raise Conflict(f"the source's release is too old: install Shoal {OLDEST_RELEASE} there first")
             for stale in {each.name for each in self.directory.iterdir()} - {each.name for each in manifest.volumes}:
@@ -150,7 +150,7 @@ class Replica:
         self._small_pass = few_changes and not reread  # much may have been written while all files were read
         self.checked = not live
         if flush:  # the flush waits for the disk, and the check for the CPU
-            async with alongside(self.flush()) as flushing:
+            async with run_alongside(self.flush()) as flushing:
                 await self._check(watch, compare=self.checked)
                 watch.allow(float("inf"))
                 await flushing
@@ -161,32 +161,33 @@ class Replica:
         return result
 
     async def _receive(self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool) -> Changes:
-        def received(size: int) -> None:
+        def on_received(size: int) -> None:
             self._copied += size
-            watch.progress()
+            watch.report_progress()
 
         (directory := self.directory / name).mkdir(mode=0o700, exist_ok=True)
         watch.allow(watchdog.STALL_S)
-        changes = await self._index(name).prepare(stream, received, self.originals.get(name))
+        changes = await self._index_for(name).prepare(stream, on_received, self.originals.get(name))
         # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
         options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
         is_repair = name in self.summaries and self.summaries[name].different
         file_list = b"" if is_repair else changes.file_list  # a repair does not rely on the method that has failed
-        await rsync.receive(stream, directory, options, live=live, counted=received, file_list=file_list)
+        await rsync.receive(stream, directory, options, live=live, counted=on_received, file_list=file_list)
         return changes
 
-    def _index(self, name: str) -> Index:
+    def _index_for(self, name: str) -> Index:
         return self._indexes.setdefault(name, Index(self.directory / name, self.directory.parent))
 
     async def _check(self, watch: watchdog.Watchdog, *, compare: bool = False, reread: bool = False) -> None:
         watch.allow(watchdog.STALL_S)
         names = sorted(each.name for each in self.directory.iterdir())
-        self._indexes = {name: self._index(name) for name in names}
+        self._indexes = {name: self._index_for(name) for name in names}
         self.summaries = {
-            name: await self._index(name).check(watch.progress, compare=compare, reread=reread) for name in names
+            name: await self._index_for(name).check(watch.report_progress, compare=compare, reread=reread)
+            for name in names
         }
         self._indexed = True
-        if altered := self._first(lambda summary: summary.altered):
+        if altered := self._first_path(lambda summary: summary.altered):
             self.repaired = f"the copy of {altered} on node {socket.gethostname()} changed without a write"
             log.warning("a file of a copy has changed without a write, and is repaired file=%s", altered)
 
@@ -203,7 +204,7 @@ class Replica:
         if not self._flushed_at or time.time_ns() < self._flushed_at:
             return None
         argv = ["find", ".", "-type", "f,d", "-newerct", f"@{self._flushed_at // NS}", "-print0"]
-        async with programs.running(argv, cwd=self.directory, stdout=subprocess.PIPE) as child:
+        async with programs.run_child(argv, cwd=self.directory, stdout=subprocess.PIPE) as child:
             assert child.process.stdout is not None
             listed = b""
             while data := await child.process.stdout.read(1 << 16):

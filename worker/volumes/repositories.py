@@ -33,7 +33,7 @@ class KnownRepositories:
         except msgspec.DecodeError as error:
             raise Conflict(f"{self._path} on node {socket.gethostname()} is damaged: {error}") from None
 
-    def expects(self, order: BackupOrder) -> bool:
+    def was_used_before(self, order: BackupOrder) -> bool:
         """Whether an earlier backup has used a repository at the order's location."""
         return bool(order.repository_id or order.repository_exists or order.repository.location in self._read())
 

@@ -20,8 +20,8 @@ from api.rules import backups
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from base.clock import NS, parse_time
-from base.supervise import alongside
-from base.text import whole
+from base.supervise import run_alongside
+from base.text import parse_whole_number
 from worker.engine.files import pathcalls
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.reserve.usage import host_memory
@@ -124,30 +124,30 @@ class Restic:
         # A directory is never created: its file system may just not be mounted.
         if self._location.startswith("/") and not await pathcalls.run(self._location, Path(self._location).is_dir):
             raise InvalidArgument(f"backup directory {self._location} does not exist on node {socket.gethostname()}")
-        code, data, errors = await self._briefly(["cat", "config", "--no-lock"])
+        code, data, errors = await self._run_with_timeout(["cat", "config", "--no-lock"])
         if code and _WRONG_PASSWORD in errors and self._other_credentials:
             self._credentials = self._other_credentials.pop(0)
             return await self.find(expected=expected)
         reason, asks, _ = errors.partition(_MISSING)
         if code and (not asks or (expected and not _ABSENT.search(reason))):
-            raise self._not_opened(errors)
+            raise self._open_error(errors)
         return None if code else decoded_output(data, _Config).id
 
     async def create(self) -> str:
         """Returns the ID of the new repository."""
-        code, _, errors = await self._briefly(["init"])
+        code, _, errors = await self._run_with_timeout(["init"])
         if code or (found := await self.find()) is None:
-            raise self._not_opened(errors)
+            raise self._open_error(errors)
         return found
 
-    async def _briefly(self, words: Sequence[str]) -> tuple[int, bytes, str]:
+    async def _run_with_timeout(self, words: Sequence[str]) -> tuple[int, bytes, str]:
         try:
             async with asyncio.timeout(OPEN_S):
-                return await self._attempt(words, None)
+                return await self._run_once(words, None)
         except TimeoutError:
             raise Upstream(f"backup repository {self._location} did not respond in {OPEN_S:g} s") from None
 
-    def _not_opened(self, errors: str) -> Upstream:
+    def _open_error(self, errors: str) -> Upstream:
         hint = f". Check the host, the key and {backups.KNOWN_HOSTS}" if _NO_SESSION in errors else ""
         lines = errors.partition(_MISSING)[0].splitlines()
         reason = programs.first_lines("\n".join(line for line in lines if "@@@" not in line))
@@ -162,7 +162,9 @@ class Restic:
         facts = {"node": contents.node.replace(",", "-"), "files": contents.files, "size": contents.size}
         facts |= {f"{_DIGEST}{name}": digest for name, digest in contents.digests.items()}
         facts |= {f"{_ORIGIN}{name}": origin for name, origin in contents.origins.items()}
-        tags = ",".join([_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())])
+        tags = ",".join(
+            [_format_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())]
+        )
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
         data = await self._run(["backup", *options, "--", *contents.volumes], directory)
         summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
@@ -177,7 +179,7 @@ class Restic:
         data. Raises Locked, and does not wait."""
         if keep:
             rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in backups.RETENTION_UNITS]
-            selection = ["--group-by=host", f"--host={name}", f"--tag={_tags(owner, data)}"]
+            selection = ["--group-by=host", f"--host={name}", f"--tag={_format_tags(owner, data)}"]
             await self._run(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
 
     async def check(self, share: tuple[int, int] | None = None) -> None:
@@ -190,7 +192,7 @@ class Restic:
         found = decoded_output(
             await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[ListedSnapshot]
         )
-        return sorted(map(_described, found), key=lambda each: each.time)
+        return sorted(map(_to_snapshot, found), key=lambda each: each.time)
 
     async def size(self, snapshot: str) -> int:
         return decoded_output(await self._run(["stats", "--json", "--no-lock", "--", snapshot]), Summary).total_size
@@ -198,7 +200,7 @@ class Restic:
     async def restore(self, snapshot: str, volumes: Sequence[str], directory: Path) -> None:
         selected = [f"--include=/{name}" for name in volumes]
         words = ["restore", "--quiet", "--no-lock", "--target=.", *selected, "--", snapshot]
-        code, _, errors = await self._attempt(words, directory)
+        code, _, errors = await self._run_once(words, directory)
         if code or "ignoring error" in errors:  # old releases of restic exit with 0 then
             raise Upstream(f"restic restore failed: {programs.first_lines(errors)}")
 
@@ -206,7 +208,7 @@ class Restic:
         """`wait_s`: for another lock."""
         loop = asyncio.get_running_loop()
         deadline, lock = loop.time() + wait_s, ""
-        code, data, errors = await self._attempt(words, directory)
+        code, data, errors = await self._run_once(words, directory)
         while code and _LOCKED in errors:
             if lock and loop.time() > deadline:
                 raise Locked(lock)
@@ -214,9 +216,9 @@ class Restic:
             lock = _lock_in(errors)
             if wait_s and self._show is not None:
                 await self._show(lock)
-            await self._attempt(["unlock"], None)  # removes only stale locks
-            async with alongside(self._running_again(wait_s)):
-                code, data, errors = await self._attempt(words, directory)
+            await self._run_once(["unlock"], None)  # removes only stale locks
+            async with run_alongside(self._running_again(wait_s)):
+                code, data, errors = await self._run_once(words, directory)
         if code and words[0] == "check" and _DAMAGED.search(errors):
             raise Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
         if code:
@@ -229,8 +231,8 @@ class Restic:
         if wait_s and self._show is not None:
             await self._show("")
 
-    async def _attempt(self, words: Sequence[str], directory: Path | None) -> tuple[int, bytes, str]:
-        if self._read_only and not _only_reads(words):
+    async def _run_once(self, words: Sequence[str], directory: Path | None) -> tuple[int, bytes, str]:
+        if self._read_only and not _is_read_only(words):
             raise Forbidden(f"backup repository {self._location} is read-only here, so restic {words[0]} is not run")
         environment = {name: os.environ[name] for name in _PROXIES if name in os.environ}
         environment |= self._credentials.variables
@@ -250,7 +252,7 @@ class Restic:
                     path = f"/proc/{os.getpid()}/fd/{descriptor}"
                 options.append(f"--cacert={path}")
             if (destination := backups.ssh_destination(self._location)) is not None:
-                sessions = await stack.enter_async_context(sftp.serving(*destination, self._credentials))
+                sessions = await stack.enter_async_context(sftp.serve_sessions(*destination, self._credentials))
                 options.append(sessions.option)
                 descriptors.append(sessions.descriptor)
                 ssh_errors = sessions.errors
@@ -296,12 +298,12 @@ class Restic:
         if not self._location.startswith("/"):
             return sandbox
         parts = await pathcalls.run(self._location, functools.partial(localrepository.find_parts, self._location))
-        if _only_reads(words):
+        if _is_read_only(words):
             return msgspec.structs.replace(sandbox, readable=readable | parts)
         return msgspec.structs.replace(sandbox, writable=writable | parts)
 
 
-def _only_reads(words: Sequence[str]) -> bool:
+def _is_read_only(words: Sequence[str]) -> bool:
     return words[0] in _READING and "--no-lock" in words
 
 
@@ -312,13 +314,13 @@ def _memory_settings() -> dict[str, str]:
     return {"GOGC": "20", "GOMAXPROCS": str(cpus)}
 
 
-def _tags(owner: str, data: str) -> str:
+def _format_tags(owner: str, data: str) -> str:
     return f"{TAG},owner={owner},data={data}"
 
 
-def _described(snapshot: ListedSnapshot) -> Snapshot:
+def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
     tags = {name: value for name, _, value in (tag.partition("=") for tag in snapshot.tags)}
-    files, size = (whole(tags.get(name, "")) for name in ("files", "size"))
+    files, size = (parse_whole_number(tags.get(name, "")) for name in ("files", "size"))
     return Snapshot(
         id=snapshot.id[:8],
         name=snapshot.hostname,

@@ -21,7 +21,7 @@ from worker.volumes.copies import Copies
 from worker.volumes.filesystems import flush, require_space
 from worker.volumes.indexes import Index
 from worker.volumes.local import LocalVolumes
-from worker.volumes.relay import uncounted
+from worker.volumes.relay import ignore_size
 from worker.volumes.restic import Restic
 from worker.volumes.watchdog import Watchdog
 
@@ -46,10 +46,10 @@ class Restores:
             check_name(name)
         self._copies.require_free_names(order.names.values(), now)
         replaced = {name: new for name, new in order.names.items() if order.replace and not is_bind_name(name)}
-        self._local.existing(replaced)
+        self._local.find_existing(replaced)
         await self._local.require_unused(replaced)
         await restic.open()
-        async with self._copies.temporary(f"restore-{swarm_id()}") as directory:
+        async with self._copies.temporary_directory(f"restore-{swarm_id()}") as directory:
             await download(restic, order.snapshot, [*order.names], directory)
             await flush(directory)
             faultpoint.reach("copy.restored")
@@ -71,7 +71,7 @@ async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None
         if not Root(directory).has_directory(name):
             raise NotFound(f"snapshot {snapshot_id} has no volume {name}")
         expected = snapshot.digests.get(name)
-        if expected and (await Index(directory / name, directory.parent).check(uncounted)).digest != expected:
+        if expected and (await Index(directory / name, directory.parent).check(ignore_size)).digest != expected:
             raise Internal(f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up")
 
 

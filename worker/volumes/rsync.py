@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from api.errors import Internal
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.peers.stream import PeerStream
 from worker.volumes import programs, relay, sandbox
 from worker.volumes.checksums.index import LARGE_BYTES
@@ -51,7 +51,7 @@ async def send(stream: PeerStream, directory: Path) -> None:
     """The receiver gets rsync's exit code through rsync's own protocol, and decides what a missing file means."""
     with ExitStack() as stack:
         ours, theirs = map(stack.enter_context, socket.socketpair())
-        async with sandbox.running(
+        async with sandbox.run_child(
             ["rsync", "--server", "--daemon", "--config=/rsyncd.conf", "."],
             (*sandbox.READ, "SETUID", "SETGID", "SYS_ADMIN"),
             readable={VOLUME: directory},
@@ -60,7 +60,7 @@ async def send(stream: PeerStream, directory: Path) -> None:
             stdout=theirs.fileno(),
         ) as child:
             theirs.close()
-            async with alongside(relay.from_stream(stream, ours)) as receiving:
+            async with run_alongside(relay.from_stream(stream, ours)) as receiving:
                 await relay.to_stream(ours, stream)
                 code, errors = await child.result()
                 if code not in (0, _PARTIAL, _VANISHED) and errors:
@@ -81,8 +81,8 @@ async def receive(
     with ExitStack() as stack:
         control, theirs = map(stack.enter_context, socket.socketpair())
         shell = (*sandbox.PYTHON, f"{sandbox.CODE}/worker/volumes/rsh.py", str(theirs.fileno()))
-        async with sandbox.running(
-            ["rsync", *_OPTIONS, *options, "--rsh", " ".join(map(_quoted, shell)), "source::volume/", f"{VOLUME}/"],
+        async with sandbox.run_child(
+            ["rsync", *_OPTIONS, *options, "--rsh", " ".join(map(_quote, shell)), "source::volume/", f"{VOLUME}/"],
             (*sandbox.WRITE, "MKNOD", "SETFCAP", "SYS_ADMIN"),
             writable={VOLUME: directory},
             files={"/file-list": file_list},
@@ -98,7 +98,7 @@ async def receive(
                 loop.remove_reader(control.fileno())
             descriptors = socket.recv_fds(control, 1, 2, socket.MSG_CMSG_CLOEXEC)[1]
             if ends := [stack.enter_context(socket.socket(fileno=each)) for each in descriptors]:
-                async with alongside(relay.to_stream(ends[0], stream)) as sending:
+                async with run_alongside(relay.to_stream(ends[0], stream)) as sending:
                     await relay.from_stream(stream, ends[1], counted)
                     control.close()
                     await sending
@@ -109,6 +109,6 @@ async def receive(
         raise Internal(f"rsync failed: {programs.first_lines(errors) or f'exit code {code}'}")
 
 
-def _quoted(word: str) -> str:
+def _quote(word: str) -> str:
     """For rsync's own splitting of `--rsh`."""
     return "'" + word.replace("'", "''") + "'"

@@ -29,7 +29,7 @@ _OTHER_USER = 1000
 
 
 @asynccontextmanager
-async def running(
+async def run_child(
     argv: Sequence[str],
     capabilities: Sequence[str],
     *,
@@ -39,10 +39,10 @@ async def running(
     pass_fds: Sequence[int] = (),
     **options: Any,
 ) -> AsyncIterator[programs.Child]:
-    """As `programs.running`. Directories and the content of files are given by their paths in the sandbox."""
+    """As `programs.run_child`. Directories and the content of files are given by their paths in the sandbox."""
     code = {f"{CODE}/worker/volumes": Path(__file__).parent}
     sandbox = Sandbox(capabilities, {**code, **(readable or {})}, writable or {}, files or {})
-    async with programs.running(argv, sandbox=sandbox, pass_fds=pass_fds, **options) as child:
+    async with programs.run_child(argv, sandbox=sandbox, pass_fds=pass_fds, **options) as child:
         yield child
 
 
@@ -52,7 +52,7 @@ async def try_once() -> None:
         os.chown(directory, _OTHER_USER, _OTHER_USER)
         # Not touch: with Rust coreutils it is a link to one program for all commands, and `running` resolves links.
         write = [*PYTHON, "-c", "import sys; sys.tracebacklimit = 0; open('/volume/file', 'w').close()"]
-        async with running(write, WRITE, writable={"/volume": Path(directory)}) as child:
+        async with run_child(write, WRITE, writable={"/volume": Path(directory)}) as child:
             code, errors = await child.result()
     if code:
         raise Internal(programs.first_lines(errors) or f"exit status {code}")

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from api.rules.backups import Credentials
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.engine.runtime.bubblewrap import memory_file
 from worker.volumes import programs
 from worker.volumes.sandbox import PYTHON
@@ -35,7 +35,7 @@ class Sessions(NamedTuple):
 
 
 @asynccontextmanager
-async def serving(login: str, port: int, credentials: Credentials) -> AsyncIterator[Sessions]:
+async def serve_sessions(login: str, port: int, credentials: Credentials) -> AsyncIterator[Sessions]:
     """Open a session whenever restic asks for one. Raises NotSupported without ssh."""
     programs.require("ssh")
     with ExitStack() as stack:
@@ -55,7 +55,7 @@ async def serving(login: str, port: int, credentials: Credentials) -> AsyncItera
         # restic splits the command at spaces, and the option is a field of CSV, in which `"` has a meaning.
         command = " ".join(f"'{word}'" for word in (*PYTHON, COMMAND, theirs.fileno()))
         sessions = Sessions(f"--option=sftp.command={command}", theirs.fileno(), [])
-        async with alongside(_serve(ours, [*ssh, "-s", login, "sftp"], sessions.errors)):
+        async with run_alongside(_serve(ours, [*ssh, "-s", login, "sftp"], sessions.errors)):
             yield sessions
 
 
@@ -65,7 +65,7 @@ async def _serve(requests: socket.socket, ssh: list[str], errors: list[str]) -> 
         descriptors = await _receive(requests)
         try:
             if len(descriptors) == _DESCRIPTORS:
-                async with programs.running(ssh, stdin=descriptors[0], stdout=descriptors[1], cwd="/") as child:
+                async with programs.run_child(ssh, stdin=descriptors[0], stdout=descriptors[1], cwd="/") as child:
                     errors.append((await child.result())[1])
         except OSError as error:
             errors.append(f"ssh cannot be started: {error}\n")

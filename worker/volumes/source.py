@@ -19,7 +19,7 @@ from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from base import faultpoint
 from base.clock import NS
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.peers.stream import CHUNK_BYTES, PeerStream
 from worker.volumes import filesystems, programs, rsync
 from worker.volumes.indexes import Index
@@ -31,7 +31,7 @@ FREEZES_IN_A_ROW = 4
 """A standby's node may repeat a failed refresh this often. Then it gets two freezes for each interval."""
 
 
-def permits(order: ServeOrder, mode: Mode) -> bool:
+def permits_mode(order: ServeOrder, mode: Mode) -> bool:
     return bool(order.max_freeze_ns) if mode is Mode.FROZEN else order.final or mode is not Mode.FINAL
 
 
@@ -47,7 +47,7 @@ class Source:
         self._freezes_paid_at = 0.0
 
     async def serve_pass(self, stream: PeerStream, request: PassRequest, order: ServeOrder) -> None:
-        if not permits(order, request.mode):
+        if not permits_mode(order, request.mode):
             raise Forbidden(f"the leader has not allowed a {request.mode.value} copy")
         if not request.indexed and request.mode is not Mode.DESCRIBE:  # a leader of an old release may order that
             raise Conflict(f"the target's release is too old: install Shoal {OLDEST_RELEASE} there first")
@@ -56,7 +56,7 @@ class Source:
             await self._await_turn(order)
         local = self._local
         local.store.require_identities(order.identities)
-        records = local.existing(order.volumes)
+        records = local.find_existing(order.volumes)
         names = [record.name for record in records]
         if order.max_freeze_ns and not records and not self._binds:
             raise NotFound(f"volume {order.volumes[0]} does not exist on node {socket.gethostname()}")
@@ -66,16 +66,16 @@ class Source:
         volumes += [VolumeInfo(name=name) for name in self._binds]
         freeze_ns = 0
         if request.mode is Mode.DESCRIBE:
-            sizes = [max(await filesystems.used_bytes(self.tree(each.name)), 0) for each in volumes]
+            sizes = [max(await filesystems.used_bytes(self.tree_path(each.name)), 0) for each in volumes]
             volumes = [replace(each, size=size) for each, size in zip(volumes, sizes, strict=True)]
             await stream.send(Manifest(volumes=volumes, owner=local.store.owner))
         elif request.mode is Mode.LIVE:
             await self._send(stream, request, volumes)
         elif request.mode is Mode.FINAL:
-            async with local.stopped(names):
+            async with local.keep_unused(names):
                 await self._send(stream, request, volumes)
         else:
-            async with local.frozen(names, order.max_freeze_ns, self._container_id) as duration:
+            async with local.freeze(names, order.max_freeze_ns, self._container_id) as duration:
                 await self._send(stream, request, volumes)
             freeze_ns = duration[0]
         faultpoint.reach("copy.served")
@@ -96,10 +96,10 @@ class Source:
         ours, theirs = [await asyncio.open_connection(sock=each, limit=CHUNK_BYTES) for each in socket.socketpair()]
         here = Subject(socket.gethostname(), "", "")
         with closing(ours[1]), closing(theirs[1]):
-            async with alongside(serve(PeerStream(*theirs, here), theirs[1])):
+            async with run_alongside(serve(PeerStream(*theirs, here), theirs[1])):
                 yield PeerStream(*ours, here)
 
-    def tree(self, name: str) -> Path:
+    def tree_path(self, name: str) -> Path:
         return self._binds.get(name) or self._local.store.data(name)
 
     async def _await_turn(self, order: ServeOrder) -> None:
@@ -109,7 +109,7 @@ class Source:
         await asyncio.sleep(self._freezes_paid_at - FREEZES_IN_A_ROW * cost_s - now)
 
     async def _send(self, stream: PeerStream, request: PassRequest, volumes: list[VolumeInfo]) -> None:
-        live, trees = request.mode is Mode.LIVE, [self.tree(each.name) for each in volumes]
+        live, trees = request.mode is Mode.LIVE, [self.tree_path(each.name) for each in volumes]
         started_at = time.time_ns() - CLOCK_SLACK_NS if live else 0
         kinds = await asyncio.to_thread(
             lambda: {tree: (tree.stat().st_dev, filesystems.kind_of(tree)) for tree in trees}
@@ -132,6 +132,6 @@ class Source:
 
 async def _require_only_tasks(names: Sequence[str], local: LocalVolumes) -> None:
     """The leader knows the tasks with the volumes, but not users' own containers."""
-    for user in await local.users(names):
+    for user in await local.list_users(names):
         if TASK_ID_LABEL not in user.labels:
             raise Conflict(f"container {container_name(user)} on node {socket.gethostname()} uses the volume. Stop it")

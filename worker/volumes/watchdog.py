@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from api.errors import Unavailable
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.volumes.filesystems import available
 
 T = TypeVar("T")
@@ -28,16 +28,16 @@ class Watchdog:
     def allow(self, seconds: float) -> None:
         """From now on, the longest time between two signs of progress."""
         self._limit_s = seconds
-        self.progress()
+        self.report_progress()
 
-    def progress(self, size: int = 0) -> None:
+    def report_progress(self, size: int = 0) -> None:
         self._deadline = asyncio.get_running_loop().time() + self._limit_s
 
     async def run(self, work: Coroutine[Any, Any, T], stall_s: float | None = None) -> T:
         """Cancels the work and raises Unavailable."""
         self.allow(stall_s or STALL_S)
         floor = min(available(self._directory), 0)  # a pass may still free space
-        async with alongside(work) as task:
+        async with run_alongside(work) as task:
             while not (await asyncio.wait([task], timeout=POLL_S))[0]:
                 if available(self._directory) < floor:
                     raise Unavailable(f"not enough disk space on node {socket.gethostname()}: the copy would fill it")

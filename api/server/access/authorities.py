@@ -20,7 +20,7 @@ _DER_HEADER = re.compile(rb"\x30(?:\x81.|\x82..|\x83...|\x84....)(?=\x30)", re.D
 class Authorities:
     def __init__(self, path: Path) -> None:
         """Raises OSError, ValueError naming the file."""
-        self._trusted = set(pem.contents(path, pem.CERTIFICATE))
+        self._trusted = set(pem.read_der_blocks(path, pem.CERTIFICATE))
         blocks = pem.each_block(path, pem.REVOCATION_LIST)
         try:
             lists = [*map(x509.load_pem_x509_crl, blocks), *_lists_in_der(path.read_bytes())]

@@ -125,7 +125,7 @@ def routes(backend: ImageService) -> list[Route]:
         if len(platforms) > 1:
             raise InvalidArgument("multiple platforms are not supported")
         whole = parse_boolean(request, "statement")
-        found = await backend.attestations(_name_in_path(request), "".join(platforms))
+        found = await backend.list_attestations(_name_in_path(request), "".join(platforms))
         found = [each for each in found if not kinds or each.predicate_type in kinds]
         return reply(request, [each if whole else replace(each, statement=UNSET) for each in found])
 

@@ -42,7 +42,7 @@ def routes(backend: Plugins) -> list[Route]:
         return reply(request, backend.list(query_filters(request)))
 
     async def privileges(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend.privileges(query_text(request, "remote"), auth_config(request)))
+        return reply(request, await backend.fetch_privileges(query_text(request, "remote"), auth_config(request)))
 
     async def pull(request: web.Request) -> web.StreamResponse:
         name, remote, auth = query_text(request, "name"), query_text(request, "remote"), auth_config(request)

@@ -84,7 +84,8 @@ def routes(backend: Registries, importer: ImportBackend, drives: ImageService) -
     async def distribution(request: web.Request) -> web.StreamResponse:
         platforms = not query_flag(request, "digestonly")
         return reply(
-            request, await backend.distribution(_name_in_path(request), auth_config(request), platforms=platforms)
+            request,
+            await backend.inspect_distribution(_name_in_path(request), auth_config(request), platforms=platforms),
         )
 
     async def volumes(request: web.Request) -> web.StreamResponse:

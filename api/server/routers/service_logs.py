@@ -21,7 +21,7 @@ from api.types.swarm import TaskSpec
 from api.wire.loglines import details_of, format_line
 from api.wire.stdcopy import encode_frame
 from base.supervise import TaskOwner
-from base.text import whole
+from base.text import parse_whole_number
 
 JSON_LINES = "application/x-ndjson"
 CONTEXT = "com.docker.swarm."
@@ -81,9 +81,9 @@ def routes(backend: ClusterBackend) -> list[Route]:
 def _parse_options(request: web.Request) -> LogOptions:
     """Raises InvalidArgument for a malformed `tail`, which for a container's logs means all lines."""
     tail = query_text(request, "tail")
-    if tail.startswith("-") and whole(tail[1:]) is not None:
+    if tail.startswith("-") and parse_whole_number(tail[1:]) is not None:
         raise InvalidArgument("negative tail values not supported")
-    if tail not in ("", "all") and whole(tail) is None:
+    if tail not in ("", "all") and parse_whole_number(tail) is None:
         raise InvalidArgument('tail value must be a positive integer or "all"')
     return msgspec.structs.replace(log_options(request), details=query_flag(request, "details"))
 

@@ -22,7 +22,7 @@ from api.errors import InvalidArgument
 from cli.host.dockerimport.source import Image
 from worker.engine.files import limits
 from worker.engine.files.openat2 import open_in_root
-from worker.engine.images.save import header, small_file, whole_archive
+from worker.engine.images.save import small_file, tar_header, whole_archive
 
 AROUND = "tar-split.json.gz"
 _FILE, _BYTES = 1, 2
@@ -131,7 +131,7 @@ def _iter_archive_members(
         if name in names[:number]:
             continue
         size = 0 if diff_id in known else layer.size()
-        yield header(name, size)
+        yield tar_header(name, size)
         if size:
             yield from layer.archive()
             yield bytes(-size % _BLOCK)

@@ -47,7 +47,7 @@ class PortWanted(msgspec.Struct, frozen=True):
 
 def read(config: Config, ports: Iterable[PortWanted], daemon: int) -> HostFacts:
     """`daemon`: the daemon's process, or 0."""
-    open_files, open_files_max = openfiles.usage(daemon) if daemon else (0, 0)
+    open_files, open_files_max = openfiles.read_usage(daemon) if daemon else (0, 0)
     return HostFacts(
         cgroups=_inspect_cgroups(),
         runtime=_inspect_runtime(config.runtime),
@@ -55,9 +55,9 @@ def read(config: Config, ports: Iterable[PortWanted], daemon: int) -> HostFacts:
         disk=_inspect_disk(config.data_root),
         certificates=list(_read_certificates(config)),
         ports=list(_find_port_holders(ports, daemon)),
-        forwarding=usage.text("/proc/sys/net/ipv4/ip_forward").strip() == "1",
-        connections=usage.number("/proc/sys/net/netfilter/nf_conntrack_count"),
-        connections_max=usage.number("/proc/sys/net/netfilter/nf_conntrack_max"),
+        forwarding=usage.read_text("/proc/sys/net/ipv4/ip_forward").strip() == "1",
+        connections=usage.read_number("/proc/sys/net/netfilter/nf_conntrack_count"),
+        connections_max=usage.read_number("/proc/sys/net/netfilter/nf_conntrack_max"),
         open_files=open_files,
         open_files_max=open_files_max,
         now_ns=time.time_ns(),
@@ -71,9 +71,9 @@ def read_kernel() -> Kernel:
     release = os.uname().release
     modules = Path("/lib/modules") / release
     there = {path.name for path in Path("/sys/module").glob("*")}
-    there |= {"overlay"} if "\toverlay\n" in usage.text("/proc/filesystems") else set()
-    built_in = kernel.read_modules(usage.text(modules / "modules.builtin"))
-    listing = usage.text(modules / "modules.dep")
+    there |= {"overlay"} if "\toverlay\n" in usage.read_text("/proc/filesystems") else set()
+    built_in = kernel.read_modules(usage.read_text(modules / "modules.builtin"))
+    listing = usage.read_text(modules / "modules.dep")
     return Kernel(
         release,
         present=frozenset(there) | built_in,
@@ -86,14 +86,14 @@ def read_kernel() -> Kernel:
 def _read_kernel_options(release: str) -> Mapping[str, str] | None:
     with suppress(OSError, EOFError):
         return kernel.read_options(gzip.decompress(Path("/proc/config.gz").read_bytes()).decode(errors="replace"))
-    text = usage.text(f"/boot/config-{release}")
+    text = usage.read_text(f"/boot/config-{release}")
     return kernel.read_options(text) if text else None
 
 
 def _inspect_cgroups() -> Cgroups:
     host = read_host(CGROUPS)
     if host.cgroup_version == 2:
-        return Cgroups(2, frozenset(usage.text(CGROUPS / "cgroup.controllers").split()), host.swap_limit)
+        return Cgroups(2, frozenset(usage.read_text(CGROUPS / "cgroup.controllers").split()), host.swap_limit)
     mounted = frozenset(path.name for path in CGROUPS.glob("*") if (path / "cgroup.procs").exists())
     return Cgroups(1 if mounted else 0, mounted, host.swap_limit)
 
@@ -126,7 +126,7 @@ def _filesystem_type_of(path: Path) -> str:
     """The kind of the innermost mount with this path."""
     device = os.stat(path).st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
-    lines = [line.split() for line in usage.text("/proc/self/mountinfo").splitlines()]
+    lines = [line.split() for line in usage.read_text("/proc/self/mountinfo").splitlines()]
     return next((fields[fields.index("-") + 1] for fields in reversed(lines) if fields[2] == number), "")
 
 
@@ -147,7 +147,7 @@ def _find_port_holders(ports: Iterable[PortWanted], daemon: int) -> Iterator[Por
         inodes = set(_find_socket_inodes(port))
         holder = _find_holder_pid(inodes) if inodes else 0  # VXLAN's own socket is the kernel's, and nobody's
         others = holder not in (0, daemon)
-        name = f"{usage.text(f'/proc/{holder}/comm').strip()} (process {holder})" if others else ""
+        name = f"{usage.read_text(f'/proc/{holder}/comm').strip()} (process {holder})" if others else ""
         yield Port(port.number, port.protocol, name, port.needed)
 
 
@@ -155,7 +155,7 @@ def _find_socket_inodes(port: PortWanted) -> Iterator[str]:
     """Inodes of the sockets on the port."""
     state = _LISTENING if port.protocol == "tcp" else _UNCONNECTED
     for family in ("", "6"):
-        for line in usage.text(f"/proc/net/{port.protocol}{family}").splitlines()[1:]:
+        for line in usage.read_text(f"/proc/net/{port.protocol}{family}").splitlines()[1:]:
             fields = line.split()
             if fields[3] == state and int(fields[1].rpartition(":")[2], 16) == port.number:
                 yield fields[9]
@@ -177,7 +177,7 @@ def lock_holder(data_root: Path) -> int:
     except OSError:
         return 0
     foreign_chain = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
-    lines = (line.split() for line in usage.text("/proc/locks").splitlines())
+    lines = (line.split() for line in usage.read_text("/proc/locks").splitlines())
     return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == foreign_chain), 0)
 
 
@@ -185,7 +185,7 @@ def wireguard_port() -> int:
     """0 while WireGuard is off."""
     with suppress(ShoalError, OSError, ValueError):
         if wireguard.has_address():
-            return int(wireguard.wg("show", WIREGUARD_LINK, "listen-port"))
+            return int(wireguard.run_wg("show", WIREGUARD_LINK, "listen-port"))
     return 0
 
 
@@ -209,9 +209,9 @@ def read_base_chains(kernel: Kernel) -> list[BaseChain]:
     if has_nftables_loaded(kernel):
         with suppress(Internal):
             found += _list_base_chains()
-    for foreign_chain in filter(legacy.present, foreignrules.FOREIGN_CHAINS[:1]):
+    for foreign_chain in filter(legacy.is_present, foreignrules.FOREIGN_CHAINS[:1]):
         with suppress(Internal):
-            listing = legacy.listed(foreign_chain)
+            listing = legacy.list_rules(foreign_chain)
             found.append(BaseChain(foreign_chain, "forward", legacy.read(listing, foreign_chain.chain)))
             rules, chain = read_input(listing), legacy.read(listing, "INPUT")
             found.append(BaseChain(_INPUT, "input", chain, rules.ports, names_tunnel=rules.accepts_tunnel))

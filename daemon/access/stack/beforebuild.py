@@ -20,7 +20,7 @@ from manager.access.stack import references, specs
 from manager.access.stack.fields import needs_of
 from manager.access.stack.ownership import Ownership, mounts_of
 from manager.access.stack.volumes import needs_of_mounts
-from worker.distribution.local import parsed
+from worker.distribution.local import parse_name
 from worker.engine.builder.contexts import named_context
 from worker.engine.builder.dockerfile.budget import Budget
 from worker.engine.builder.dockerfile.outside import OutsideSources, find_outside_sources
@@ -37,7 +37,7 @@ async def find_needs(
     for body in planned.networks:
         if owner.view.network_named(body.name) is None:
             needs += [*references.new_name(owner, body.name), *needs_of(owner, network_spec(body))]
-    for name in filter(None, map(parsed, {tag for build in planned.builds for tag in build.tags})):
+    for name in filter(None, map(parse_name, {tag for build in planned.builds for tag in build.tags})):
         needs += images.naming_needs(name)
     if any(build.network == "host" for build in planned.builds):
         needs.append(Need("build:host-network"))
@@ -69,7 +69,7 @@ def _read_dockerfiles(builds: Sequence[PlannedBuild]) -> list[OutsideSources]:
 
 
 def _of_images(images: ScopedImages, names: Sequence[str]) -> Iterator[Need]:
-    for name in filter(None, map(parsed, set(names))):
+    for name in filter(None, map(parse_name, set(names))):
         # A build asks no registry for an image of this manager that the client may use.
         is_here = any(map(images.may_use, images.index.images_of(str(name))))
         if not is_here and not images.scope.has(f"image:{name.familiar_name}"):

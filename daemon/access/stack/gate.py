@@ -35,7 +35,7 @@ from manager.controlapi.lookup import find_service
 from manager.forward import use_scoper
 from manager.images.pins import with_pin
 from manager.manager import Manager
-from worker.distribution.local import parsed
+from worker.distribution.local import parse_name
 from worker.engine.builder.cache import build_key
 from worker.engine.images.model import Index
 from worker.engine.registry.registries import Registries
@@ -163,7 +163,7 @@ class ScopeGate:
                 needs.update(await self._volume_needs(owner, stored.spec))
                 use = image_of(stored.spec)
                 records = filter(None, map(self._index.images.get, use.ids))
-                if (name := parsed(use.name)) and any(record.for_deployment for record in records):
+                if (name := parse_name(use.name)) and any(record.for_deployment for record in records):
                     needs.update(images.naming_needs(name))
             else:
                 # The web UI's copy of the file, and a rotation by hand, are no part of a deployment.

@@ -16,7 +16,7 @@ from api.types.swarm import BUILD_REPOSITORY, ServiceSpec
 from manager.access.stack.labels import PROJECT_LABEL
 from manager.access.stack.ownership import ImageUse, Ownership, image_of
 from manager.access.stack.specs import needs_of_image, specs_of_tasks
-from worker.distribution.local import parsed
+from worker.distribution.local import parse_name
 from worker.engine.builder.scope import is_built_by
 from worker.engine.images.model import BUILT_IN, Index, labels_of
 from worker.engine.images.reference import Reference
@@ -49,7 +49,7 @@ class ScopedImages:
             return True
         names = self.index.references_of(image)
         # Without a pin, the stack's tasks pull their tag. A deployment must see that, or it would replace them.
-        pulled = {parsed(use.name) for use in owner.images if use.ids and not use.is_pinned}
+        pulled = {parse_name(use.name) for use in owner.images if use.ids and not use.is_pinned}
         if any(name in pulled and self.index.digest_of(name, image) for name in names):
             return True
         return any(owner.scope.has(f"image:{name.familiar_name}") for name in names)
@@ -68,7 +68,7 @@ class ScopedImages:
         # A node may run its own build of a name, so the name is as good as a change of the services that use it.
         needs = needs_of_image(owner, [spec for spec in specs if _has_repository(spec, name)])
         for spec in owner.other_specs:
-            if parsed(image_of(spec).name) == name:
+            if parse_name(image_of(spec).name) == name:
                 needs.append(Need(f"security:image-of={spec.name}"))
         if not self._owns_name(owner, name):
             is_used = any(_has_repository(spec, name) for spec in owner.other_specs)
@@ -90,7 +90,7 @@ class ScopedImages:
 
     async def verify(self, use: ImageUse, login: AuthConfig | None) -> None:
         """For a spec. Raises Forbidden."""
-        owner, name = self._owner(), parsed(use.name)
+        owner, name = self._owner(), parse_name(use.name)
         if use in owner.images:
             return
         subject = f"the image {use.name}"
@@ -142,7 +142,7 @@ class ScopedImages:
 
 
 def _has_repository(spec: ServiceSpec, name: Reference) -> bool:
-    used = parsed(image_of(spec).name)
+    used = parse_name(image_of(spec).name)
     return used is not None and used.familiar_name == name.familiar_name
 
 

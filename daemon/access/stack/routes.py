@@ -34,7 +34,7 @@ from manager.access.stack.volumes import needs_of_existing
 from manager.controlapi.lookup import find_service, find_task
 from manager.controlapi.networks import find_network
 from worker.engine.builder.scope import is_built_by
-from worker.engine.images.model import no_such_image
+from worker.engine.images.model import no_such_image_error
 from worker.engine.images.reference import combine, parse
 from worker.engine.registry.login import registry_of
 
@@ -214,7 +214,7 @@ async def _own_image(call: Call) -> web.StreamResponse:
     manifest that lists them gets the layers without a download."""
     name = call.request.match_info.get("name") or query_text(call.request, "image")
     if not call.images.may_use(call.images.index.get(name)):
-        raise no_such_image(name)
+        raise no_such_image_error(name)
     return await call.work()
 
 

@@ -65,7 +65,7 @@ class AuditStore:
                 self._queued.clear()
                 await self._queued.wait()
             await asyncio.sleep(RETRY_S if self._failing else PAUSE_S)
-            with taskhealth.busy():
+            with taskhealth.mark_busy():
                 await self.flush()
 
     async def flush(self) -> None:

@@ -18,7 +18,7 @@ from api.server.routers.container import PATH_STAT
 from api.types.access import CLIENT_HEADER, ROLE_HEADER
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.features.containers.endpoints import HIJACKING, UPLOAD
 from daemon.features.nodeservice import Nodes
 
@@ -42,7 +42,7 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)
             await exchange.request(request.method, request.rel_url.raw_path_qs, headers, body)
-            async with alongside(_upload(request, exchange, stream)) if body is None else nullcontext():
+            async with run_alongside(_upload(request, exchange, stream)) if body is None else nullcontext():
                 await exchange.read_head()
             if exchange.status == 101 and endpoint in HIJACKING:
                 connection = await hijack(request, framed=exchange.headers.get("content-type") == MULTIPLEXED)
@@ -101,6 +101,6 @@ async def _join(connection: RawStream, stream: PeerStream, first_output: bytes) 
             while data := await stream.read():
                 await connection.write(data)
 
-    async with alongside(up()), alongside(down()) as output, alongside(connection.wait_lost()) as lost:
+    async with run_alongside(up()), run_alongside(down()) as output, run_alongside(connection.wait_lost()) as lost:
         await asyncio.wait((output, lost), return_when=asyncio.FIRST_COMPLETED)
     await connection.close()

@@ -14,7 +14,7 @@ from api.server.authorization import AuthzMiddleware
 from api.server.routers import container
 from api.server.routers import exec as exec_router
 from api.types.remotecontainers import ContainerLookup, ContainerMatch
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.features.containers.endpoints import FORWARDED, LIST
 from worker.engine.containers.engine import Containers
 
@@ -65,8 +65,8 @@ class ContainerServer:
         with closing(writer):
             await asyncio.get_running_loop().connect_accepted_socket(self._app.protocol_factory(), far)
             async with (
-                alongside(_relay_responses(reader, stream)) as down,
-                alongside(_relay_requests(stream, writer)) as up,
+                run_alongside(_relay_responses(reader, stream)) as down,
+                run_alongside(_relay_requests(stream, writer)) as up,
             ):
                 await asyncio.wait((down, up), return_when=asyncio.FIRST_COMPLETED)
 

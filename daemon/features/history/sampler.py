@@ -44,7 +44,7 @@ async def sample_periodically(engine: Engine, store: HistoryStore, clock: Clock,
 def _read(
     engine: Engine, clock: Clock, running: Mapping[str, tuple[str, int]], requests: Mapping[str, RequestCounts] | None
 ) -> Reading:
-    busy, _ = hoststats.ticks(hoststats.STAT.read_text())
+    busy, _ = hoststats.parse_cpu_ticks(hoststats.STAT.read_text())
     host = CounterSample(busy * TICK_NS, hoststats.memory_used(hoststats.MEMINFO.read_text()))
     containers = {
         key: (service_id, counters)

@@ -23,7 +23,7 @@ from daemon.features.hostchecks.processshares import share_process_ids
 from daemon.features.hostchecks.rules import Space
 from worker.engine.files import pathcalls
 from worker.engine.networks.firewall.foreign import uplinks_without_forwarding
-from worker.engine.reserve.usage import number, text
+from worker.engine.reserve.usage import read_number, read_text
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -80,12 +80,12 @@ class HostChecks:
     def _of_kernel(self) -> list[HostFinding]:
         found = [
             *rules.check_network(
-                forwarding=text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
-                connections=number("/proc/sys/net/netfilter/nf_conntrack_count"),
-                connections_max=number("/proc/sys/net/netfilter/nf_conntrack_max"),
+                forwarding=read_text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
+                connections=read_number("/proc/sys/net/netfilter/nf_conntrack_count"),
+                connections_max=read_number("/proc/sys/net/netfilter/nf_conntrack_max"),
             ),
             *map(rules.closed_uplink, uplinks_without_forwarding()),
-            *rules.open_files(*openfiles.usage(os.getpid())),
+            *rules.open_files(*openfiles.read_usage(os.getpid())),
         ]
         with suppress(OSError):
             found += rules.check_inodes(str(self._data_root), _measure_space(str(self._data_root)))
@@ -99,7 +99,7 @@ class HostChecks:
             for mount in record.mounts
             if mount.rw and mount.source and mount.type in ("volume", "bind")
         }
-        mounts = rules.writable_mounts(await asyncio.to_thread(text, "/proc/self/mountinfo")) if users else {}
+        mounts = rules.writable_mounts(await asyncio.to_thread(read_text, "/proc/self/mountinfo")) if users else {}
         seen = {"", mounts.get(rules.mount_point_of(os.path.abspath(self._data_root), mounts), "")}
         found: list[HostFinding] = []
         for path, user in sorted(users.items()):
@@ -107,7 +107,7 @@ class HostChecks:
             if (device := mounts.get(mount_point, "")) in seen:
                 continue
             seen.add(device)
-            if not pathcalls.in_progress(path):
+            if not pathcalls.is_in_progress(path):
                 with suppress(OSError, Unavailable):  # also TimeoutError
                     async with asyncio.timeout(DISK_S):
                         found += rules.other_disk(
@@ -117,7 +117,7 @@ class HostChecks:
 
     def _of_engine(self) -> Iterator[HostFinding]:
         yield from rules.restored_settings(self._engine.networks.restored_settings, time.monotonic())
-        yield from rules.report_stalled_mounts(pathcalls.stalled())
+        yield from rules.report_stalled_mounts(pathcalls.list_stalled())
         receivers = {
             (record.config.labels or {}).get(SERVICE_ID_LABEL, ""): (record.host_config.log_config.type, error)
             for record, error in self._engine.containers.unsent_logs()

@@ -69,7 +69,7 @@ class Meter:
 
     def _check_cpu(self, running: Running) -> Iterator[HostFinding]:
         before, self._cpu_ns = self._cpu_ns, {}
-        count = len(cpus.for_containers())
+        count = len(cpus.cpus_for_containers())
         if not shortages.is_contended(usage.host_threads()[0], count):
             return
         now = time.monotonic()

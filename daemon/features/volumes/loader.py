@@ -69,7 +69,7 @@ class SwarmVolumes:
 
         self._member = member
         agent = VolumeAgent(
-            member.identity.node_id, self._ensure_loaded(), member.agent, member.peers, self._images.for_task
+            member.identity.node_id, self._ensure_loaded(), member.agent, member.peers, self._images.ensure_for_task
         )
         try:
             await agent.run()

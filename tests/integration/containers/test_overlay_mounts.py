@@ -38,7 +38,7 @@ def directories(home: Path, count: int) -> list[Path]:
 def test_as_many_layers_as_an_image_may_have(tmp_path: Path, count: int) -> None:
     layers, merged = directories(tmp_path, count), tmp_path / "merged"
     here = os.getcwd()
-    mounts.overlay(layers, tmp_path / "upper", tmp_path / "work", merged)
+    mounts.mount_overlay(layers, tmp_path / "upper", tmp_path / "work", merged)
     try:
         assert (merged / "top").read_text() == str(count - 1)
         assert len(list(merged.iterdir())) == count + 1
@@ -53,7 +53,7 @@ def test_as_many_layers_as_an_image_may_have(tmp_path: Path, count: int) -> None
 def test_a_path_may_have_any_character(tmp_path: Path) -> None:
     home = tmp_path / "a,b:c\\d e"
     home.mkdir()
-    mounts.overlay(directories(home, 2), home / "upper", home / "work", home / "merged")
+    mounts.mount_overlay(directories(home, 2), home / "upper", home / "work", home / "merged")
     assert (home / "merged/top").read_text() == "1"
     assert mounts.umount(home / "merged")
 
@@ -63,6 +63,8 @@ def test_a_layer_that_is_missing_is_named_and_nothing_is_left(tmp_path: Path) ->
     layers = directories(tmp_path, 2)
     before = (set(os.listdir("/proc/self/fd")), threading.active_count())
     with pytest.raises(OSError, match="not-there"):
-        mounts.overlay([*layers, tmp_path / "not-there"], tmp_path / "upper", tmp_path / "work", tmp_path / "merged")
+        mounts.mount_overlay(
+            [*layers, tmp_path / "not-there"], tmp_path / "upper", tmp_path / "work", tmp_path / "merged"
+        )
     assert not mounts.umount(tmp_path / "merged")
     assert (set(os.listdir("/proc/self/fd")), threading.active_count()) == before

@@ -55,8 +55,8 @@ async def test_a_root_mounted_again_at_once_is_one_mount_with_what_was_written(
 
 async def test_the_last_of_several_users_unmounts(roots: Rootfs, layer: Path, tmp_path: Path) -> None:
     await roots.create("a")
-    async with roots.mounted("a", [layer]) as first:
-        async with roots.mounted("a", [layer]):
+    async with roots.hold_mounted("a", [layer]) as first:
+        async with roots.hold_mounted("a", [layer]):
             assert mounts(tmp_path) == [str(first.host_path())]
         assert (first.host_path() / "file").read_text() == "image"
     await roots.close()

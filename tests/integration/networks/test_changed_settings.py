@@ -100,7 +100,7 @@ def test_a_stored_inode_does_not_make_another_programs_namespace_the_ingress_san
     async def body() -> None:
         assert other.stdout is not None
         other.stdout.readline()
-        inode = netns.identity(Path(f"/proc/{other.pid}/ns/net"))
+        inode = netns.inode_of(Path(f"/proc/{other.pid}/ns/net"))
         async with controller(tmp_path) as networks:
             await networks.attach(replace(request(tmp_path, "ingress"), container_id=model.INGRESS_SANDBOX))
         records = Records(tmp_path / "engine.db")

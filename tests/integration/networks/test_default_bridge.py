@@ -87,7 +87,7 @@ def test_a_bridge_with_containers_on_it_stays_and_is_the_same_afterwards(tmp_pat
         assert "shoal0" in links()
         async with controller(tmp_path, config=ALONG) as networks:
             await networks.reconcile([("web" * 64)[:64]])
-            assert await networks.sandbox(("web" * 64)[:64]) == web
+            assert await networks.sandbox_of(("web" * 64)[:64]) == web
             await networks.detach(("web" * 64)[:64])
         assert links() == {"lo"}
         async with controller(tmp_path, config=ALONG) as networks:

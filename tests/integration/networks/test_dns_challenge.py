@@ -23,7 +23,7 @@ from api.types.objects import Service
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import ServiceSpec
 from base.clock import SystemClock
-from base.supervise import alongside
+from base.supervise import run_alongside
 from lab.paths import HTTP_TOOLS, ROOT
 from manager import operations as ops
 from manager.httpproxy import dnssettings, lego, legoprogram, x509
@@ -71,7 +71,7 @@ def listens(port: int) -> bool:
 async def servers(directory: Path) -> AsyncIterator[bytes]:
     """Yields the root of Pebble's server."""
     with RouteSocket() as route:
-        route.up(socket.if_nametoindex("lo"))
+        route.set_up(socket.if_nametoindex("lo"))
     ca = write_pebble_files(directory, "localhost", 90 * 86400)
     options = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0", "PATH": os.defpath}
     async with contextlib.AsyncExitStack() as stack:
@@ -135,7 +135,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
         for name in ("wrong-token", "correct-token"):
             await fill(store, Secret(id=name, spec=DependencySpec(name=name, data=CREDENTIALS.format(name).encode())))
         await fill(store, service("wrong-token"))
-        async with servers(tmp_path) as ca, alongside(CertificateLoop(store, lambda _: True).run()):
+        async with servers(tmp_path) as ca, run_alongside(CertificateLoop(store, lambda _: True).run()):
             directory = "https://localhost:14000/dir"
             change = HttpSettingsChange(
                 acme_directory=directory, acme_accept_terms=True, acme_ca_certificate=ca.decode()
@@ -155,7 +155,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
             second = await all_names(lambda each: each.pem != first.pem)
             assert {store.view().get(HttpCertificate, host).pem for host in HOSTS} == {second.pem}
 
-    netns.in_new(lambda: asyncio.run(test()))
+    netns.run_in_new_namespace(lambda: asyncio.run(test()))
     log = (tmp_path / "log").read_text()
     assert (log.count("Issued certificate serial"), log.count("accounts in memory")) == (2, 1)
     assert not list(Path(lego.MEMORY).glob("shoal-lego-*"))

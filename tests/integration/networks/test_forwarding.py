@@ -20,7 +20,7 @@ from tests.support.waiting import DEADLINE_S, eventually
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.firewall.foreign import uplinks_without_forwarding
-from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.model import OPTION_ICC
 from worker.engine.networks.overlay import dataplane
 from worker.engine.syscalls import netns
@@ -52,9 +52,9 @@ def places(tmp_path: Path) -> Iterator[tuple[Path, Path]]:
 async def surroundings(places: tuple[Path, Path], forwarding: str) -> AsyncIterator[None]:
     """Two networks with this host between them. The host behind serves."""
     outside, behind = places
-    sysctl("ipv4/ip_forward", forwarding)
-    sysctl("ipv6/conf/all/forwarding", forwarding)
-    sysctl("ipv6/conf/default/accept_dad", "0")  # addresses can be used at once
+    write_sysctl("ipv4/ip_forward", forwarding)
+    write_sysctl("ipv6/conf/all/forwarding", forwarding)
+    write_sysctl("ipv6/conf/default/accept_dad", "0")  # addresses can be used at once
     await asyncio.to_thread(wire, outside)
     await asyncio.to_thread(wire, behind, "back0", 77)
     with netns.call(behind, lambda: socket.create_server(("", PORT), family=socket.AF_INET6, dualstack_ipv6=True)):
@@ -239,7 +239,7 @@ def test_a_routed_network_has_published_ports_at_its_own_addresses(tmp_path: Pat
                 assert seen_as(socket.AF_INET6, web.netns, outside, "fd00:99::2") == own[1]
                 await networks.disconnect(web_id, "routed")
                 await networks.connect(web_id, "routed", EndpointSettings())
-                again = await networks.sandbox(web_id)
+                again = await networks.sandbox_of(web_id)
                 assert again is not None
                 with echo(again, 80):
                     address = again.endpoints["routed"].ip_address
@@ -290,19 +290,19 @@ def test_reset_settings_are_restored_and_only_a_router_routes_afterwards(
             web = await networks.attach(request(tmp_path, "web", "six"))
             assert not networks.restored_settings
             for count, path in enumerate(("ipv4/ip_forward", "ipv6/conf/all/forwarding"), 1):
-                sysctl(path, "0")
+                write_sysctl(path, "0")
                 await eventually(lambda count=count: len(networks.restored_settings) == count)
             await eventually(lambda: reached(web.netns) == [True, True])
             await eventually(lambda: reached(places[0]) == [before == "1"] * 2)
 
-            sysctl("bridge/bridge-nf-call-iptables", "0")
+            write_sysctl("bridge/bridge-nf-call-iptables", "0")
             report = await networks.check_data_plane()
             assert report.repairs == ("kernel settings: net.bridge.bridge-nf-call-iptables",)
 
             subprocess.run(["ip", "route", "add", "192.0.2.0/24", "via", BEHIND[0]], check=True)
             assert uplinks_without_forwarding() == []
             for link in ("shoal0", "back0"):
-                sysctl(f"ipv4/conf/{link}/forwarding", "0")
+                write_sysctl(f"ipv4/conf/{link}/forwarding", "0")
             assert (await networks.check_data_plane()).repairs == ("kernel settings: net.ipv4.conf.shoal0.forwarding",)
             assert uplinks_without_forwarding() == ["back0"]
             assert (await networks.check_data_plane()).repairs == ()

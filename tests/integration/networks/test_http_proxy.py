@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from api.rules.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpPolicy
-from base.supervise import alongside
+from base.supervise import run_alongside
 from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy import x509
@@ -317,7 +317,7 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
         await node.proxy.announce_departure()  # nobody checks, so nothing changes
         assert await node.status(health) == 200
 
-        async with alongside(node.proxy.announce_departure()) as departure:
+        async with run_alongside(node.proxy.announce_departure()) as departure:
             await eventually(has_failing_configuration)
             await node.apply(shop)  # returns when the old process accepts no more connections
             for _ in range(supervisor.FAILED_CHECKS):
@@ -330,7 +330,7 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
         assert not await node.apply(shop)
         assert await node.status(health) == 200
 
-        async with alongside(node.proxy.announce_departure()):
+        async with run_alongside(node.proxy.announce_departure()):
             await eventually(has_failing_configuration)
         assert not await node.apply(shop)  # the departure was cancelled
         assert await node.status(health) == 200
@@ -356,9 +356,9 @@ def test_a_floating_address_has_no_connections_when_the_health_path_fails(run, m
         await reader.readuntil(b"first")
 
         before = node.pid
-        async with alongside(node.proxy.announce_departure()) as departure:
+        async with run_alongside(node.proxy.announce_departure()) as departure:
             await eventually(lambda: node.has_replaced(before))
-            async with alongside(asyncio.open_connection(address, 80)) as held:
+            async with run_alongside(asyncio.open_connection(address, 80)) as held:
                 assert await node.task_of("http://shop.test/") == 2  # the node's own address
                 assert await node.status(health) == 200
                 assert not held.done()
@@ -427,7 +427,7 @@ def test_a_route_moves_to_the_higher_priority_once_that_service_has_a_task(run: 
         await node.apply(blue, service("green", "shop.test", idle=(3,), priority=1))
         assert await node.task_of("http://shop.test/") == 2
         pid = node.pid
-        async with alongside(client("GET")), alongside(client("POST")):
+        async with run_alongside(client("GET")), run_alongside(client("POST")):
             for priority, task in [(1, 3), (-1, 2)] * 5:
                 await node.apply(blue, service("green", "shop.test", 3, priority=priority))
                 assert await node.task_of("http://shop.test/") == task
@@ -446,7 +446,7 @@ def test_a_request_that_hangs_is_counted_apart_from_a_long_response(run: Run) ->
         async with (
             node.serving(5, hang),
             node.request("http://shop.test/stream"),
-            alongside(node.task_of("http://hung.test/")),
+            run_alongside(node.task_of("http://hung.test/")),
         ):
             await eventually(lambda: node.proxy.usage().forwarded == {"shop": (1, 1), "hung": (1, 0)})
             node.release.set()

@@ -276,7 +276,7 @@ def test_ipv6_survives_a_daemon_restart(tmp_path: Path) -> None:
             await networks.attach(request(tmp_path, "gone", "six"))
         async with controller(tmp_path) as networks:
             await networks.reconcile([("web" * 64)[:64]])
-            assert await networks.sandbox(("web" * 64)[:64]) == web
+            assert await networks.sandbox_of(("web" * 64)[:64]) == web
             with echo(web, 80, family=socket.AF_INET6):
                 assert (await ask_here("fd00:6::1", 8080)).endswith("hello")
             fresh = await networks.attach(request(tmp_path, "fresh", "six"))

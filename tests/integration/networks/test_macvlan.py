@@ -164,7 +164,7 @@ def test_a_running_container_joins_and_leaves_a_macvlan_network(tmp_path: Path) 
             assert await ask_from_wire(one) == "reached"
             await networks.disconnect(cid, "lan")
             assert (inside(one, "eth0"), inside(one, "eth1")) == (True, False)
-            now = await networks.sandbox(cid)
+            now = await networks.sandbox_of(cid)
             assert now is not None
             assert list(now.ports) == ["80/tcp"]
             await networks.connect(cid, "lan", wish)
@@ -193,7 +193,7 @@ def test_an_incomplete_endpoint_is_removed_after_a_crash(tmp_path: Path) -> None
         await records.close()
         async with controller(tmp_path) as networks:
             await networks.reconcile([cid])
-            kept = await networks.sandbox(cid)
+            kept = await networks.sandbox_of(cid)
             assert kept is not None
             assert (sorted(kept.endpoints), kept.endpoints["lan"].ip_address) == (["bridge", "lan"], "10.77.0.2")
             assert inside(one, "eth1")
@@ -216,7 +216,7 @@ def test_an_endpoint_outlives_the_mount_of_its_namespace(tmp_path: Path) -> None
             subprocess.run(["umount", one.netns], check=True)
             async with controller(tmp_path) as networks:
                 await networks.reconcile([wish.container_id])
-                assert await networks.sandbox(wish.container_id) == one
+                assert await networks.sandbox_of(wish.container_id) == one
                 assert inside(one, "eth0")
         finally:
             process.kill()

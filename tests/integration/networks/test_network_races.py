@@ -50,7 +50,7 @@ def test_a_container_that_ends_while_it_is_connected_leaves_nothing(tmp_path: Pa
                     return_exceptions=True,
                 )
                 assert isinstance(done[0], EndpointSettings | NotFound), done[0]
-                assert await networks.sandbox(wish.container_id) is None
+                assert await networks.sandbox_of(wish.container_id) is None
                 assert networks.inspect("blue").containers == {}
                 with pytest.raises(NotFound):
                     await networks.disconnect(wish.container_id, "blue")
@@ -65,7 +65,7 @@ def test_two_attaches_of_one_container_leave_one_endpoint(tmp_path: Path) -> Non
         async with controller(tmp_path) as networks:
             wish = request(tmp_path, "web")
             places = await asyncio.gather(*(networks.attach(wish) for _ in range(4)))
-            now = await networks.sandbox(wish.container_id)
+            now = await networks.sandbox_of(wish.container_id)
             assert now is not None
             assert now in places
             assert len(list((tmp_path / "run/netns").iterdir())) == 1
@@ -92,8 +92,8 @@ def test_a_record_that_a_crash_left_keeps_nobody_from_starting(tmp_path: Path) -
         await records.write(Put(model.SANDBOXES, left.id, left))
         await records.close()
         async with controller(tmp_path) as networks:
-            assert await networks.sandbox(left.container_id) is None
-            now = await networks.sandbox(wish.container_id)
+            assert await networks.sandbox_of(left.container_id) is None
+            now = await networks.sandbox_of(wish.container_id)
             assert now is not None
             assert now.ports["80/tcp"] == everywhere("8123")
             await networks.detach(wish.container_id)

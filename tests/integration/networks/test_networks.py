@@ -72,7 +72,7 @@ def test_two_containers_talk_and_detach_leaves_nothing(tmp_path: Path) -> None:
             await networks.detach(("one" * 64)[:64])
             await networks.detach(("two" * 64)[:64])
             await networks.detach(("two" * 64)[:64])
-            assert await networks.sandbox(("one" * 64)[:64]) is None
+            assert await networks.sandbox_of(("one" * 64)[:64]) is None
         assert links() == {"lo", "shoal0"}
         assert list((tmp_path / "run/netns").iterdir()) == []
         assert heard.all == [("network connect", "bridge")] * 2 + [("network disconnect", "bridge")] * 2
@@ -254,13 +254,13 @@ def test_a_new_daemon_keeps_the_running_and_removes_the_rest(tmp_path: Path) -> 
         (tmp_path / "run/netns/stray").touch()
         async with controller(tmp_path) as networks:
             await networks.reconcile([("web" * 64)[:64]])
-            kept = await networks.sandbox(("web" * 64)[:64])
+            kept = await networks.sandbox_of(("web" * 64)[:64])
             assert kept == web
             with echo(web, 80):
                 assert (await ask_here("127.0.0.1", 8080)).endswith("hello")
             with pytest.raises(ConnectionRefusedError):
                 await ask_here("127.0.0.1", 8081)
-            assert await networks.sandbox(("gone" * 64)[:64]) is None
+            assert await networks.sandbox_of(("gone" * 64)[:64]) is None
             assert len(list((tmp_path / "run/netns").iterdir())) == 1
             assert len(links() - {"lo", "shoal0"}) == 1
             fresh = await networks.attach(request(tmp_path, "fresh"))
@@ -286,7 +286,7 @@ def test_two_sandboxes_of_one_container_after_a_crash(tmp_path: Path, before: bo
         async with controller(tmp_path) as networks:
             await networks.reconcile([web.container_id])
             assert len(await records.all(SANDBOXES, SandboxRecord)) == 1
-            sandbox = await networks.sandbox(web.container_id)
+            sandbox = await networks.sandbox_of(web.container_id)
             assert sandbox is not None
             assert sandbox.netns is not None
             assert sandbox.netns.exists()
@@ -308,7 +308,7 @@ def test_published_ports_outlive_a_crash_in_the_middle_of_a_disconnect(tmp_path:
         subprocess.run(["ip", "link", "del", link], check=True)
         async with controller(tmp_path) as networks:
             await networks.reconcile([web.container_id])
-            sandbox = await networks.sandbox(web.container_id)
+            sandbox = await networks.sandbox_of(web.container_id)
             assert sandbox is not None
             assert set(sandbox.endpoints) == {"blue"}
             with echo(sandbox, 80):
@@ -335,7 +335,7 @@ def test_an_endpoint_whose_link_a_crash_took_is_given_up(tmp_path: Path) -> None
         subprocess.run(["ip", "link", "del", record.endpoints[1].link], check=True)
         async with controller(tmp_path) as networks:
             await networks.reconcile([web.container_id])
-            sandbox = await networks.sandbox(web.container_id)
+            sandbox = await networks.sandbox_of(web.container_id)
             assert sandbox is not None
             assert set(sandbox.endpoints) == {"bridge"}
             assert sandbox.ports["80/tcp"]

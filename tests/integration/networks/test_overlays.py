@@ -77,7 +77,7 @@ def test_a_container_is_found_at_once_at_an_address_that_another_host_had(paths:
                 client.sendto(b"first", (ADDRESS, 4000))
             return server.recv(100)
 
-    assert netns.in_new(body) == b"first"
+    assert netns.run_in_new_namespace(body) == b"first"
 
 
 def test_the_bridge_of_an_overlay_learns_nothing_of_other_hosts(paths: tuple[Path, Path]) -> None:
@@ -86,7 +86,7 @@ def test_the_bridge_of_an_overlay_learns_nothing_of_other_hosts(paths: tuple[Pat
         found: list[dict[str, Any]] = netns.call(paths[0], lambda: bridge("-d", "link", "show", "dev", vxlan.VXLAN))
         return found
 
-    (port,) = netns.in_new(body)
+    (port,) = netns.run_in_new_namespace(body)
     assert port["learning"] is False
 
 
@@ -98,7 +98,7 @@ def test_a_network_can_go_and_come_back_at_once(paths: tuple[Path, Path]) -> Non
             vxlan.remove(paths[0])
         return made
 
-    assert netns.in_new(body) == 20
+    assert netns.run_in_new_namespace(body) == 20
 
 
 POOL6 = OverlayPool(subnet="fd00:77::/64", gateway="fd00:77::1")
@@ -121,7 +121,7 @@ def two_hosts(tmp_path: Path) -> Iterator[tuple[list[Path], list[Path]]]:
         index = socket.if_nametoindex("wire")
         with RouteSocket() as route:
             route.add_address(index, node, 24)
-            route.up(index)
+            route.set_up(index)
 
     def stand_up(number: int) -> None:
         """One host's share: its container, and where the other's is."""
@@ -129,11 +129,12 @@ def two_hosts(tmp_path: Path) -> Iterator[tuple[list[Path], list[Path]]]:
         netns.call(hosts[number], lambda: vxlan.ensure(overlays[number], replace(OVERLAY, pool6=POOL6)))
         peers = dict.fromkeys(PLACES[other], NODES[other])
         vxlan.change(overlays[number], peers, frozenset())
-        assert not vxlan.differences(overlays[number], peers)
+        assert not vxlan.find_differences(overlays[number], peers)
         make_sandbox(containers[number])
         address, address6 = PLACES[number]
         plan = EndpointPlan(
-            "svtest", vxlan.BRIDGE, "eth0", vxlan.mac(address), address, 24, gateway="", within=overlays[number],
+            "svtest", vxlan.BRIDGE, "eth0", vxlan.mac_for_address(address), address, 24,
+            gateway="", within=overlays[number],
             address6=address6, prefix_len6=64,
         )  # fmt: skip
         links = Links()
@@ -177,10 +178,10 @@ def test_containers_of_two_hosts_reach_each_other_by_ipv6(two_hosts: tuple[list[
 
     assert talk() == (b"ping pong", PLACES[0][1])
     four = {PLACES[1][0]: NODES[1]}
-    found = vxlan.differences(overlays[0], four)
+    found = vxlan.find_differences(overlays[0], four)
     assert (found.missing, found.surplus) == ({}, {PLACES[1][1]})
     vxlan.change(overlays[0], found.missing, found.surplus)
-    assert not vxlan.differences(overlays[0], four), "the way to its IPv4 address stayed"
+    assert not vxlan.find_differences(overlays[0], four), "the way to its IPv4 address stayed"
 
 
 @pytest.mark.parametrize(("version", "family"), [(0, socket.AF_INET), (1, socket.AF_INET6)])
@@ -230,9 +231,9 @@ def test_a_notice_of_the_probes_reaches_the_other_node(paths: tuple[Path, Path])
         subprocess.run(["ip", "addr", "add", OVERLAY.local, "dev", "lo"], check=True)
         vxlan.ensure(paths[0], OVERLAY)
         with sockets.open_receiver(paths[0], gateway) as receiver, sockets.open_sender(ipv6=False) as sender:
-            packet = packets.notice(OVERLAY.vni, ADDRESS, gateway, packets.BROADCAST, notice)
+            packet = packets.encode_notice(OVERLAY.vni, ADDRESS, gateway, packets.BROADCAST, notice)
             sender.sendto(packet, (OVERLAY.local, vxlan.PORT))
             select.select([receiver], [], [], 30)
-            return list(sockets.replies(receiver))
+            return list(sockets.read_replies(receiver))
 
-    assert netns.in_new(body) == [notice]
+    assert netns.run_in_new_namespace(body) == [notice]

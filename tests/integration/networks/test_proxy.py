@@ -202,7 +202,7 @@ async def test_the_proxy_reports_a_request_that_it_does_not_understand(bench: Be
     client, taken = bench.pair(server)
     (link,) = bench.relays._links.values()
     with pytest.raises(program.Internal, match="dance: unknown"):
-        await bench.relays._talk(link, lambda: link.ask({"do": "dance"}))
+        await bench.relays._exchange(link, lambda: link.ask({"do": "dance"}))
     client.sendall(b"unharmed")
     assert exactly(taken, 8) == b"unharmed"
 

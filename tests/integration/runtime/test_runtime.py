@@ -22,7 +22,7 @@ import pytest_asyncio
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from base import taskhealth
-from base.supervise import alongside
+from base.supervise import run_alongside
 from tests.integration import containerlab
 from tests.integration.containerlab import Bench, collect, output
 from tests.support.waiting import DEADLINE_S, eventually
@@ -47,7 +47,7 @@ async def bench(root: Path) -> AsyncIterator[Bench]:
     await made.runtime.open()
     yield made
     left = []
-    for container_id in await made.runtime.known():
+    for container_id in await made.runtime.known_ids():
         left.append(container_id)
         await made.runtime.delete(container_id)
     await made.runtime.close()
@@ -104,12 +104,12 @@ async def test_a_command_that_cannot_run_fails_at_create_in_dockers_wording(
     with pytest.raises(InvalidArgument) as caught:
         await bench.create(args)
     assert text in caught.value.message
-    assert await bench.runtime.known() == []
+    assert await bench.runtime.known_ids() == []
 
 
 async def test_a_created_container_is_removed_without_having_run(bench: Bench) -> None:
     cid, process = await bench.create(["sh", "-c", "echo never"])
-    assert await bench.runtime.known() == [cid]
+    assert await bench.runtime.known_ids() == [cid]
     await bench.runtime.delete(cid)
     assert (await process.wait()).code == 128 + signal.SIGKILL
     assert bench.log(cid).read_text() == ""
@@ -118,11 +118,11 @@ async def test_a_created_container_is_removed_without_having_run(bench: Bench) -
 async def test_a_creation_that_is_cancelled_at_any_moment_leaves_nothing(bench: Bench) -> None:
     """A start sets up the network meanwhile, and the network may fail."""
     for moment in range(60):
-        async with alongside(bench.create(["sleep", "60"])) as creating:
+        async with run_alongside(bench.create(["sleep", "60"])) as creating:
             await asyncio.wait([creating], timeout=moment / 3000)
         if not creating.cancelled():
             await bench.runtime.delete(creating.result()[0])
-        assert await bench.runtime.known() == []
+        assert await bench.runtime.known_ids() == []
 
 
 async def test_a_creation_that_hangs_can_be_cancelled(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,9 +134,9 @@ async def test_a_creation_that_hangs_can_be_cancelled(bench: Bench, monkeypatch:
         await asyncio.Event().wait()
 
     monkeypatch.setattr(bench.runtime._zygote, "fork_monitor", hangs)
-    async with alongside(bench.create(["true"])) as creating:
+    async with run_alongside(bench.create(["true"])) as creating:
         await forking.wait()
-    assert (creating.cancelled(), await bench.runtime.known()) == (True, [])
+    assert (creating.cancelled(), await bench.runtime.known_ids()) == (True, [])
 
 
 async def test_a_container_whose_state_has_lost_its_configuration_is_removed(bench: Bench) -> None:
@@ -145,7 +145,7 @@ async def test_a_container_whose_state_has_lost_its_configuration_is_removed(ben
     (bench.directory / "run/crun" / cid / "config.json").unlink()
     os.kill(int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text()), signal.SIGKILL)
     await bench.runtime.delete(cid)
-    assert await bench.runtime.known() == []
+    assert await bench.runtime.known_ids() == []
     await eventually(lambda: not Path(f"/proc/{process.pid}").exists())
 
 
@@ -256,7 +256,7 @@ async def test_health_checks_share_one_process(bench: Bench) -> None:
     await bench.runtime.start(cid)
 
     async def check(*args: str, timeout_s: float = DEADLINE_S) -> tuple[int | None, bytes]:
-        process = spec.process(spec.ProcessSettings(args=list(args), env=["PATH=/bin"]), bench.host)
+        process = spec.build_process(spec.ProcessSettings(args=list(args), env=["PATH=/bin"]), bench.host)
         result = await bench.runtime.run_check(cid, process, CheckLimits(timeout_s, 10, (0, 0)))
         return result.code, result.output
 
@@ -273,7 +273,7 @@ async def test_health_checks_share_one_process(bench: Bench) -> None:
     assert await check("sh", "-c", "sleep 70 & echo left") == (0, b"left\n"), "its child keeps the pipe open"
 
     (runner,) = [pid for pid in children(bench.runtime._zygote.pid) if not children(pid)]
-    async with alongside(check("sleep", "70")) as running:
+    async with run_alongside(check("sleep", "70")) as running:
         await eventually(lambda: any(b"sleep" in cmdline(pid) for pid in children(runner)))
         os.kill(runner, signal.SIGKILL)
         with pytest.raises(Internal, match="has exited"):
@@ -412,7 +412,7 @@ async def test_attached_clients_get_the_same_output_and_a_stalled_one_blocks_non
     cid, process = await bench.create(["sh", "-c", f"yes {'0123456789' * 200} | head -c {size}; echo done"])
     stalled = socket.socket(socket.AF_UNIX)
     stalled.connect(str(bench.directory / "run/m" / cid[:12] / "sock"))
-    stalled.sendall(frames.frame(frames.ATTACH))
+    stalled.sendall(frames.encode_frame(frames.ATTACH))
     first, second = await process.attach(), await process.attach()
     await bench.runtime.start(cid)
     one, two = await asyncio.gather(collect(first), collect(second))
@@ -434,7 +434,7 @@ async def test_a_stalled_attacher_does_not_delay_the_news_of_an_exit(bench: Benc
     cid, process = await bench.create(["sh", "-c", "head -c 2000000 /dev/zero; exit 3"])
     with socket.socket(socket.AF_UNIX) as stalled:
         stalled.connect(str(bench.directory / "run/m" / cid[:12] / "sock"))
-        stalled.sendall(frames.frame(frames.ATTACH))
+        stalled.sendall(frames.encode_frame(frames.ATTACH))
         await bench.runtime.start(cid)
         # duration: a longer wait would pass in any case
         async with asyncio.timeout(8):  # for 10 s the monitor waits for attachers before it leaves
@@ -516,7 +516,7 @@ async def test_containers_outlive_a_killed_daemon_and_are_adopted(bench: Bench) 
     await eventually(bench.exit_file(ids[0]).exists)
 
     await bench.runtime.open()
-    assert sorted(await bench.runtime.known()) == sorted(ids)
+    assert sorted(await bench.runtime.known_ids()) == sorted(ids)
     io = ProcessIO(stdin=True)
     ended = await bench.runtime.adopt(ids[0], io, bench.exit_file(ids[0]))
     assert ended is not None
@@ -587,7 +587,7 @@ async def test_a_container_is_adopted_although_its_monitor_hangs(
         adopted = await bench.runtime.adopt(cid, ProcessIO(), bench.exit_file(cid))
         assert adopted is not None
         assert (adopted.pid, adopted.ended) == (before.pid, False)
-        assert any(f"the monitor of container {cid[:12]}" in problem.message for problem in taskhealth.problems())
+        assert any(f"the monitor of container {cid[:12]}" in problem.message for problem in taskhealth.list_problems())
         os.kill(monitor, signal.SIGCONT)
         await bench.runtime.kill(cid, signal.SIGKILL)
         assert (await adopted.wait()).code == 137
@@ -602,7 +602,7 @@ async def test_a_directory_that_was_never_filled_is_removed_alone(bench: Bench, 
     (directory / "0123456789ab").mkdir()
     if content is not None:
         (directory / "0123456789ab/id").write_text(content)
-    assert set(await bench.runtime.known()) == {cid, "0123456789ab"}
+    assert set(await bench.runtime.known_ids()) == {cid, "0123456789ab"}
     await bench.runtime.delete("0123456789ab")
     assert set(directory.iterdir()) == there
     await bench.runtime.delete(cid)

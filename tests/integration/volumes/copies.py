@@ -45,7 +45,7 @@ async def volume(node, name="data"):
 def replica_of(node, **order):
     serve = ServeOrder(id="copy", peer="", volumes=["data"], **order)
     source = Source(node.local)
-    return Replica(node.copies.side("copy"), "copy", lambda: source.connect(serve), (0, 0))
+    return Replica(node.copies.side_directory("copy"), "copy", lambda: source.connect(serve), (0, 0))
 
 
 def fill(root):

@@ -22,7 +22,7 @@ from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
 from api.types.volumepeers import RestoreOrder
 from base.clock import NS
-from base.supervise import alongside
+from base.supervise import run_alongside
 from lab.paths import XFS_TOOLS
 from tests.integration.volumes.copies import describe_tree, fill, mounted, node_in, volume
 from tests.support.waiting import DEADLINE_S
@@ -193,7 +193,7 @@ async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(n
     lock(location, template[1], exclusive=True)
     await restore(node, location, made.snapshot)
     shown = asyncio.Queue()
-    async with alongside(node.backups.run(order(location), Observer(waiting=shown.put))):
+    async with run_alongside(node.backups.run(order(location), Observer(waiting=shown.put))):
         assert "locked exclusively by PID 4711 on dead-host" in await shown.get()
 
 
@@ -236,7 +236,7 @@ async def test_a_lock_names_a_process_of_the_host_and_an_interrupted_restic_remo
     (index,) = (location / "index").iterdir()
     index.unlink()
     os.mkfifo(index)  # the check waits for it, with its lock
-    async with alongside(Restic(order(location).repository, node.backups._cache).check()):
+    async with run_alongside(Restic(order(location).repository, node.backups._cache).check()):
         writer = await asyncio.to_thread(os.open, index, os.O_WRONLY)  # returns once restic reads
         (held,) = (location / "locks").iterdir()
         pid = json.loads(plain_restic(location, "cat", "--no-lock", "lock", held.name))["pid"]

@@ -90,7 +90,7 @@ async def test_a_copy_that_an_earlier_daemon_left_is_not_trusted(node):
     source = await volume(node)
     (source / "file").write_bytes(b"right")
     await replica_of(node).run_pass(Mode.LIVE)
-    copy, times = node.copies.side("copy") / "data/file", (source / "file").stat()
+    copy, times = node.copies.side_directory("copy") / "data/file", (source / "file").stat()
     copy.write_bytes(b"wrong")  # as after a power loss: size and time were on disk, the data was not
     os.utime(copy, ns=(times.st_atime_ns, times.st_mtime_ns))
     await replica_of(node, final=True).run_pass(Mode.FINAL)
@@ -107,7 +107,7 @@ async def test_a_peer_gets_only_the_kind_of_pass_that_the_leader_allowed(node, m
 async def test_another_volume_with_the_name_is_not_overwritten_and_an_unwanted_standby_is_kept(node):
     source, replica = await volume(node), replica_of(node, final=True)
     (source / "file").write_text("copied")
-    replica.directory = node.copies.side("standby-x")
+    replica.directory = node.copies.side_directory("standby-x")
     await replica.run_pass(Mode.FINAL)
     (source / "file").write_text("current")
     complete = Complete(side="a", volumes=replica.volumes, taken_at=86400 * NS)
@@ -174,7 +174,7 @@ async def test_a_copy_whose_marker_is_damaged_does_not_count_as_unfinished(node)
     await volume(node)
     await replica.run_pass(Mode.LIVE)
     await node.copies.mark_complete("copy", Complete(side="a", volumes=replica.volumes, taken_at=NS))
-    node.copies.side("copy").with_name(COMPLETE).write_text("{")
+    node.copies.side_directory("copy").with_name(COMPLETE).write_text("{")
     with pytest.raises(Conflict, match="is damaged"):
         node.copies.complete("copy")
 
@@ -184,6 +184,6 @@ async def test_a_volume_does_not_move_away_from_a_container_that_is_no_task(node
         return [SimpleNamespace(id="0123", names=["/mine"], labels={})]
 
     await volume(node)
-    monkeypatch.setattr(node.local, "users", users)
+    monkeypatch.setattr(node.local, "list_users", users)
     with pytest.raises(Conflict, match=r"container mine .* uses the volume"):
         await replica_of(node).run_pass(Mode.LIVE)

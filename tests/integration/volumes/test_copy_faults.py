@@ -50,7 +50,7 @@ async def test_copy_of_a_file_that_now_ends_in_zeros(node, size):
     await replica_of(node).run_pass(Mode.LIVE)
     (source / "file").write_bytes(b"BBBB".ljust(size, b"\0"))
     await replica_of(node, final=True).run_pass(Mode.FINAL)
-    assert describe_tree(node.copies.side("copy") / "data") == describe_tree(source)
+    assert describe_tree(node.copies.side_directory("copy") / "data") == describe_tree(source)
 
 
 async def test_copy_of_a_directory_replaced_by_one_with_the_same_sizes_and_times(node):
@@ -190,7 +190,7 @@ async def test_the_sandbox_of_rsync_has_no_devices_host_files_network_or_mounts(
     possible = []
     for name, command in attempts.items():
         capabilities = (*sandbox.WRITE, "MKNOD", "SYS_ADMIN")
-        async with sandbox.running(["sh", "-c", command], capabilities, writable={"/volume": tree}) as child:
+        async with sandbox.run_child(["sh", "-c", command], capabilities, writable={"/volume": tree}) as child:
             possible += [name] * ((await child.result())[0] == 0)
     assert possible == ["write the volume"]
 

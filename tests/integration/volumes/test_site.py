@@ -19,7 +19,7 @@ from api.types.objects import NodeState, Service, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
-from base.supervise import alongside
+from base.supervise import run_alongside
 from cli.swarm.access.context import new_key
 from daemon.features.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
@@ -125,7 +125,7 @@ async def sites(tmp_path):
             swarm = await stack.enter_async_context(Swarm(directory))
             await swarm.until_state(swarm.first, NodeState.READY)
             site = Site(swarm, await stack.enter_async_context(node_in(directory)))
-            await stack.enter_async_context(alongside(site.lead(swarm.first)))
+            await stack.enter_async_context(run_alongside(site.lead(swarm.first)))
             return site
 
         yield new
@@ -227,7 +227,7 @@ async def test_the_next_leader_repeats_a_backup_and_includes_a_change_made_meanw
         return await save(repository, *arguments)
 
     monkeypatch.setattr(SiteRepository, "save", hang_once)
-    async with alongside(site.lead(second)), alongside(site.set(location)) as setting:
+    async with run_alongside(site.lead(second)), run_alongside(site.set(location)) as setting:
         await began.wait()
         await site.control.create_service(service_spec())
         await site.swarm.first.manager.resign()

@@ -163,7 +163,7 @@ class World:
         for module in _ID_USERS:
             self._patches.enter_context(mock.patch(f"manager.{module}.swarm_id", ids.__next__))
         self._patches.enter_context(mock.patch("manager.throttle.SHORT_S", math.inf))  # it measures real time
-        self._patches.enter_context(mock.patch("base.taskhealth.Health.failed", _raise))
+        self._patches.enter_context(mock.patch("base.taskhealth.Health.record_failure", _raise))
         self._patches.enter_context(mock.patch("manager.orchestrator.loop.plan_service", _checked_plan))
         self.loop = VirtualLoop()
         self.clock = Clock(self.loop)

@@ -21,7 +21,7 @@ from api.types.dispatch import HeartbeatRequest, ManagerPeer, SessionMessage
 from api.types.objects import EngineDescription, NodeDescription, Task, TaskState, TaskStatus
 from base.clock import SystemClock
 from ca.certificates import join_leaf
-from ca.tls import channel
+from ca.tls import open_channel
 from ca.tokens import parse_token
 from tests.support.waiting import DEADLINE_S
 from tests.unit.agent.dispatcher import Dispatcher
@@ -54,7 +54,7 @@ async def node(
         node_id="node1",
         description=description,
         managers=seeds,
-        connect=lambda addr: channel(addr, identity, identity.root_pem),
+        connect=lambda addr: open_channel(addr, identity, identity.root_pem),
         engine=engine,
         directory=directory,
         clock=SystemClock(),
@@ -314,7 +314,7 @@ async def test_a_manager_that_lags_behind_does_not_take_tasks_away(world: World)
 async def test_a_join_certificate_cannot_open_a_session(world: World) -> None:
     token = parse_token(world.manager.cluster().join_tokens.manager)
     leaf = join_leaf(token.secret, token.digest, "manager", SystemClock().now_ns())
-    connection = channel(world.manager.addr, leaf, world.manager.identity.root_pem)
+    connection = open_channel(world.manager.addr, leaf, world.manager.identity.root_pem)
     try:
         with pytest.raises(Forbidden, match="not open to swarm-join-manager"):
             await Exchange(connection, DISPATCHER_HEARTBEAT).call(HeartbeatRequest(session_id="x"), timeout=5)

@@ -11,7 +11,7 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.objects import Meta, Task
 from api.types.secret import Dependency
 from api.types.wireguard import WireGuardPlan
-from worker.agent.assignments import combined
+from worker.agent.assignments import combine_messages
 from worker.agent.tasks import network_change
 from worker.engine.networks.overlay.state import OverlayState
 
@@ -82,7 +82,7 @@ def state_after(stream):
 @given(st.lists(messages(), min_size=2, max_size=6), st.integers(0, 2))
 def test_combined_messages_lead_to_the_same_state(drawn, applied) -> None:
     stream = list(as_sent(drawn))
-    fewer = combined(stream[applied:])
+    fewer = combine_messages(stream[applied:])
     assert state_after([*stream[:applied], *fewer]) == state_after(stream)
     assert len(fewer) <= 1 + 2 * sum(bool(message.remove_networks) for message in stream)
 
@@ -95,7 +95,7 @@ def test_a_complete_message_and_the_removal_of_a_network_stay_separate() -> None
         AssignmentsMessage(complete=False, sequence=2, index=3, remove_networks=["net"]),
         AssignmentsMessage(complete=False, sequence=3, index=4, update_services=[service]),
     ]
-    assert combined(stream) == stream
+    assert combine_messages(stream) == stream
 
 
 def test_every_field_of_a_message_has_a_rule() -> None:

@@ -7,19 +7,19 @@ from pathlib import Path
 import pytest
 
 from worker.agent import hoststats
-from worker.agent.hoststats import HostStats, busy, memory_used, ticks
+from worker.agent.hoststats import HostStats, busy_permille, memory_used, parse_cpu_ticks
 
 STAT = "cpu  100 0 50 800 50 0 0 0 40 0\ncpu0 1 1 1 1 1 1 1 1 0 0\nintr 5 0\n"
 
 
 def test_cpu_time_is_counted_once_and_iowait_is_idle() -> None:
-    assert ticks(STAT) == (150, 1000)
+    assert parse_cpu_ticks(STAT) == (150, 1000)
 
 
 def test_cpu_usage_in_permille() -> None:
-    assert busy((150, 1000), (200, 1200)) == 250
-    assert busy((150, 1000), (300, 1140)) == 1000  # time at rest went back
-    assert busy((150, 1000), (150, 1000)) == 0
+    assert busy_permille((150, 1000), (200, 1200)) == 250
+    assert busy_permille((150, 1000), (300, 1140)) == 1000  # time at rest went back
+    assert busy_permille((150, 1000), (150, 1000)) == 0
 
 
 def test_available_memory_does_not_count_as_used() -> None:
@@ -46,4 +46,4 @@ def test_each_sample_covers_the_time_since_the_last(tmp_path: Path, monkeypatch:
 
 
 def test_a_disk_that_is_gone_is_no_reason_to_stop(tmp_path: Path) -> None:
-    assert hoststats.disk(tmp_path / "gone") == (0, 0)
+    assert hoststats.read_disk_usage(tmp_path / "gone") == (0, 0)

@@ -59,10 +59,10 @@ def follower(leader: str) -> Unavailable:
 def test_a_named_leader_is_tried_at_once_and_names_are_not_followed_in_a_circle() -> None:
     search = Search(["a:1"], random.Random(1))
     assert search.next([], 0.0) == "a:1"
-    search.ended(follower("b:1"), 0.1, had_session=False)
+    search.record_attempt(follower("b:1"), 0.1, had_session=False)
     assert search.pause_s() == 0
     assert search.next(["c:1"], 0.1) == "b:1"
-    search.ended(follower("a:1"), 0.2, had_session=False)
+    search.record_attempt(follower("a:1"), 0.2, had_session=False)
     assert search.pause_s() > 0
     assert search.next(["c:1"], 0.2) == "c:1"
 
@@ -70,27 +70,27 @@ def test_a_named_leader_is_tried_at_once_and_names_are_not_followed_in_a_circle(
 def test_a_leader_that_was_silent_just_now_is_not_followed() -> None:
     search = Search([], random.Random(1))
     assert search.next(["a:1"], 0.0) == "a:1"
-    search.ended(NoResponse("nothing"), 1.0, had_session=False)
+    search.record_attempt(NoResponse("nothing"), 1.0, had_session=False)
     for now, then in ((1.0 + LEADER_GONE_S / 2, "b:1"), (1.0 + LEADER_GONE_S * 2, "a:1")):
         assert search.next(["b:1"], now) == "b:1"
-        search.ended(follower("a:1"), now, had_session=False)
+        search.record_attempt(follower("a:1"), now, had_session=False)
         assert search.next(["b:1"], now) == then
 
 
 def test_a_silent_manager_is_skipped_for_a_while() -> None:
     search = Search([], random.Random(1))
     assert search.next(["a:1"], 0.0) == "a:1"
-    search.ended(NoResponse("nothing"), 0.0, had_session=False)
+    search.record_attempt(NoResponse("nothing"), 0.0, had_session=False)
     known = ["a:1", "b:1", "c:1"]
     tried = []
     for now in (1.0, 2.0, 3.0, 4.0, 5.0, 6.0):
         tried.append(search.next(known, now))
-        search.ended(None, now, had_session=False)
+        search.record_attempt(None, now, had_session=False)
     assert set(tried) == {"b:1", "c:1"}
     later = []
     for step in range(20):
         later.append(search.next(known, SILENT_S + step))
-        search.ended(None, SILENT_S + step, had_session=False)
+        search.record_attempt(None, SILENT_S + step, had_session=False)
     assert "a:1" in later
 
 
@@ -99,14 +99,14 @@ def test_only_a_lasting_session_resets_the_backoff(lasted_s: float, limit_s: flo
     search = Search(["a:1"], random.Random(1))
     for _ in range(BACKOFF_SHORT_TRIES * 2):
         search.next([], 0.0)
-        search.ended(Unavailable("no"), 0.0, had_session=False)
+        search.record_attempt(Unavailable("no"), 0.0, had_session=False)
     search.next([], 0.0)
-    search.ended(None, lasted_s, had_session=True)
+    search.record_attempt(None, lasted_s, had_session=True)
     assert limit_s * 0.8 < max(search.pause_s() for _ in range(200)) <= limit_s
 
 
 def test_without_any_address_there_is_nothing_to_try() -> None:
     search = Search([], random.Random(1))
     assert search.next([], 0.0) == ""
-    search.ended(None, 0.0, had_session=False)
+    search.record_attempt(None, 0.0, had_session=False)
     assert search.next(["a:1"], 1.0) == "a:1"

@@ -103,7 +103,7 @@ async def test_a_task_keeps_its_secret_until_it_knows_that_it_must_stop(tmp_path
         pulling.set()
         await pulled.wait()
         read.set()
-        engine.dependencies.files(task)
+        engine.dependencies.files_for(task)
         await asyncio.Event().wait()
 
     async def apply_networks(change: OverlayChange) -> bool:
@@ -132,7 +132,7 @@ async def test_a_task_keeps_its_secret_until_it_knows_that_it_must_stop(tmp_path
                 await asyncio.sleep(0.01)
         assert manager.statuses()["t"].state is TaskState.SHUTDOWN
         with pytest.raises(NotFound):
-            engine.dependencies.files(task)
+            engine.dependencies.files_for(task)
     finally:
         await manager.close()
         await storage.close()

@@ -13,7 +13,7 @@ from api.rpc import server as rpc
 from api.rpc.client import CHANNEL_OPTIONS, Exchanges, call
 from api.rpc.methods import Method, Shape
 from api.rpc.server import new_server
-from base.supervise import alongside
+from base.supervise import run_alongside
 from tests.support.waiting import DEADLINE_S
 
 ADD = Method("/test/Add", int, int, Shape.EXCHANGE)
@@ -125,7 +125,7 @@ async def test_only_the_cancellation_of_its_caller_cancels_a_call(end: str) -> N
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("test", handlers),))
     channel = grpc.aio.insecure_channel(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
     await server.start()
-    async with alongside(call(channel, Method("/test/Hang", int, int), 1, timeout=60)) as caller:
+    async with run_alongside(call(channel, Method("/test/Hang", int, int), 1, timeout=60)) as caller:
         await arrived.wait()
         if end == "caller cancelled":
             caller.cancel()

@@ -86,7 +86,7 @@ async def test_opening_and_cancelling_many_calls_does_not_exhaust_the_server(
     reader, writer = await asyncio.open_unix_connection(f"{tmp_path}/s")
     try:
         frames = Frames()
-        writer.write(frames.greeting())
+        writer.write(frames.connection_preface())
         allowed = streams_allowed(await reader.read(1 << 16))
         assert allowed is not None
         assert allowed <= rpc.STREAMS_MAX

@@ -35,10 +35,10 @@ def test_a_read_only_and_a_failing_disk(home: Path) -> None:
 
 
 def test_other_errors_are_not_classified_as_disk_errors() -> None:
-    assert diskerrors.fails(full())
-    assert not diskerrors.fails(FileNotFoundError(errno.ENOENT, "No such file"))
-    assert not diskerrors.fails(sqlite3.IntegrityError("UNIQUE"))
-    assert not diskerrors.fails(ValueError("x"))
+    assert diskerrors.is_disk_failure(full())
+    assert not diskerrors.is_disk_failure(FileNotFoundError(errno.ENOENT, "No such file"))
+    assert not diskerrors.is_disk_failure(sqlite3.IntegrityError("UNIQUE"))
+    assert not diskerrors.is_disk_failure(ValueError("x"))
 
 
 def test_errors_tell_users_of_their_cause(home: Path) -> None:

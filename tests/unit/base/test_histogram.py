@@ -17,8 +17,8 @@ def test_a_duration_is_counted_in_the_next_larger_bucket() -> None:
 
 def test_a_failed_operation_records_no_duration() -> None:
     durations = DurationHistogram()
-    with durations.timed():
+    with durations.measure():
         pass
-    with pytest.raises(KeyError), durations.timed():
+    with pytest.raises(KeyError), durations.measure():
         raise KeyError
     assert (sum(durations.counts), durations.failed) == (1, 1)

@@ -47,7 +47,7 @@ def test_all_common_encodings_of_pem_files_are_accepted(tmp_path: Path, issued: 
     for path, content in zip((ca, certificate, key), issued, strict=True):
         path.write_bytes(FORMS[form](content))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    pem.trust(context, ca)
+    pem.trust_authorities(context, ca)
     pem.show(context, certificate, key)
     assert len(context.get_ca_certs()) == 1
 
@@ -61,7 +61,7 @@ def test_concatenated_files_may_each_have_a_byte_order_mark(tmp_path: Path, issu
     (tmp_path / "all").write_bytes(b"".join(codecs.BOM_UTF8 + part for part in parts))
     (tmp_path / "pair").write_bytes(codecs.BOM_UTF8 + issued[2] + codecs.BOM_UTF8 + issued[1])
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    pem.trust(context, tmp_path / "all")
+    pem.trust_authorities(context, tmp_path / "all")
     pem.show(context, tmp_path / "pair")
     assert len(context.get_ca_certs()) == 3
 
@@ -78,7 +78,7 @@ def test_what_cannot_be_used_is_reported_with_line_and_cause(tmp_path: Path, iss
         (b"\n" + ca.replace(b"M", b"*", 1), pem.CERTIFICATE, "line 2: the certificate is damaged"),
     ):
         with pytest.raises(ValueError, match="^" + told.replace("(", "\\(")):
-            pem.blocks(content, kind)
+            pem.extract_blocks(content, kind)
     (tmp_path / "ca").write_bytes(der)
     with pytest.raises(ValueError, match=f"{tmp_path}/ca: no certificate in it"):
         pem.read(tmp_path / "ca", pem.CERTIFICATE)
@@ -89,7 +89,7 @@ def test_an_encrypted_key_is_refused_and_nobody_asked_for_its_passphrase(form: s
     locked = serialization.BestAvailableEncryption(b"secret")
     content = Authority.make().key.private_bytes(serialization.Encoding.PEM, form, locked)
     with pytest.raises(ValueError, match="line 1: the private key is encrypted"):
-        pem.blocks(content, pem.PRIVATE_KEY)
+        pem.extract_blocks(content, pem.PRIVATE_KEY)
 
 
 def test_a_key_of_another_certificate_names_both_files(tmp_path: Path, issued: tuple[bytes, ...]) -> None:

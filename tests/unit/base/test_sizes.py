@@ -6,7 +6,7 @@ import pytest
 
 from api.rules import runoptions
 from api.types.container import HostConfig
-from base.text import size
+from base.text import parse_byte_size
 from daemon.config import defaults
 from worker.engine.builder.dockerfile import mountflags
 
@@ -29,21 +29,21 @@ from worker.engine.builder.dockerfile import mountflags
     ],
 )
 def test_sizes_are_binary_and_rounded_down(text, expected):
-    assert size(text) == expected
+    assert parse_byte_size(text) == expected
 
 
 @pytest.mark.parametrize(
     "text", ["", "g", ".", "-1", "1e3", "1.2.3", "1x", "1 g b", "١", "1\u212a", "8192p", "9" * 5000]
 )
 def test_other_text_and_sizes_beyond_64_bits_are_invalid(text):
-    assert size(text) is None
+    assert parse_byte_size(text) is None
 
 
 def test_decimal_units_are_exact():
-    assert size("1.001k", base=1000) == 1001
+    assert parse_byte_size("1.001k", base=1000) == 1001
 
 
 def test_fractions_are_valid_in_settings_labels_and_dockerfiles():
     host = HostConfig()
     runoptions.apply({"shoal.run.shm-size": "1.5g"}, host)
-    assert host.shm_size == defaults._parse_size("1.5g") == mountflags._size("1.5g") == 3 << 29
+    assert host.shm_size == defaults._parse_size("1.5g") == mountflags._parse_size("1.5g") == 3 << 29

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from base import supervise, taskhealth
-from base.supervise import OnFailure, TaskFailed, TaskOwner, alongside, supervised
-from base.taskhealth import State, busy, isolated
+from base.supervise import OnFailure, TaskFailed, TaskOwner, run_alongside, run_supervised
+from base.taskhealth import State, isolate_errors, mark_busy
 from tests.support.waiting import DEADLINE_S
 
 
@@ -18,7 +18,7 @@ def _short_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def problems(name: str) -> list[tuple[State, str, int, str]]:
-    return [(p.state, p.error, p.failures, p.object_id) for p in taskhealth.problems() if p.task == name]
+    return [(p.state, p.error, p.failures, p.object_id) for p in taskhealth.list_problems() if p.task == name]
 
 
 async def test_work_is_restarted_and_reported_until_it_returns(caplog: pytest.LogCaptureFixture) -> None:
@@ -30,7 +30,7 @@ async def test_work_is_restarted_and_reported_until_it_returns(caplog: pytest.Lo
             raise ExceptionGroup("group", [OverflowError("too\nlarge")])
         return "done"
 
-    assert await supervised(work, name="test/work", on_failure=OnFailure.RESTART) == "done"
+    assert await run_supervised(work, name="test/work", on_failure=OnFailure.RESTART) == "done"
     assert seen == [[], *([(State.FAILING, "OverflowError: too large", count, "")] for count in (1, 2, 3))]
     assert problems("test/work") == []
     assert sum(record.exc_info is not None for record in caplog.records) == 1
@@ -44,7 +44,7 @@ async def test_a_cancelled_future_inside_the_work_is_a_failure() -> None:
     async def work() -> int:
         return await futures.pop()
 
-    assert await supervised(work, name="test/work", on_failure=OnFailure.RESTART) == 7
+    assert await run_supervised(work, name="test/work", on_failure=OnFailure.RESTART) == 7
 
 
 async def test_an_error_during_cancellation_does_not_restart_the_work() -> None:
@@ -73,7 +73,7 @@ async def test_the_exit_policy_names_the_task_and_the_error(monkeypatch: pytest.
         raise ValueError("bad")
 
     with pytest.raises(TaskFailed):
-        await supervised(work, name="test/work", on_failure=OnFailure.EXIT)
+        await run_supervised(work, name="test/work", on_failure=OnFailure.EXIT)
     assert reasons == ["background task test/work failed: ValueError: bad"]
 
 
@@ -85,7 +85,7 @@ async def test_expected_errors_are_reported_only_if_they_recur() -> None:
         if not reported[-1]:
             raise TimeoutError
 
-    await supervised(work, name="test/work", on_failure=OnFailure.RESTART, expected=(TimeoutError,))
+    await run_supervised(work, name="test/work", on_failure=OnFailure.RESTART, expected=(TimeoutError,))
     assert len(reported) == taskhealth.EXPECTED_MAX + 2
 
 
@@ -93,12 +93,12 @@ async def test_an_error_about_one_object_is_its_problem_until_it_succeeds() -> N
     async def work() -> None:
         for divisors, expected in (({"a": 0, "b": 1}, ["a"]), ({"a": 1}, [])):
             for name, divisor in divisors.items():
-                with isolated(name) as outcome:
+                with isolate_errors(name) as outcome:
                     assert 1 / divisor
                 assert outcome.failed == (divisor == 0)
             assert [object_id for *_, object_id in problems("test/work")] == expected
 
-    await supervised(work, name="test/work", on_failure=OnFailure.EXIT)
+    await run_supervised(work, name="test/work", on_failure=OnFailure.EXIT)
 
 
 async def test_only_busy_work_counts_as_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,13 +106,13 @@ async def test_only_busy_work_counts_as_stalled(monkeypatch: pytest.MonkeyPatch)
     working, finish, idle = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
     async def work() -> None:
-        with busy():
+        with mark_busy():
             working.set()
             await finish.wait()
         idle.set()
         await asyncio.Event().wait()
 
-    async with alongside(supervised(work, name="test/work", on_failure=OnFailure.RESTART)):
+    async with run_alongside(run_supervised(work, name="test/work", on_failure=OnFailure.RESTART)):
         await working.wait()
         assert problems("test/work") == [(State.STALLED, "", 0, "")]
         finish.set()

@@ -8,7 +8,7 @@ import gc
 import pytest
 
 from base.locks import KeyedLocks
-from base.supervise import TaskOwner, alongside, to_its_end
+from base.supervise import TaskOwner, run_alongside, to_its_end
 
 
 async def test_a_keyed_lock_serializes_one_key_without_blocking_others() -> None:
@@ -43,7 +43,7 @@ async def test_a_background_task_ends_with_its_with_block() -> None:
     async def fail() -> None:
         raise ValueError
 
-    async with alongside(wait()), alongside(fail()) as failing:
+    async with run_alongside(wait()), run_alongside(fail()) as failing:
         with pytest.raises(ValueError):
             await failing
     assert ended == ["cancelled"]

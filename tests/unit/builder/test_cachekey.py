@@ -90,7 +90,7 @@ def steps(
 
     made = cachekey.base_image(chain, [manifest] if manifest else [], platform)
     made = found["RUN"] = cachekey.run(made, ["/bin/sh", "-c", command], env, {}, platform)
-    made = found["WORKDIR"] = cachekey.workdir(made, "/app", user)
+    made = found["WORKDIR"] = cachekey.keys_after_workdir(made, "/app", user)
     mounts = parse_mounts(["type=cache,target=/c", "type=bind,source=dir,target=/d"], "/app", str)
     words = ["/bin/sh", "-c", "ls /d"]
     made = found["mounts"] = cachekey.run(made, words, env, config, platform, "", mounts, {"": sent(dir=["dir"])})
@@ -100,7 +100,7 @@ def steps(
     made = found["link"] = cachekey.copy(made, [sent(dir=["dir"])], "/linked", linked=True)
     made = found["all"] = cachekey.copy(made, [sent(**{".": [""]})], "/all/")
     last = found["from"] = cachekey.copy(Files(), [Copied(made, ["/x"])], "/x")
-    found["document"] = cachekey.copy(last, [cachekey.document("doc", text)], "/docs/")
+    found["document"] = cachekey.copy(last, [cachekey.heredoc_source("doc", text)], "/docs/")
     return found
 
 

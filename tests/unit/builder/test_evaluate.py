@@ -9,20 +9,20 @@ import pytest
 from api.errors import InvalidArgument
 from base.clock import parse_duration
 from worker.engine.builder.cache import find_cached
-from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic_arguments
 from worker.engine.builder.dockerfile.evaluate import State, evaluate, script_of
 from worker.engine.builder.dockerfile.globs import Ignored, component_matcher
-from worker.engine.builder.dockerfile.goformat import duration, rune
+from worker.engine.builder.dockerfile.goformat import format_duration, format_rune
 from worker.engine.builder.dockerfile.instructions import apply_changes
 from worker.engine.builder.dockerfile.parser import parse
-from worker.engine.images.config import defaults
+from worker.engine.images.config import default_settings
 from worker.engine.images.model import HistoryEntry, ImageConfig, ImageRecord, Index
 from worker.engine.images.platforms import Platform
 
 
 def after(text: str, **given: str) -> tuple[dict[str, Any], list[str]]:
     """The configuration after a stage's instructions, and what history says of the last."""
-    state = State(defaults(), BuildArguments(given))
+    state = State(default_settings(), BuildArguments(given))
     said: list[str] = []
     for instruction in parse(text).instructions:
         state.config, said = evaluate(instruction, state)
@@ -79,9 +79,9 @@ def test_arguments_win_over_defaults_and_lose_to_the_environment() -> None:
 
 
 def test_an_argument_without_a_value_keeps_that_of_the_stage_below() -> None:
-    below = State(defaults(), BuildArguments({}), last_wins=True)
+    below = State(default_settings(), BuildArguments({}), last_wins=True)
     evaluate(parse("ARG V=1.2").instructions[0], below)
-    stage = State(defaults(), below.args.for_stage(below.args), last_wins=True, covered=set(below.covered))
+    stage = State(default_settings(), below.args.for_stage(below.args), last_wins=True, covered=set(below.covered))
     for text, value in (("ARG V", "1.2"), ("ENV V=2", "2"), ("ARG V", "2"), ("ARG V=3", "3"), ("ARG V", "3")):
         stage.config, _ = evaluate(parse(text).instructions[0], stage)
         assert stage.expand("$V") == value
@@ -89,7 +89,7 @@ def test_an_argument_without_a_value_keeps_that_of_the_stage_below() -> None:
 
 @pytest.mark.parametrize(("buildkit", "value"), [(True, "1"), (False, "")])
 def test_an_argument_can_use_one_of_its_own_line(buildkit: bool, value: str) -> None:
-    state = State(defaults(), BuildArguments({}), last_wins=buildkit)
+    state = State(default_settings(), BuildArguments({}), last_wins=buildkit)
     evaluate(parse("ARG A=1 B=$A").instructions[0], state)
     assert state.expand("$B") == value
 
@@ -98,9 +98,9 @@ def test_the_global_default_of_a_proxy_reaches_only_a_stage_that_declares_it() -
     arguments = BuildArguments({})
     arguments.declare_meta("http_proxy=http://user:secret@proxy", "\\")
     stage = arguments.for_stage()
-    assert stage.allowed({}) == {}
+    assert stage.visible_to_steps({}) == {}
     stage.declare("http_proxy", None)
-    assert stage.allowed({}) == {"http_proxy": "http://user:secret@proxy"}
+    assert stage.visible_to_steps({}) == {"http_proxy": "http://user:secret@proxy"}
 
 
 def test_arguments_before_the_first_stage() -> None:
@@ -108,28 +108,28 @@ def test_arguments_before_the_first_stage() -> None:
     arguments.declare_meta("V=1", "\\")
     assert arguments.expand_meta("$V $http_proxy") == "1 p"
     arguments = arguments.for_stage()
-    assert arguments.allowed({}) == {"http_proxy": "p"}, "a stage sees only what it declares"
+    assert arguments.visible_to_steps({}) == {"http_proxy": "p"}, "a stage sees only what it declares"
     arguments.declare("V", None)
     arguments.declare("given", None)
-    assert arguments.allowed({}) == {"V": "1", "given": "g", "http_proxy": "p"}
+    assert arguments.visible_to_steps({}) == {"V": "1", "given": "g", "http_proxy": "p"}
     assert arguments.proxies() == {"HTTP_PROXY": "p", "http_proxy": "p"}
-    assert not arguments.in_history("http_proxy")
-    assert arguments.unused() == ["unknown"]
-    assert "V" not in arguments.for_stage().allowed({})
-    assert arguments.for_stage(arguments).allowed({})["V"] == "1", "of the stage that it stands on"
+    assert not arguments.is_in_history("http_proxy")
+    assert arguments.unused_names() == ["unknown"]
+    assert "V" not in arguments.for_stage().visible_to_steps({})
+    assert arguments.for_stage(arguments).visible_to_steps({})["V"] == "1", "of the stage that it stands on"
 
 
 def test_predefined_build_arguments() -> None:
-    known = automatic(Platform("linux", "amd64"), Platform("linux", "arm", "v7"), "")
+    known = automatic_arguments(Platform("linux", "amd64"), Platform("linux", "arm", "v7"), "")
     arguments = BuildArguments({"TARGETOS": "mine"}, known)
     assert arguments.meta_value("TARGETPLATFORM") == "linux/arm/v7"
     stage = arguments.for_stage()
-    assert stage.allowed({}) == {}
+    assert stage.visible_to_steps({}) == {}
     for name in ("TARGETOS", "TARGETVARIANT", "BUILDARCH", "TARGETSTAGE"):
         stage.declare(name, None)
     wanted = {"TARGETOS": "mine", "TARGETVARIANT": "v7", "BUILDARCH": "amd64", "TARGETSTAGE": "default"}
-    assert stage.allowed({}) == wanted
-    assert stage.unused() == []
+    assert stage.visible_to_steps({}) == wanted
+    assert stage.unused_names() == []
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_predefined_build_arguments() -> None:
     ],
 )
 def test_a_run_instruction_gives_its_command_and_script_file(text: str, command: list[str], file: str) -> None:
-    found = script_of(parse(text).instructions[0], defaults())
+    found = script_of(parse(text).instructions[0], default_settings())
     assert (found.command, found.file) == (command, file)
 
 
@@ -209,7 +209,7 @@ def test_the_cache_finds_the_newest_of_the_same_step() -> None:
 )  # fmt: skip
 def test_durations_are_parsed(text: str, ns: int, shown: str) -> None:
     assert parse_duration(text) == ns
-    assert duration(ns) == shown
+    assert format_duration(ns) == shown
 
 
 @pytest.mark.parametrize("text", ["", "5", "s", "1s2", "-", "1 s"])
@@ -219,7 +219,7 @@ def test_invalid_durations_are_refused(text: str) -> None:
 
 
 def test_characters_are_quoted_like_go_runes() -> None:
-    assert [rune(number) for number in (0, 3, 10, 48, 127)] == [r"'\x00'", r"'\x03'", r"'\n'", "'0'", r"'\x7f'"]
+    assert [format_rune(number) for number in (0, 3, 10, 48, 127)] == [r"'\x00'", r"'\x03'", r"'\n'", "'0'", r"'\x7f'"]
 
 
 @pytest.mark.parametrize(

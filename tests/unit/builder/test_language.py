@@ -192,9 +192,9 @@ def test_a_fixed_platform_is_warned_of(line: str, rule: str) -> None:
 def test_checks_can_be_chosen() -> None:
     text = "# syntax=docker/dockerfile:1\n# check=skip=UndefinedVar, StageNameCasing;error=true\nFROM a"
     checks = checks_of(parse(text), {})
-    assert (checks.wants("UndefinedVar"), checks.wants("FromAsCasing"), checks.fatal) == (False, True, True)
-    assert not checks_of(parse("# check=skip=all\nFROM a"), {}).wants("FromAsCasing")
+    assert (checks.is_enabled("UndefinedVar"), checks.is_enabled("FromAsCasing"), checks.fatal) == (False, True, True)
+    assert not checks_of(parse("# check=skip=all\nFROM a"), {}).is_enabled("FromAsCasing")
     asked = checks_of(parse(text), {"BUILDKIT_DOCKERFILE_CHECK": "skip=FromAsCasing"})
-    assert (asked.wants("UndefinedVar"), asked.wants("FromAsCasing"), asked.fatal) == (True, False, False)
+    assert (asked.is_enabled("UndefinedVar"), asked.is_enabled("FromAsCasing"), asked.fatal) == (True, False, False)
     with pytest.raises(InvalidArgument, match="invalid check option: odd"):
         checks_of(parse("# check=odd\nFROM a"), {})

@@ -17,9 +17,9 @@ async def test_only_a_default_that_is_a_date_dates_the_image(default, expected):
     job = SimpleNamespace(
         request=SimpleNamespace(build_args={}),
         arguments=SimpleNamespace(meta_value={solver.EPOCH: default}.get),
-        tools=SimpleNamespace(committer=SimpleNamespace(date=date)),
+        tools=SimpleNamespace(committer=SimpleNamespace(backdate=date)),
         pins=SimpleNamespace(pin=lambda _: None),
         stages=[],
     )
     stage = SimpleNamespace(state=SimpleNamespace(image="undated"), older=0)
-    assert await solver._dated(job, stage) == expected
+    assert await solver._apply_source_date(job, stage) == expected

@@ -8,7 +8,7 @@ from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.evaluate import State
 from worker.engine.builder.dockerfile.parser import BadLine, parse
 from worker.engine.builder.dockerfile.stages import plan
-from worker.engine.builder.dockerfile.typos import nearest
+from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.validate import validate_stage
 
 
@@ -56,6 +56,6 @@ def test_a_named_context_hides_a_stage() -> None:
 
 
 def test_misspelled_dockerfile_words_are_reported() -> None:
-    assert nearest("PTH", ["A", "PATH"]) == "PATH"
-    assert nearest("X", ["B", "A"]) == "B"
-    assert (nearest("HOME", ["PATH"]), nearest("A", ["B", "A"]), nearest("A", [])) == ("", "", "")
+    assert find_nearest("PTH", ["A", "PATH"]) == "PATH"
+    assert find_nearest("X", ["B", "A"]) == "B"
+    assert (find_nearest("HOME", ["PATH"]), find_nearest("A", ["B", "A"]), find_nearest("A", [])) == ("", "", "")

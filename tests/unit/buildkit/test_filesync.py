@@ -125,15 +125,15 @@ async def test_a_directory_arrives_and_then_only_what_changed(source: Path, tree
         end = await travel(source, receiver, disk)
         asked.append(sum(packet.type == REQ for packet in end.packets))
 
-    async with trees.received("key", receive) as first:
+    async with trees.receive_tree("key", receive) as first:
         assert seen(first) == seen(source)
         assert (first / "a/b/large").stat().st_ino == (first / "a/b/same").stat().st_ino
         (source / "a-b").write_text("changed")
         (source / "a/empty").unlink()
-        async with trees.received("key", receive) as second:
+        async with trees.receive_tree("key", receive) as second:
             assert seen(second) == seen(source)
             assert (first / "a-b").read_text() == "x"
-        async with trees.received("other", receive) as other:
+        async with trees.receive_tree("other", receive) as other:
             assert seen(other) == seen(source)
     assert asked == [3, 1, 3]
     first_of_all, other_one = await trees.records()
@@ -150,7 +150,7 @@ async def test_the_next_build_takes_the_directory_over(source: Path, tmp_path: P
         receiver.take([Packet(stat=Stat(path="a-b", mode=FILE, size=7, modified_ns=1))])
         raise Upstream("gone")
 
-    async with trees.received("key", receive) as first:
+    async with trees.receive_tree("key", receive) as first:
         os.link(first / "a-b", tmp_path / "a layer's")
     (source / "a-b").write_text("changed")
     shutil.rmtree(source / "a/b")
@@ -159,9 +159,9 @@ async def test_the_next_build_takes_the_directory_over(source: Path, tmp_path: P
     (source / "link/below").mkdir(parents=True)
     (source / os.fsdecode(b"odd\xff")).unlink()
     with pytest.raises(Upstream):
-        async with trees.received("key", half):
+        async with trees.receive_tree("key", half):
             pass
-    async with trees.received("key", receive) as second:
+    async with trees.receive_tree("key", receive) as second:
         assert second == first
         assert seen(second) == seen(source)
     assert (tmp_path / "a layer's").read_text() == "x"
@@ -177,13 +177,13 @@ async def test_a_directory_evicted_during_its_transfer_still_serves_its_build(
         await travel(source, receiver, disk)
 
     async def meanwhile(receiver: Receiver) -> None:
-        async with trees.received("other", receive):
+        async with trees.receive_tree("other", receive):
             pass
         await receive(receiver)
 
-    async with trees.received("key", receive):
+    async with trees.receive_tree("key", receive):
         pass
-    async with trees.received("key", meanwhile) as files:
+    async with trees.receive_tree("key", meanwhile) as files:
         assert seen(files) == seen(source)
     assert len(await trees.records()) == 1
 
@@ -194,7 +194,7 @@ async def test_a_directory_that_did_not_arrive_is_not_kept(trees: Trees) -> None
         raise Upstream("gone")
 
     with pytest.raises(Upstream):
-        async with trees.received("key", receive):
+        async with trees.receive_tree("key", receive):
             pass
     assert await trees.records() == []
 
@@ -264,6 +264,6 @@ async def test_malformed_client_messages(tmp_path: Path, disk: Pool) -> None:
 def test_file_modes_use_the_encoding_of_go() -> None:
     for mode in (0o100644, 0o104755, 0o041777, 0o120777, 0o020600, 0o060600, 0o010600, 0o042755):
         there = modes.to_go(mode)
-        assert modes.permissions(there) == stat.S_IMODE(mode)
+        assert modes.to_unix_permissions(there) == stat.S_IMODE(mode)
         assert (modes.kind_of(there) == 0) == stat.S_ISREG(mode)
     assert modes.to_go(0o041777) == 1 << 31 | 1 << 20 | 0o777

@@ -23,7 +23,7 @@ from worker.engine.buildkit.messages import (
 
 
 def built(kept: History, ref: str, *news: StatusResponse) -> None:
-    with kept.recorded(ref, []):
+    with kept.record_build(ref, []):
         for message in news:
             kept.record_progress(ref, message)
 
@@ -38,7 +38,7 @@ async def test_the_history_records_a_builds_outcome() -> None:
     steps = [Vertex(digest="a", completed=now, cached=True), Vertex(digest="b")]
 
     def fail() -> None:
-        with kept.recorded("one", []):
+        with kept.record_build("one", []):
             kept.record_request("one", "dockerfile.v0", {"target": "t"})
             kept.record_progress("one", StatusResponse(vertexes=steps))
             assert kept.log("one") is None, "it still runs"

@@ -12,7 +12,7 @@ from api.types.container import Ulimit
 from worker.engine.builder.contexts import named_context
 from worker.engine.buildkit.llb import definition_of, image_of
 from worker.engine.buildkit.messages import Definition
-from worker.engine.buildkit.options import FRONTEND, GATEWAY, built_in, check, read
+from worker.engine.buildkit.options import FRONTEND, GATEWAY, check, is_built_in, read
 from worker.engine.images.platforms import parse_platform
 
 
@@ -32,7 +32,7 @@ from worker.engine.images.platforms import parse_platform
     ],
 )
 def test_which_syntax_is_built_in(syntax: str, known: bool) -> None:
-    assert built_in(syntax) is known
+    assert is_built_in(syntax) is known
 
 
 def test_sources_of_context_and_dockerfile_are_parsed() -> None:

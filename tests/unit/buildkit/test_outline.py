@@ -10,7 +10,7 @@ import pytest
 from api.errors import InvalidArgument
 from api.types.build import BuildFailed, BuildRequest
 from worker.engine.buildkit.messages import SourceInfo
-from worker.engine.buildkit.subrequests.outline import outline, targets
+from worker.engine.buildkit.subrequests.outline import build_outline, list_targets
 
 TEXT = b"""ARG VERSION=1
 # tool has the compiler
@@ -43,7 +43,7 @@ def lines(entries: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
 
 
 def test_the_outline_lists_targets() -> None:
-    result = targets(SourceInfo(data=TEXT), BuildRequest(target="tool"))
+    result = list_targets(SourceInfo(data=TEXT), BuildRequest(target="tool"))
     assert lines(decode_result(result)["targets"]) == [
         (3, "tool", "has the compiler", "busybox", "$BUILDPLATFORM"),
         (8, "unneeded", "scratch"),
@@ -55,7 +55,7 @@ def test_the_outline_lists_targets() -> None:
 
 
 def test_the_outline_lists_the_inputs_of_a_target() -> None:
-    result = outline(SourceInfo(data=TEXT), BuildRequest(build_args={"GIVEN": "yes"}))
+    result = build_outline(SourceInfo(data=TEXT), BuildRequest(build_args={"GIVEN": "yes"}))
     found = decode_result(result)
     assert lines(found["args"]) == [
         (6, "FLAGS", "for the compiler", "-O2 -g"), (11, "VERSION", "1"), (11, "NAME", "v1"), (11, "FULL", "v1-x"),
@@ -65,13 +65,13 @@ def test_the_outline_lists_the_inputs_of_a_target() -> None:
     assert lines(found["ssh"]) == [(13, "default")]
     assert "name" not in found
     assert b"\nkey      true" in result["result.txt"]
-    assert decode_result(outline(SourceInfo(data=TEXT), BuildRequest(target="unneeded")))["name"] == "unneeded"
+    assert decode_result(build_outline(SourceInfo(data=TEXT), BuildRequest(target="unneeded")))["name"] == "unneeded"
 
 
 def test_outline_of_an_invalid_dockerfile() -> None:
-    for answer in (outline, targets):
+    for answer in (build_outline, list_targets):
         with pytest.raises(BuildFailed) as caught:
             answer(SourceInfo(data=b"FROM busybox\nODD\n"), BuildRequest())
         assert caught.value.first == 2
     with pytest.raises(InvalidArgument, match="could not be found"):
-        outline(SourceInfo(data=TEXT), BuildRequest(target="nope"))
+        build_outline(SourceInfo(data=TEXT), BuildRequest(target="nope"))

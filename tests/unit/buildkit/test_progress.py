@@ -32,9 +32,9 @@ async def test_progress_of_a_step_from_start_to_end() -> None:
     second = progress.begin("two", [first, object()])
     for count in range(5):
         second.amount("bytes", count)
-    first.cached()
-    first.failed("too late")
-    second.failed("why")
+    first.mark_cached()
+    first.mark_failed("too late")
+    second.mark_failed("why")
     (news,) = await read_statuses(progress)
     assert [(vertex.name, vertex.cached, vertex.error) for vertex in news.vertexes] == [
         ("two", False, ""), ("one", True, ""), ("two", False, "why")
@@ -49,7 +49,7 @@ async def test_progress_with_large_output() -> None:
     written = b"x" * (3 * MESSAGE_BYTES_MAX + 5)
     step.output(written)
     step.output(b"end", stderr=True)
-    step.done()
+    step.mark_done()
     messages = await read_statuses(progress)
     assert b"".join(log.msg for news in messages for log in news.logs) == written + b"end"
     assert all(sum(len(log.msg) for log in news.logs) <= 2 * MESSAGE_BYTES_MAX for news in messages)

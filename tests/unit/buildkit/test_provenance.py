@@ -15,8 +15,8 @@ from worker.engine.buildkit.provenance import (
     BuildMetadata,
     Material,
     ProvenanceOptions,
+    build_provenance,
     parse_options,
-    provenance,
 )
 
 BASE = Material("pkg:docker/alpine@3.17?platform=linux%2Famd64", "sha256", "a" * 64)
@@ -41,7 +41,7 @@ STORY = BuildMetadata(
 
 
 def provenance_of(wish: ProvenanceOptions, story: BuildMetadata = STORY) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(provenance(wish, story).predicate)
+    found: dict[str, Any] = json.loads(build_provenance(wish, story).predicate)
     return found
 
 

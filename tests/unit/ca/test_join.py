@@ -32,7 +32,7 @@ from ca import certificates as certs
 from ca import client
 from ca.client import fetch_root, join, renew
 from ca.identity import Identity
-from ca.tls import channel
+from ca.tls import open_channel
 from ca.tokens import new_token, parse_token
 from tests.unit.ca.swarm import CLOCK, Manager, new_cluster, new_identity
 from tests.unit.slow import slow_link
@@ -156,7 +156,7 @@ async def test_a_connection_made_before_a_rotation_is_of_no_use_after_it() -> No
     token = parse_token(manager.cluster().join_tokens.worker)
     leaf = certs.join_leaf(token.secret, token.digest, "worker", CLOCK.now_ns())
     async with manager.serving() as addr:
-        connection = channel(addr, leaf, manager.identity.root_pem)
+        connection = open_channel(addr, leaf, manager.identity.root_pem)
         try:
             await call(connection, CA_GET_ROOT, GetRootCARequest(), timeout=5)
             manager.change(join_tokens=JoinTokens(worker=new_token(manager.identity.root_pem), manager=""))
@@ -217,7 +217,7 @@ async def test_a_renewal_certificate_allows_only_renewal() -> None:
     async with manager.serving({CONTROL_CALL: (MANAGERS, forward)}) as addr:
         identity = expired(manager, "manager")
         proof = certs.KeyPair(identity.renewal_pem, identity.key_pem)
-        way = Exchanges(channel(addr, proof, identity.root_pem), CONTROL_CALL)
+        way = Exchanges(open_channel(addr, proof, identity.root_pem), CONTROL_CALL)
         with pytest.raises(Forbidden, match="swarm-renew"):
             await way.call(ForwardRequest(method="x", arguments=b""), timeout=5)
         await way.close()
@@ -276,7 +276,7 @@ async def test_a_worker_token_holder_cannot_name_itself_a_manager() -> None:
                 .sign(signer, hashes.SHA256())
             )
             proof = certs.KeyPair(leaf.public_bytes(Encoding.PEM), certs.key_pem(key))
-            connection = channel(addr, proof, manager.identity.root_pem)
+            connection = open_channel(addr, proof, manager.identity.root_pem)
             try:
                 message = IssueCertificateRequest(csr_pem=certs.request(key))
                 with pytest.raises(Unauthorized, match=f"signer may not issue the role '{unit}'"):
@@ -290,7 +290,7 @@ async def test_a_stranger_does_not_get_through_the_handshake() -> None:
     manager = Manager()
     stranger = new_identity(new_cluster())
     async with manager.serving() as addr:
-        connection = channel(addr, stranger, manager.identity.root_pem)
+        connection = open_channel(addr, stranger, manager.identity.root_pem)
         try:
             with pytest.raises(Unavailable):
                 await call(connection, CA_GET_ROOT, GetRootCARequest(), timeout=5)
@@ -312,7 +312,7 @@ async def test_a_garbled_request_names_the_field() -> None:
     manager = Manager()
     async with manager.serving() as addr:
         identity = await join(addr, manager.cluster().join_tokens.worker, CLOCK)
-        connection = channel(addr, identity, identity.root_pem)
+        connection = open_channel(addr, identity, identity.root_pem)
         try:
             with pytest.raises(InvalidArgument, match="csr_pem"):
                 await call(connection, CA_ISSUE, IssueCertificateRequest(csr_pem=b"x"), timeout=5)

@@ -76,7 +76,7 @@ class Bench:
 
 @pytest_asyncio.fixture
 async def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Bench]:
-    monkeypatch.setattr(mounts, "overlay", lambda *paths: None)
+    monkeypatch.setattr(mounts, "mount_overlay", lambda *paths: None)
     clock = FakeClock()
     layer = tmp_path / "layer"
     layer.mkdir()

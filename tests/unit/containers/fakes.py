@@ -184,7 +184,7 @@ class FakeRuntime:
     async def forget_exec(self, container_id: str, exec_id: str) -> None:
         self.processes.pop(f"exec {exec_id}", None)
 
-    async def known(self) -> list[str]:
+    async def known_ids(self) -> list[str]:
         return [key for key in self.processes if not key.startswith("exec ")]
 
 
@@ -235,7 +235,7 @@ class FakeNetworks:
             raise self.refuses
         await self.check(request)
         self.attached[request.container_id] = request
-        sandbox = await self.sandbox(request.container_id)
+        sandbox = await self.sandbox_of(request.container_id)
         assert sandbox is not None
         placed(sandbox)
         return sandbox
@@ -243,7 +243,7 @@ class FakeNetworks:
     async def detach(self, container_id: str) -> None:
         self.attached.pop(container_id, None)
 
-    async def sandbox(self, container_id: str) -> Sandbox | None:
+    async def sandbox_of(self, container_id: str) -> Sandbox | None:
         request = self.attached.get(container_id)
         if request is None:
             return None
@@ -253,7 +253,7 @@ class FakeNetworks:
         endpoints = {**({} if request.alone else {"bridge": bridge}), **self.joined}
         return Sandbox(Path("/run/ns"), endpoints, ports, *files, sandbox_id="5" * 64)
 
-    def at_rest(
+    def stopped_endpoints(
         self, wished: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
         return dict(wished)

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.container import HealthConfig
-from base.supervise import alongside
+from base.supervise import run_alongside
 from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
 from worker.engine.containers.lifecycle.health import (
@@ -17,7 +17,7 @@ from worker.engine.containers.lifecycle.health import (
     KILLED_EXIT_CODE,
     STARTING,
     UNHEALTHY,
-    command,
+    command_of,
     judge,
     pause_ns,
 )
@@ -29,11 +29,11 @@ S = 1000 * MS
 
 @pytest.mark.promise("containers.create.b13")
 def test_health_check_commands() -> None:
-    assert command(HealthConfig(test=["CMD", "a", "b"])) == ["a", "b"]
-    assert command(HealthConfig(test=["CMD-SHELL", "a | b"])) == ["/bin/sh", "-c", "a | b"]
-    assert command(HealthConfig(test=["curl", "x"])) is None
+    assert command_of(HealthConfig(test=["CMD", "a", "b"])) == ["a", "b"]
+    assert command_of(HealthConfig(test=["CMD-SHELL", "a | b"])) == ["/bin/sh", "-c", "a | b"]
+    assert command_of(HealthConfig(test=["curl", "x"])) is None
     for config in (None, HealthConfig(), HealthConfig(test=["NONE"])):
-        assert command(config) is None
+        assert command_of(config) is None
 
 
 @pytest.mark.promise("containers.create.b18", "containers.create.b20")
@@ -69,7 +69,7 @@ async def test_checks_run_while_the_container_does(bench: Bench) -> None:
     assert (await bench.containers.list())[0].status.endswith("(health: starting)")
     for number, (code, status) in enumerate([(0, HEALTHY), (1, UNHEALTHY)], start=1):
         await next_check(bench, number)
-        async with alongside(
+        async with run_alongside(
             bench.containers.wait_for_health_change("web", [STARTING, HEALTHY][number - 1])
         ) as waiting:
             await asyncio.sleep(0)
@@ -85,7 +85,7 @@ async def test_checks_run_while_the_container_does(bench: Bench) -> None:
         "health_status: unhealthy",
     ]
     await bench.containers.wait_for_health_change("web", HEALTHY)  # it has changed since
-    async with alongside(bench.containers.wait_for_health_change("web", UNHEALTHY)) as waiting:
+    async with run_alongside(bench.containers.wait_for_health_change("web", UNHEALTHY)) as waiting:
         await asyncio.sleep(0)
         bench.runtime.processes[container_id].ends(0)
         await asyncio.wait_for(waiting, 5)

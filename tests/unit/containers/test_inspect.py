@@ -9,7 +9,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from worker.engine.containers.inspect import stats, status
-from worker.engine.containers.inspect.top import begins, from_proc, parse_ps
+from worker.engine.containers.inspect.top import from_proc, is_starting, parse_ps
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ from worker.engine.containers.inspect.top import begins, from_proc, parse_ps
     ],
 )
 def test_durations_are_formatted(seconds: float, text: str) -> None:
-    assert status.duration(seconds) == text
+    assert status.format_duration(seconds) == text
 
 
 @pytest.mark.promise("containers.top.b7", "containers.top.b6")
@@ -91,5 +91,5 @@ def test_when_a_process_is_the_users_program(
     (tmp_path / "7").mkdir()
     (tmp_path / "7/cmdline").write_bytes(line)
     (tmp_path / "7/stat").write_text(f"7 (a) b) {state} {'1 ' * 44}{arguments_at} 1 1\n")
-    assert begins(7, "abc", tmp_path) is yet
-    assert begins(8, "abc", tmp_path) is False
+    assert is_starting(7, "abc", tmp_path) is yet
+    assert is_starting(8, "abc", tmp_path) is False

@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 
 from api.errors import Conflict, Internal
-from base.supervise import alongside
+from base.supervise import run_alongside
 from tests.support.container_http import client
 from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
@@ -55,7 +55,7 @@ async def test_a_removal_whose_caller_was_cancelled_comes_to_its_end(
 
     await bench.create("web")
     monkeypatch.setattr(bench.runtime, "delete", slow)
-    async with asyncio.timeout(DEADLINE_S), alongside(bench.containers.remove("web")) as removing:
+    async with asyncio.timeout(DEADLINE_S), run_alongside(bench.containers.remove("web")) as removing:
         await begun.wait()
         removing.cancel()
         go_on.set()

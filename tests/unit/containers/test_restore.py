@@ -106,7 +106,7 @@ async def test_a_removed_container_does_not_come_back_after_a_crash(
     async def never(*_: object) -> None:
         return None
 
-    monkeypatch.setattr(Rootfs, "_later", never)
+    monkeypatch.setattr(Rootfs, "_run_in_background", never)
     await bench.containers.remove(container_id)
     directory = bench.directory / "data/containers" / container_id
     assert (directory / ABOUT).exists()

@@ -36,12 +36,17 @@ from worker.engine.containers.config.names import check_name, random_name
 from worker.engine.containers.config.security import (
     apparmor_profile,
     check_security,
+    disable_label_if_shared,
     named_apparmor,
-    unlabelled,
 )
 from worker.engine.containers.config.signals import parse_signal
 from worker.engine.containers.lifecycle.oci import tmpfs_options
-from worker.engine.containers.lifecycle.restarts import STEADY_NS, RestartDecision, after_exit, at_daemon_start
+from worker.engine.containers.lifecycle.restarts import (
+    STEADY_NS,
+    RestartDecision,
+    decide_after_exit,
+    starts_with_daemon,
+)
 from worker.engine.containers.lifecycle.start import exit_code_of
 from worker.engine.containers.lifecycle.update import merge
 from worker.engine.containers.model import ContainerRecord
@@ -282,7 +287,7 @@ def test_log_limits() -> None:
     ],
 )
 def test_a_container_with_host_namespaces_has_no_security_label(host: HostConfig, kept: list[str] | None) -> None:
-    assert unlabelled(host) == kept
+    assert disable_label_if_shared(host) == kept
 
 
 def test_the_profile_of_apparmor_is_shown_as_it_was_named() -> None:
@@ -390,7 +395,7 @@ def test_volumes_from_is_parsed() -> None:
 
 def again(name: str, **facts: Any) -> RestartDecision | None:
     defaults: dict[str, Any] = {"exit_code": 1, "ran_ns": 0, "failures": 0, "manually_stopped": False}
-    return after_exit(RestartPolicy(name=name, maximum_retry_count=facts.pop("most", 0)), **(defaults | facts))
+    return decide_after_exit(RestartPolicy(name=name, maximum_retry_count=facts.pop("most", 0)), **(defaults | facts))
 
 
 def test_the_restart_policy_decides_on_a_restart() -> None:
@@ -417,7 +422,7 @@ def test_restart_delays_double_from_100_ms_and_are_reset() -> None:
 def test_policies_at_the_daemons_start() -> None:
     def starts(name: str, **facts: Any) -> bool:
         defaults: dict[str, Any] = {"exit_code": 0, "failures": 0, "manually_stopped": False, "ever_started": True}
-        return at_daemon_start(RestartPolicy(name=name, maximum_retry_count=2), **(defaults | facts))
+        return starts_with_daemon(RestartPolicy(name=name, maximum_retry_count=2), **(defaults | facts))
 
     assert starts("always", manually_stopped=True)
     assert not starts("always", ever_started=False)

@@ -67,7 +67,7 @@ def test_a_malformed_profile_is_refused_by_its_field(profile: dict[str, Any], na
 
 
 def test_the_default_profile_lets_32_bit_arm_programs_start_on_arm64() -> None:
-    profile = seccomp.profile((), architecture="arm64")
+    profile = seccomp.build_profile((), architecture="arm64")
     assert profile["architectures"] == ["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"]
     assert profile["syscalls"][0]["action"] == "SCMP_ACT_ALLOW"
     assert {"set_tls", "cacheflush"} <= set(profile["syscalls"][0]["names"])

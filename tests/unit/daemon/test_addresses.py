@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from api.errors import InvalidArgument
-from base.hostport import host_of, joined, split
+from base.hostport import host_of, join_host_port, split
 from daemon.swarm.addresses import (
     Interfaces,
     _parse_ipv6_addresses,
@@ -117,7 +117,7 @@ def six(**four: str) -> Interfaces:
 def test_addresses_of_ipv6_have_brackets_before_a_port() -> None:
     assert _parse_ipv6_addresses(IF_INET6) == {"eth0": ("fd00::5",)}
     for text in ("[fd00::5]:4000", "10.0.0.5:4000", "host:4000"):
-        assert joined(*split(text)) == text
+        assert join_host_port(*split(text)) == text
     assert [host_of(text) for text in ("fd00::5", "[fd00::5]", "10.0.0.5")] == ["fd00::5", "fd00::5", "10.0.0.5"]
     assert resolve_listen("[::]:4000", ONE) == "[::]:4000"
     assert resolve_advertise("fd00:0::5", "", "0.0.0.0:2377", ONE) == "[fd00::5]:2377"

@@ -15,7 +15,7 @@ from api.types.dispatch import ManagerPeer, SessionMessage
 from base.clock import NS
 from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer, new_unlock_key
-from ca.tls import channel
+from ca.tls import open_channel
 from cli.host.backup import restore, take
 from daemon.swarm import splitbrain
 from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
@@ -85,7 +85,7 @@ async def test_a_restore_is_refused_beside_a_leader_unless_forced(tmp_path: Path
 async def test_a_worker_follows_a_forced_manager_only_when_its_own_managers_are_gone(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         identity = (await swarm.add_worker("w1")).identity
-        guard = SessionGuard("w1", lambda: None, lambda addr: channel(addr, identity, identity.root_pem), CLOCK)
+        guard = SessionGuard("w1", lambda: None, lambda addr: open_channel(addr, identity, identity.root_pem), CLOCK)
         forced = ManagerPeer(node_id="m3", addr=free_addr())
         known = [ManagerPeer(node_id="m1", addr=swarm.first.addr), ManagerPeer(node_id="m2", addr=free_addr()), forced]
         message = SessionMessage(session_id="s", managers=[forced])
@@ -100,7 +100,7 @@ async def test_a_manager_with_a_quorum_takes_no_demotion_from_another_dispatcher
         host = swarm.first
         await host.control().get_cluster()
         guard = SessionGuard(
-            host.identity.node_id, lambda: host.manager, lambda addr: channel(addr, host.identity, b""), CLOCK
+            host.identity.node_id, lambda: host.manager, lambda addr: open_channel(addr, host.identity, b""), CLOCK
         )
         with pytest.raises(Unavailable, match="without the agreement"):
             await guard.check(free_addr(), SessionMessage(session_id="s", role="worker"), [])

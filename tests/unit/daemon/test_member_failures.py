@@ -29,7 +29,7 @@ async def test_the_manager_starts_again_after_an_error_in_raft(tmp_path: Path, m
 
         monkeypatch.setattr(first.raft, "_maybe_yield_leadership", fail)
         await eventually(lambda: "OverflowError: too large" in membership.info().error)
-        assert any(problem.task == "swarm-member/manager" for problem in taskhealth.problems())
+        assert any(problem.task == "swarm-member/manager" for problem in taskhealth.list_problems())
         await eventually(lambda: membership.info().control_available and not membership.info().error)
         await membership.manager().control.create_service(service_spec())
         await eventually(lambda: bool(host.engine.boxes))

@@ -16,7 +16,7 @@ from api.rpc.swarm_methods import MANAGER, WORKER
 from api.server.access.identity import Identity, Role, lower_role
 from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.features.containers.api import SwarmWideApi
 from daemon.features.containers.forward import role_headers
 
@@ -30,7 +30,7 @@ async def test_only_a_current_manager_is_served(node_id: str, role: str) -> None
         peers=SimpleNamespace(serve=handlers.__setitem__), remote_managers=lambda: [("m1", "10.0.0.1:2377")]
     )
     containers: Any = SimpleNamespace(execs=None)
-    async with alongside(SwarmWideApi(containers, None).run(member)):
+    async with run_alongside(SwarmWideApi(containers, None).run(member)):
         await asyncio.sleep(0)
         assert len(handlers) == 2
         for handler in handlers.values():

@@ -12,7 +12,7 @@ from api.rpc.server import Peer
 from api.types.objects import NodeStatus, Service, TaskState
 from api.types.swarm import PinnedImage
 from base.clock import SystemClock
-from base.supervise import alongside
+from base.supervise import run_alongside
 from ca import certificates
 from ca.identity import Identity
 from manager.images.directory import ImageDirectory
@@ -54,8 +54,8 @@ class Member(Host):
         self.registries = Registries(self.store, RegistryConfig(attempts=1))
         self.source = TaskImageSource(self.store, self.registries)
         self.replication = Replication(self.store, self.source)
-        await stack.enter_async_context(alongside(self.peers.run(self.addr)))
-        await stack.enter_async_context(alongside(self.replication.run(SwarmLink(self.name, self, self.peers))))
+        await stack.enter_async_context(run_alongside(self.peers.run(self.addr)))
+        await stack.enter_async_context(run_alongside(self.replication.run(SwarmLink(self.name, self, self.peers))))
         await self.peers.listening.wait()
 
     async def ask(self, method: Any, request: Any) -> Any:

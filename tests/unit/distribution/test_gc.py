@@ -41,7 +41,7 @@ async def left_after(collector: ImageCollector, member: Member, rounds: int = 2)
 async def test_images_of_the_current_and_previous_spec_are_kept(cluster: Cluster, registry: RegistryServer) -> None:
     (w1,) = await cluster.add("w1")
     await deploy_all(cluster, registry, w1)
-    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)
+    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed_images)
     assert await left_after(collector, w1, 1) == [0, 1, 2, 3]
     assert await left_after(collector, w1, 1) == [2, 3]
     cluster.deploy("other", None)
@@ -56,8 +56,8 @@ async def test_a_pinned_copy_goes_and_the_build_itself_stays(cluster: Cluster) -
     for image in IMAGES:
         cluster.deploy("app", await m1.build("app", image))
         await m2.source.fetch_pinned(image.id)
-    assert await left_after(ImageCollector(m2.store, AT_ONCE, m2.replication.needed), m2) == [2, 3]
-    assert await left_after(ImageCollector(m1.store, AT_ONCE, m1.replication.needed), m1) == [0, 1, 2, 3]
+    assert await left_after(ImageCollector(m2.store, AT_ONCE, m2.replication.needed_images), m2) == [2, 3]
+    assert await left_after(ImageCollector(m1.store, AT_ONCE, m1.replication.needed_images), m1) == [0, 1, 2, 3]
 
 
 @pytest.mark.parametrize("claim", ["pull", "pull before", "tag", "load", "container", "task"])
@@ -69,7 +69,7 @@ async def test_an_image_that_somebody_has_asked_for_stays(
         registry.add("app", "other", IMAGES[0])
         await w1.registries.pull(f"{registry.host}/app:other")
     name = (await deploy_all(cluster, registry, w1))[0]
-    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)
+    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed_images)
     await collector.collect()
     claims: dict[str, Any] = {
         "pull": lambda: w1.registries.pull(name),
@@ -86,7 +86,7 @@ async def test_an_image_that_somebody_has_asked_for_stays(
 async def test_nothing_is_removed_without_the_leader(cluster: Cluster, registry: RegistryServer) -> None:
     (w1,) = await cluster.add("w1")
     await deploy_all(cluster, registry, w1)
-    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)
+    collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed_images)
     await collector.collect()
     w1.source.link = None
     with pytest.raises(Unavailable):
@@ -150,7 +150,7 @@ async def test_builds_of_deployments_go_unless_they_are_needed_new_or_tagged_by_
         pin = await m1.build(f"{BUILD_REPOSITORY}:{number}", image)
         await m1.store.tag(image.id, "app", f"v{number}", by_hand=number == 1)
         cluster.deploy("app", pin)
-    collector = ImageCollector(m1.store, AT_ONCE, m1.replication.needed)
+    collector = ImageCollector(m1.store, AT_ONCE, m1.replication.needed_images)
     assert await left_after(collector, m1) == [0, 1, 2, 3]
     monkeypatch.setattr(images, "NEW_BUILD_NS", 0)
     assert await left_after(collector, m1) == [1, 2, 3]

@@ -22,7 +22,7 @@ from api.types.imagetransfer import (
     WantedImage,
 )
 from api.types.peers import PeerAddress
-from base.supervise import alongside
+from base.supervise import run_alongside
 from tests.support.waiting import DEADLINE_S
 from tests.unit.distribution.cluster import Cluster, Member
 from tests.unit.images.archives import TestImage, digest_of, files
@@ -61,13 +61,13 @@ async def test_only_missing_layers_travel_and_a_rollback_gets_the_old_build(
     m1, w1 = await cluster.add("m1", "w1")
     first = await m1.build("app", V1)
     cluster.deploy("app", first, w1)
-    assert await asyncio.gather(*(w1.source.pinned("app", first) for _ in range(3))) == [V1.id] * 3
+    assert await asyncio.gather(*(w1.source.ensure_pinned("app", first) for _ in range(3))) == [V1.id] * 3
     second = await m1.build("app", V2)
     cluster.deploy("app", second, w1)
-    assert await w1.source.pinned("app", second) == V2.id
+    assert await w1.source.ensure_pinned("app", second) == V2.id
     assert sorted(blob for _, blob in sent) == sorted(map(digest_of, {*V1.layers, *V2.layers}))
     assert ((await w1.store.resolve("app")).layers[1] / "version").read_bytes() == b"2"
-    assert [await node.source.pinned("app", first) for node in (m1, w1)] == [V1.id, V1.id]
+    assert [await node.source.ensure_pinned("app", first) for node in (m1, w1)] == [V1.id, V1.id]
     assert (await m1.store.resolve("app")).id == V2.id, "the user's name stays"
     assert local_build(w1.store.index, "app", "w1") is None, "a fetched image is not the node's own build"
 
@@ -81,7 +81,7 @@ async def test_many_nodes_fetch_from_each_other(
     m1, *workers = await cluster.add("m1", *(f"w{number}" for number in range(7)))
     pin = await m1.build("app", V1)
     cluster.deploy("app", pin, *workers)
-    assert set(await asyncio.gather(*(worker.source.pinned("app", pin) for worker in workers))) == {V1.id}
+    assert set(await asyncio.gather(*(worker.source.ensure_pinned("app", pin) for worker in workers))) == {V1.id}
     assert len(set(sent)) == len(sent) == len(workers) * len(V1.layers), "each node sends a layer only once"
 
 
@@ -108,7 +108,7 @@ async def test_a_layer_is_passed_on_while_it_arrives(cluster: Cluster, rest: byt
     async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
         fetches = []
         for member in (w1, w2):
-            fetches.append(await stack.enter_async_context(alongside(member.source.pinned("app", pin))))
+            fetches.append(await stack.enter_async_context(run_alongside(member.source.ensure_pinned("app", pin))))
             while sum(writer.size for writer in member.store.blobs.downloading.values()) < 1 << 20:
                 await asyncio.sleep(0.01)
         passed_on.set()
@@ -156,11 +156,11 @@ async def test_a_failed_transfer_leaves_nothing_and_is_retried_elsewhere(
     await damage(fault, m1, monkeypatch)
     cluster.deploy("app", pin, w1)
     with pytest.raises(NotFound, match=r"No such image: app:latest \(failed to fetch build .*node host-m1: "):
-        await w1.source.pinned("app", pin)
+        await w1.source.ensure_pinned("app", pin)
     assert await w1.files() == (set(), set())
 
     await w2.build("copy", V1)
-    assert await w1.source.pinned("app", pin) == V1.id
+    assert await w1.source.ensure_pinned("app", pin) == V1.id
     assert await w1.files() == await w2.files()
 
 
@@ -171,7 +171,7 @@ async def test_a_cancelled_transfer_leaves_nothing(cluster: Cluster, monkeypatch
     monkeypatch.setattr(client, "SILENCE_S", 60)
     cluster.deploy("app", pin, w1)
     async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as group:
-        fetch = group.create_task(w1.source.pinned("app", pin))
+        fetch = group.create_task(w1.source.ensure_pinned("app", pin))
         while not (await w1.files())[0]:
             await asyncio.sleep(0.01)
         fetch.cancel()
@@ -204,11 +204,11 @@ async def test_a_node_keeps_running_its_own_build(cluster: Cluster) -> None:
     pin = await m1.build("app", V1)
     await w1.build("app", V2)
     cluster.deploy("app", pin, w1)
-    assert await w1.source.pinned("app", pin) == V2.id
-    assert await w1.source.pinned("app", replace(pin, exact=True)) == V1.id
+    assert await w1.source.ensure_pinned("app", pin) == V2.id
+    assert await w1.source.ensure_pinned("app", replace(pin, exact=True)) == V1.id
     assert (await w1.store.resolve("app")).id == V2.id
     await w1.store.amend(V2.id, pinned_as=(pin.name,))
-    assert await w1.source.pinned("app", pin) == V1.id, "a build that was deployed from here is outdated"
+    assert await w1.source.ensure_pinned("app", pin) == V1.id, "a build that was deployed from here is outdated"
 
 
 async def test_a_build_that_no_node_has_any_more_is_replaced_by_the_local_one(cluster: Cluster) -> None:
@@ -217,9 +217,9 @@ async def test_a_build_that_no_node_has_any_more_is_replaced_by_the_local_one(cl
     cluster.deploy("app", pin, m1)
     await m1.store.remove("app")
     with pytest.raises(NotFound, match="no node has a copy"):
-        await m1.source.pinned("app", pin)
+        await m1.source.ensure_pinned("app", pin)
     await m1.build("app", V2)
-    assert await m1.source.pinned("app", pin) == V2.id
+    assert await m1.source.ensure_pinned("app", pin) == V2.id
 
 
 async def test_a_second_node_keeps_the_spec_and_the_previous_spec_through_a_prune(cluster: Cluster) -> None:
@@ -234,7 +234,7 @@ async def test_a_second_node_keeps_the_spec_and_the_previous_spec_through_a_prun
             await asyncio.sleep(0.01)
     assert not w1.store.index.images
 
-    m2.store.needed_by_services = m2.replication.pinned
+    m2.store.needed_by_services = m2.replication.pinned_images
     await Pruner(m2.store).prune({"dangling": ["false"]})
     assert m2.store.index.images.keys() == {V1.id, V2.id}
     cluster.deploy("other", None)

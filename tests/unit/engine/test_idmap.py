@@ -5,28 +5,28 @@ from __future__ import annotations
 import pytest
 
 from api.errors import InvalidArgument
-from worker.engine.idmap import NOBODY, SAME, IdMap, Range, joined
+from worker.engine.idmap import NOBODY, SAME, IdMap, Range, join_ranges
 
-IDS = IdMap(joined([(1000, 10), (5000, 5)]), joined([(2000, 20)]))
+IDS = IdMap(join_ranges([(1000, 10), (5000, 5)]), join_ranges([(2000, 20)]))
 CAPABILITY = bytes.fromhex("01000002 00200000 00000000 00000000 00000000")
 
 
 def test_id_ranges_are_contiguous_inside_the_namespace() -> None:
     assert IDS.uids == (Range(0, 1000, 10), Range(10, 5000, 5))
     assert IDS.root == (1000, 2000)
-    assert IDS.outside(12, 3) == (5002, 2003)
-    assert IDS.inside(5002, 2003) == (12, 3)
+    assert IDS.to_host_ids(12, 3) == (5002, 2003)
+    assert IDS.to_container_ids(5002, 2003) == (12, 3)
 
 
 def test_an_id_without_a_counterpart() -> None:
-    assert IDS.inside(0, 2020) == (NOBODY, NOBODY)
+    assert IDS.to_container_ids(0, 2020) == (NOBODY, NOBODY)
     with pytest.raises(InvalidArgument, match="Container ID 15 cannot be mapped to a host ID"):
-        IDS.outside(15, 0)
+        IDS.to_host_ids(15, 0)
 
 
 def test_without_ranges_ids_are_unchanged() -> None:
     assert SAME.root == (0, 0)
-    assert SAME.inside(*SAME.outside(70000, 3)) == (70000, 3)
+    assert SAME.to_container_ids(*SAME.to_host_ids(70000, 3)) == (70000, 3)
     assert SAME.capability_inside(SAME.capability_outside(CAPABILITY)) == CAPABILITY
 
 

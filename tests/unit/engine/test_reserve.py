@@ -23,7 +23,7 @@ def cgroup(tmp_path, monkeypatch):
     (tmp_path / "cgroup.controllers").touch()
     monkeypatch.setattr(reserve, "find_groups", partial(find_groups, root=tmp_path))
     monkeypatch.setattr(usage, "host_capacity", lambda: Capacity(GIB, 1500))
-    monkeypatch.setattr(scopes, "systemd_runs", lambda: False)
+    monkeypatch.setattr(scopes, "is_systemd_running", lambda: False)
     (tmp_path / "shoal").mkdir()
     return tmp_path / "shoal"
 
@@ -32,7 +32,7 @@ async def start(cgroup, reserve_bytes):
     """Returns the problem, and the limits of memory and process IDs."""
     host_reserve = reserve.HostReserve(reserve_bytes, "/shoal", cgroup.parent)
     await host_reserve.apply()
-    return host_reserve.problem, usage.number(cgroup / "memory.max") // MIB, usage.number(cgroup / "pids.max")
+    return host_reserve.problem, usage.read_number(cgroup / "memory.max") // MIB, usage.read_number(cgroup / "pids.max")
 
 
 @pytest.mark.parametrize(("host_mib", "reserve_mib"), [(480, 160), (1024, 256), (4096, 256), (25600, 1024)])
@@ -80,7 +80,7 @@ async def test_a_program_that_copies_volumes_enters_the_limit_and_is_killed_firs
 
 
 def test_a_small_host_has_room_for_a_large_thread_pool_beside_two_fork_bombs():
-    containers = limits.for_containers(Capacity(960 * MIB, 7500), 256 * MIB)
+    containers = limits.capacity_for_containers(Capacity(960 * MIB, 7500), 256 * MIB)
     limit = limits.task_pids_limit(containers)
     assert min(limit, containers.pids - 2 * limit) >= 1600
 
@@ -88,7 +88,7 @@ def test_a_small_host_has_room_for_a_large_thread_pool_beside_two_fork_bombs():
 @pytest.mark.parametrize("host_pids", [7500, 32768])
 @pytest.mark.parametrize("replicas", [3, 4, 8, 12])
 def test_any_number_of_fork_bombs_leaves_process_ids_to_other_services(host_pids, replicas):
-    containers = limits.for_containers(Capacity(GIB, host_pids), 256 * MIB)
+    containers = limits.capacity_for_containers(Capacity(GIB, host_pids), 256 * MIB)
     used = []
     for _ in range(replicas):  # each starts after the others have reached their limits
         used = limits.replica_pids_limits(containers, [*used, 1])
@@ -97,7 +97,7 @@ def test_any_number_of_fork_bombs_leaves_process_ids_to_other_services(host_pids
 
 
 def test_one_large_replica_among_many_small_ones_reaches_the_default_limit():
-    containers = limits.for_containers(Capacity(GIB, 7500), 256 * MIB)
+    containers = limits.capacity_for_containers(Capacity(GIB, 7500), 256 * MIB)
     large = 10
     for _ in range(10):
         large, *_ = limits.replica_pids_limits(containers, [large, *[10] * 9])

@@ -136,10 +136,10 @@ async def test_a_refused_login_is_remembered_while_the_local_image_hides_it() ->
     store, clock = Store("busybox"), Clock()
     found, login = TaskImages(store, clock), b64encode(b'{"username": "ci", "password": "old"}').decode()
     store.fails = NotFound("pull access denied for busybox")
-    await found.for_task(task := make.task(make.service()))
+    await found.ensure_for_task(task := make.task(make.service()))
     assert found.refused_logins == {}
-    await found.for_task(task := replace(task, registry_auth=login))
+    await found.ensure_for_task(task := replace(task, registry_auth=login))
     assert found.refused_logins == {task.service_id: (login_digest(login), "pull access denied for busybox")}
     store.fails, clock.now = None, clock.now + SILENT_S + 1
-    await found.for_task(task)
+    await found.ensure_for_task(task)
     assert found.refused_logins == {}

@@ -11,7 +11,7 @@ from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
 from base.clock import NS
 from worker.exec import readiness
-from worker.exec.step import HEALTHY, Action, Observation, Phase, step
+from worker.exec.step import HEALTHY, Action, Observation, Phase, next_step
 
 ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "8000"}
 NEW_VERSION = Task(id="t1", labels=ROUTE, requires_ports=True)
@@ -28,7 +28,7 @@ def status_after(seconds, task, closed, health="", status=None):
     start_ns = status.timestamp
     for second in range(seconds + 1):
         seen = Observation(Phase.RUNNING, "c1", health=health, closed=(closed,) if closed else ())
-        status = step(task, status, seen, start_ns + second * NS).status or status
+        status = next_step(task, status, seen, start_ns + second * NS).status or status
     return status
 
 
@@ -82,7 +82,7 @@ def test_a_version_that_has_run_before_serves_its_other_ports_after_a_while():
     ],
 )
 def test_only_a_route_that_reaches_the_task_needs_its_port(labels, ports):
-    assert readiness.ports(Task(id="t1", labels=labels)) == ports
+    assert readiness.ports_to_check(Task(id="t1", labels=labels)) == ports
 
 
 TWO_ROUTES = replace(NEW_VERSION, labels=ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"})
@@ -94,7 +94,7 @@ def test_one_open_port_is_enough_and_the_closed_one_is_recorded():
     assert status.state is TaskState.RUNNING
     assert status.closed_ports == [81]
     still_closed = Observation(Phase.RUNNING, "c1", closed=(CLOSED_81,))
-    assert step(TWO_ROUTES, status, still_closed, NS).action is Action.WATCH
+    assert next_step(TWO_ROUTES, status, still_closed, NS).action is Action.WATCH
     assert status_after(0, TWO_ROUTES, None, status=status).closed_ports == []
 
 
@@ -107,7 +107,7 @@ def test_a_port_that_the_predecessor_serves_is_awaited():
 
 def test_the_time_that_an_early_check_has_saved_outlasts_the_task():
     healthy = Observation(Phase.RUNNING, "c1", health=HEALTHY, early_ns=29 * NS)
-    running = step(NEW_VERSION, TaskStatus(state=TaskState.STARTING), healthy, NS).status
+    running = next_step(NEW_VERSION, TaskStatus(state=TaskState.STARTING), healthy, NS).status
     for exit_code in (0, 1):
-        ended = step(NEW_VERSION, running, Observation(Phase.EXITED, "c1", exit_code=exit_code), 13 * NS).status
+        ended = next_step(NEW_VERSION, running, Observation(Phase.EXITED, "c1", exit_code=exit_code), 13 * NS).status
         assert ended.early_ns == 29 * NS

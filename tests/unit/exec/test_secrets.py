@@ -15,7 +15,7 @@ from api.types.swarm import ConfigReference, ContainerSpec, Driver, FileTarget, 
 from tests.support.task_controller import TASK, Driven, running
 from tests.unit.exec.engine import Box, FakeEngine
 from worker.engine.containers.rootfs.secrets import SecretFile
-from worker.exec.dependencies import DependencyStore, used
+from worker.exec.dependencies import DependencyStore, list_references
 
 S = TaskState
 SPEC = ContainerSpec(
@@ -43,7 +43,7 @@ def holding(*dependencies: Dependency) -> DependencyStore:
 
 
 def test_files_have_their_places_owners_and_modes() -> None:
-    files = holding(payload("s", b"\xff{{"), payload("c", b"conf")).files(USING)
+    files = holding(payload("s", b"\xff{{"), payload("c", b"conf")).files_for(USING)
     assert files == [
         SecretFile("/run/secrets/key", b"\xff{{", uid=7, gid=0, mode=0o440),
         SecretFile("/etc/app", b"conf", uid=0, gid=8, mode=0o755),
@@ -53,20 +53,20 @@ def test_files_have_their_places_owners_and_modes() -> None:
 
 def test_templates_see_the_task_and_its_other_files() -> None:
     text = b'{{env "LEVEL"}}{{env "NONE"}} {{.Node.Hostname}} {{secret "key"}} \xff'
-    (_, config) = holding(payload("s", b"\xfe"), payload("c", text, template=True)).files(USING)
+    (_, config) = holding(payload("s", b"\xfe"), payload("c", text, template=True)).files_for(USING)
     assert config.data == b"1 " + socket.gethostname().encode() + b" \xfe \xff"
 
 
 def test_a_secret_that_cannot_be_filled_in_is_reported_without_its_text() -> None:
     with pytest.raises(InvalidArgument) as caught:
-        holding(payload("s", b"{{hunter2}}", template=True), payload("c", b"")).files(USING)
+        holding(payload("s", b"{{hunter2}}", template=True), payload("c", b"")).files_for(USING)
     assert "secret secret: something at character 1" in caught.value.message
     assert "hunter2" not in caught.value.message
 
 
 def test_an_error_is_text_whatever_the_template_is() -> None:
     with pytest.raises(InvalidArgument) as caught:
-        holding(payload("s", b""), payload("c", b"{{.\xff}}", template=True)).files(USING)
+        holding(payload("s", b""), payload("c", b"{{.\xff}}", template=True)).files_for(USING)
     assert "config app: {{.?}} cannot be expanded" in caught.value.message
     caught.value.message.encode()
 
@@ -75,7 +75,7 @@ async def test_a_secret_counts_as_missing_only_if_a_manager_confirms_it() -> Non
     held = DependencyStore()
     await held.ready(TASK)
     with pytest.raises(Unavailable):
-        held.files(USING)
+        held.files_for(USING)
     held.hold([payload("s", b"1")], (), complete=True)
     with pytest.raises(NotFound, match="config app not found"):
         await held.ready(USING)
@@ -86,7 +86,7 @@ async def test_a_secret_counts_as_missing_only_if_a_manager_confirms_it() -> Non
         await held.ready(USING)
     held.forget()
     with pytest.raises(Unavailable):
-        held.files(USING)
+        held.files_for(USING)
 
 
 @pytest.mark.parametrize("ends", [False, True])
@@ -118,4 +118,4 @@ async def test_a_start_without_its_secret_fails_the_task() -> None:
 
 
 def test_a_task_without_files_uses_none() -> None:
-    assert used(Task(id="t").spec.container_spec) == []
+    assert list_references(Task(id="t").spec.container_spec) == []

@@ -15,7 +15,7 @@ from api.types.readiness import StartChecks
 from base.clock import NS
 from manager.controlapi.pendingreasons import with_check_output
 from worker.exec.slowstart import NO_PORT, NOT_HEALTHY, FailedChecks
-from worker.exec.step import HEALTHY, STARTING, UNHEALTHY, Observation, Phase, needs_listeners, step
+from worker.exec.step import HEALTHY, STARTING, UNHEALTHY, Observation, Phase, needs_listeners, next_step
 
 INTERVAL_S = 5
 RETRIES = 3
@@ -36,7 +36,7 @@ def play_start(task, *, listens_s=NEVER, healthy_s=NEVER, exit_code=1, output="n
         seen = Observation(Phase.RUNNING, "c1", health=health, failed_checks=checks, exposes_port=exposes_port)
         if needs_listeners(task, status, seen):
             seen = replace(seen, listens=second >= listens_s)
-        if (changed := step(task, status, seen, second * NS).status) is not None:
+        if (changed := next_step(task, status, seen, second * NS).status) is not None:
             status = changed
             changes.append((second, status))
         if status.state is not TaskState.STARTING:
@@ -109,14 +109,14 @@ def test_what_a_check_prints_does_not_show_that_its_program_is_missing(exit_code
 def test_a_task_that_has_run_fails_when_it_turns_unhealthy():
     running = TaskStatus(state=TaskState.RUNNING, listens=True)
     seen = Observation(Phase.RUNNING, "c1", health=UNHEALTHY)
-    assert step(make_task(StartChecks.NEVER), running, seen, 0).status.state is TaskState.FAILED
+    assert next_step(make_task(StartChecks.NEVER), running, seen, 0).status.state is TaskState.FAILED
 
 
 def test_a_healthy_task_of_an_earlier_release_reports_once_whether_it_listens():
     task, status = make_task(StartChecks.ALWAYS), TaskStatus(state=TaskState.RUNNING)
     seen = Observation(Phase.RUNNING, "c1", health=HEALTHY)
     assert needs_listeners(task, status, seen)
-    status = step(task, status, replace(seen, listens=False), 0).status
+    status = next_step(task, status, replace(seen, listens=False), 0).status
     assert status.listens is False
     assert not needs_listeners(task, status, seen)
 
@@ -126,12 +126,12 @@ def test_a_port_that_opens_after_the_check_has_passed_is_reported():
     status = TaskStatus(state=TaskState.RUNNING, listens=False)
     seen = Observation(Phase.RUNNING, "c1", health=HEALTHY, listens=True)
     assert needs_listeners(task, status, seen)
-    assert step(task, status, seen, 0).status.listens is True
+    assert next_step(task, status, seen, 0).status.listens is True
 
 
 def test_a_slow_server_without_a_check_does_not_count_as_a_worker():
     waited = TaskStatus(state=TaskState.STARTING, listens=False)
-    running = step(make_task(StartChecks.ONCE_LISTENING), waited, Observation(Phase.RUNNING, "c1"), 0).status
+    running = next_step(make_task(StartChecks.ONCE_LISTENING), waited, Observation(Phase.RUNNING, "c1"), 0).status
     assert running.state is TaskState.RUNNING
     assert running.listens is None
 

@@ -1,4 +1,4 @@
-"""`step` over every desired state x status x container phase, and the runs that tasks really make."""
+"""`next_step` over every desired state x status x container phase, and the runs that tasks really make."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import ContainerSpec, PortConfig, TaskSpec
-from worker.exec.step import Action, Observation, Phase, failure, step, stop_grace_ns
+from worker.exec.step import Action, Observation, Phase, failure_status, next_step, stop_grace_ns
 
 S = TaskState
 NOW = 1_000
@@ -31,7 +31,7 @@ def seen(phase: Phase, exit_code: int = 0, error: str = "") -> Observation:
 
 
 def brief(desired: TaskState, state: TaskState, observed: Observation) -> tuple[TaskState | None, Action | None]:
-    result = step(task(desired), status(state), observed, NOW)
+    result = next_step(task(desired), status(state), observed, NOW)
     return (result.status.state if result.status else None), result.action
 
 
@@ -82,7 +82,7 @@ def test_a_terminal_task_stays_terminal(desired: TaskState, state: TaskState, ph
 
 @pytest.mark.parametrize(("desired", "state", "phase"), list(product(DESIRED, S, Phase)))
 def test_a_step_has_one_action_and_never_lowers_the_state(desired: TaskState, state: TaskState, phase: Phase) -> None:
-    result = step(task(desired), status(state), seen(phase, exit_code=3), NOW)
+    result = next_step(task(desired), status(state), seen(phase, exit_code=3), NOW)
     assert (result.status is None) != (result.action is None)
     if result.status is not None:
         assert result.status.state > state
@@ -91,21 +91,21 @@ def test_a_step_has_one_action_and_never_lowers_the_state(desired: TaskState, st
 
 
 def test_exit_codes_decide_between_complete_and_failed() -> None:
-    done = step(task(S.RUNNING), status(S.RUNNING), seen(E, 0), NOW).status
+    done = next_step(task(S.RUNNING), status(S.RUNNING), seen(E, 0), NOW).status
     assert done is not None
     assert (done.state, done.message, done.exit_code, done.err) == (S.COMPLETE, "finished", 0, "")
     started = TaskStatus(state=S.RUNNING, message="started", container_id="c1", pid=42)
-    bad = step(task(S.RUNNING), started, seen(E, 1), NOW).status
+    bad = next_step(task(S.RUNNING), started, seen(E, 1), NOW).status
     assert bad is not None
     assert (bad.state, bad.message, bad.exit_code, bad.err) == (S.FAILED, "started", 1, "task: non-zero exit (1)")
     assert (bad.pid, bad.container_id) == (0, "c1")
-    oom = step(task(S.RUNNING), started, seen(E, 137, "OOM killed"), NOW).status
+    oom = next_step(task(S.RUNNING), started, seen(E, 137, "OOM killed"), NOW).status
     assert oom is not None
     assert oom.err == "task: non-zero exit (137): OOM killed"
 
 
 def test_a_stopped_task_is_shutdown_whatever_its_exit_code() -> None:
-    ended = step(task(S.SHUTDOWN), status(S.RUNNING), seen(E, 143), NOW).status
+    ended = next_step(task(S.SHUTDOWN), status(S.RUNNING), seen(E, 143), NOW).status
     assert ended is not None
     assert (ended.state, ended.exit_code, ended.err) == (S.SHUTDOWN, 143, "")
 
@@ -113,13 +113,13 @@ def test_a_stopped_task_is_shutdown_whatever_its_exit_code() -> None:
 @pytest.mark.parametrize("state", LIVE)
 def test_an_error_rejects_a_task_before_its_start_and_fails_it_afterwards(state: TaskState) -> None:
     before = TaskStatus(state=state, message="preparing")
-    after = failure(before, "No such image: nope:latest", NOW)
+    after = failure_status(before, "No such image: nope:latest", NOW)
     assert after.state is (S.FAILED if state >= S.STARTING else S.REJECTED)
     assert (after.message, after.err, after.timestamp) == ("preparing", "No such image: nope:latest", NOW)
 
 
 def test_the_running_status_names_the_process() -> None:
-    result = step(task(S.RUNNING), status(S.STARTING), seen(R), NOW).status
+    result = next_step(task(S.RUNNING), status(S.STARTING), seen(R), NOW).status
     assert result is not None
     assert (result.pid, result.container_id, result.message) == (42, "c1", "started")
 
@@ -132,20 +132,22 @@ def test_the_grace_period_is_the_specs_or_ten_seconds() -> None:
 
 def test_ports_of_the_host_are_reported_while_the_container_runs() -> None:
     port = PortConfig(target_port=80, published_port=32801, publish_mode="host")
-    running = step(task(S.RUNNING), status(S.STARTING), msgspec.structs.replace(seen(R), ports=(port,)), NOW).status
+    running = next_step(
+        task(S.RUNNING), status(S.STARTING), msgspec.structs.replace(seen(R), ports=(port,)), NOW
+    ).status
     assert running is not None
     assert running.ports == [port]
     for over in (seen(E), seen(E, exit_code=1), seen(A)):
-        ended = step(task(S.RUNNING), running, over, NOW).status
+        ended = next_step(task(S.RUNNING), running, over, NOW).status
         assert ended is not None
         assert ended.ports == []
 
 
 @pytest.mark.parametrize("exit_code", [0, 3])
 def test_the_final_status_has_the_start_time(exit_code: int) -> None:
-    running = step(task(S.RUNNING), status(S.STARTING), seen(Phase.RUNNING), 10).status
+    running = next_step(task(S.RUNNING), status(S.STARTING), seen(Phase.RUNNING), 10).status
     assert running is not None
-    ended = step(task(S.RUNNING), running, seen(Phase.EXITED, exit_code), 70).status
+    ended = next_step(task(S.RUNNING), running, seen(Phase.EXITED, exit_code), 70).status
     assert ended is not None
     assert (ended.ran_at, ended.timestamp) == (10, 70)
 
@@ -153,5 +155,5 @@ def test_the_final_status_has_the_start_time(exit_code: int) -> None:
 def test_a_running_task_reports_its_anonymous_volumes_once_and_changes_nothing_else() -> None:
     before, observed = status(S.RUNNING), replace(seen(R), anonymous_volumes=("/data",))
     after = replace(before, anonymous_volumes=["/data"])
-    assert step(task(S.RUNNING), before, observed, NOW).status == after
-    assert step(task(S.RUNNING), after, observed, NOW).action is Action.WAIT
+    assert next_step(task(S.RUNNING), before, observed, NOW).status == after
+    assert next_step(task(S.RUNNING), after, observed, NOW).action is Action.WAIT

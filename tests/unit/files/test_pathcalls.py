@@ -27,10 +27,10 @@ def server(monkeypatch):
 async def test_blocked_calls_fail_at_the_deadline_and_name_their_path(server):
     errors = await asyncio.gather(*(pathcalls.run("/nas", server.wait) for _ in range(50)), return_exceptions=True)
     assert all(isinstance(error, Unavailable) and "/nas has not responded" in error.message for error in errors)
-    assert [path.path for path in pathcalls.stalled()] == ["/nas"]
+    assert [path.path for path in pathcalls.list_stalled()] == ["/nas"]
     server.set()
-    await eventually(lambda: not pathcalls.in_progress("/nas"))
-    assert pathcalls.stalled() == []
+    await eventually(lambda: not pathcalls.is_in_progress("/nas"))
+    assert pathcalls.list_stalled() == []
 
 
 async def test_retries_add_no_threads_until_the_backoff_is_over(server, monkeypatch):
@@ -46,7 +46,7 @@ async def test_retries_add_no_threads_until_the_backoff_is_over(server, monkeypa
 
     blocked.started -= 40
     assert await pathcalls.run("/nas", lambda: 3) == 3, "the path was mounted again"
-    assert pathcalls.stalled() == []
+    assert pathcalls.list_stalled() == []
 
 
 async def test_a_result_that_comes_too_late_is_undone(server):

@@ -7,7 +7,7 @@ import tarfile
 from hypothesis import given
 from hypothesis import strategies as st
 
-from worker.engine.files.tarhead import head, plain
+from worker.engine.files.tarhead import encode_header, encode_plain_header
 
 ITEMS = st.builds(
     tarfile.TarInfo, st.text("ab/.é", min_size=1, max_size=8).map(lambda text: text * 15) | st.just("srv/data/file")
@@ -20,11 +20,11 @@ def test_headers_match_those_of_tarfile(item: tarfile.TarInfo, kind: bytes, numb
     item.type, item.mode, item.size = kind, 0o4755, abs(numbers[0])
     item.uid, item.gid, item.mtime = abs(numbers[1]), abs(numbers[2]), numbers[3]
     item.linkname = "there" if kind == tarfile.SYMTYPE else ""
-    assert head(item) == item.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
+    assert encode_header(item) == item.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
 
 
 def test_ordinary_members_are_made_fast() -> None:
     item = tarfile.TarInfo("etc")
     item.type = tarfile.DIRTYPE
-    assert plain(item)
-    assert plain(tarfile.TarInfo("etc/passwd"))
+    assert encode_plain_header(item)
+    assert encode_plain_header(tarfile.TarInfo("etc/passwd"))

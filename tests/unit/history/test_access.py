@@ -9,7 +9,7 @@ from api.errors import Forbidden
 from api.rpc.server import Subject
 from api.rpc.swarm_methods import MANAGER, WORKER
 from base.clock import SystemClock
-from base.supervise import alongside
+from base.supervise import run_alongside
 from daemon.features.history.service import SwarmHistory
 from daemon.features.history.store import HistoryStore
 from daemon.features.logsearch import SwarmLogSearch
@@ -35,6 +35,6 @@ async def test_other_nodes_are_refused(peer, tmp_path):
     stream = SimpleNamespace(peer=Subject(node_id=peer[0], role=peer[1], cluster_id="c"))
     services = (SwarmLogSearch(LogSearcher(tmp_path, list)), SwarmHistory(engine, HistoryStore(tmp_path, clock), clock))
     for service in services:
-        async with alongside(service.run(member)):
+        async with run_alongside(service.run(member)):
             with pytest.raises(Forbidden, match="is not a manager"):
                 await (await handlers.get())(stream)

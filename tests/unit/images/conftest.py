@@ -48,7 +48,7 @@ class Host:
 
     async def files(self) -> tuple[set[str], set[str]]:
         """Names of what lies in blobs and in layers, once what was discarded is gone."""
-        await self.store.unpacker.settled()
+        await self.store.unpacker.wait_for_deletions()
         return (
             {path.name for path in (self.root / "blobs" / "sha256").iterdir()}
             | {path.name for path in (self.root / "blobs" / "tmp").iterdir()},

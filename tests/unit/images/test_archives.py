@@ -17,7 +17,7 @@ from tests.support.image_archives import Messages, docker_archive
 from tests.unit.images.archives import TestImage, digest_of, files, member, stream, tar, two_layers
 from tests.unit.images.conftest import Host
 from worker.engine.files import limits
-from worker.engine.images.progress import PENDING_MAX, Feed, Message, Report, bar, drive, human_size
+from worker.engine.images.progress import PENDING_MAX, Feed, Message, Report, format_bar, human_size, run_with_progress
 from worker.engine.images.service import ImageService
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
@@ -197,10 +197,10 @@ class TestBadArchives:
 
 
 def test_progress_bar() -> None:
-    assert bar(0, 100) == "[>" + " " * 49 + "]  0B/100B"
-    assert bar(50, 100) == "[" + "=" * 25 + ">" + " " * 24 + "]  50B/100B"
-    assert bar(100, 100) == "[" + "=" * 50 + "]  100B/100B"
-    assert bar(5, 0) == "5B"
+    assert format_bar(0, 100) == "[>" + " " * 49 + "]  0B/100B"
+    assert format_bar(50, 100) == "[" + "=" * 25 + ">" + " " * 24 + "]  50B/100B"
+    assert format_bar(100, 100) == "[" + "=" * 50 + "]  100B/100B"
+    assert format_bar(5, 0) == "5B"
     assert human_size(32_768) == "32.77kB"
 
 
@@ -221,6 +221,6 @@ async def test_a_slow_client_makes_an_endless_worker_wait() -> None:
         for _ in range(5 * PENDING_MAX if len(taken) < 4 else 0):
             await asyncio.sleep(0)
 
-    await drive(work, send)
+    await run_with_progress(work, send)
     assert len(taken) == reported, "all of it was sent"
     assert PENDING_MAX <= reported <= PENDING_MAX + 4

@@ -34,7 +34,8 @@ async def owner() -> AsyncIterator[TaskOwner]:
 async def test_files_are_there_before_the_blob_is_whole(host: Host, owner: TaskOwner) -> None:
     with host.store.blobs.writer() as writer:
         unpacking = owner.spawn(
-            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(BLOB), digest_of(LAYER)), name="unpack"
+            host.store.unpacker.prepare_arriving(writer.as_growing_file(), digest_of(BLOB), digest_of(LAYER)),
+            name="unpack",
         )
         writer.write(BLOB[:HALF])
 
@@ -57,7 +58,7 @@ async def test_nothing_is_left_of_a_blob_that_does_not_come(host: Host, owner: T
     with host.store.blobs.writer() as writer:
         wanted = digest_of(b"another layer" if end == "wrong" else LAYER)
         unpacking = owner.spawn(
-            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(BLOB), wanted), name="unpack"
+            host.store.unpacker.prepare_arriving(writer.as_growing_file(), digest_of(BLOB), wanted), name="unpack"
         )
         writer.write(BLOB[:HALF])
         if end == "restart":
@@ -79,7 +80,8 @@ async def test_slow_arrivals_take_no_more_threads_than_set(host: Host, owner: Ta
     writers = [host.store.blobs.writer() for _ in range(limits.ARRIVING_PARALLEL + 1)]
     tasks = [
         owner.spawn(
-            host.store.unpacker.prepare_arriving(writer.arriving(), digest_of(BLOB), digest_of(LAYER)), name="unpack"
+            host.store.unpacker.prepare_arriving(writer.as_growing_file(), digest_of(BLOB), digest_of(LAYER)),
+            name="unpack",
         )
         for writer in writers
     ]
@@ -97,7 +99,7 @@ async def test_a_restart_during_a_read_is_not_the_end_of_the_file(host, monkeypa
         writer.restart()
         return read(*arguments)
 
-    with writer.arriving() as arriving:
+    with writer.as_growing_file() as arriving:
         writer.write(BLOB)
         monkeypatch.setattr(os, "preadv", restart_and_read)
         with pytest.raises(growingfile.Cancelled):

@@ -13,7 +13,7 @@ import pytest
 
 from tests.unit.images.archives import stream
 from tests.unit.images.conftest import Host
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.images.service import ImageService
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
@@ -23,7 +23,7 @@ ARCHIVES = Path(__file__).parent / "made_by"
 @pytest.mark.parametrize("archive", sorted(ARCHIVES.iterdir()), ids=lambda path: path.name)
 async def test_what_other_tools_wrote_loads(host: Host, archive: Path) -> None:
     service = ImageService(host.store)
-    (image,) = await service.load(stream(archive.read_bytes()), silent)
+    (image,) = await service.load(stream(archive.read_bytes()), ignore_progress)
     view = await host.store.resolve(image)
     assert view.config["Cmd"] == ["/dir/f"]
     assert "A=1" in view.config["Env"]

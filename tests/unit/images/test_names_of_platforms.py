@@ -206,7 +206,9 @@ async def test_attestations_stay_as_long_as_a_name_needs_them(store: ImageStore,
     await store.remove("app")
 
     async def kept(store: ImageStore) -> object:
-        return (await store.statements.behind(store.index.reference("docker.io/library/second:1"))).attestations
+        return (
+            await store.statements.resolve_tag(store.index.get_reference("docker.io/library/second:1"))
+        ).attestations
 
     assert await kept(store) == told
     await host.shut()

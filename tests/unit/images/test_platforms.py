@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from api.errors import InvalidArgument
-from worker.engine.images.platforms import HOST, for_host, parse_platform, suited
+from worker.engine.images.platforms import HOST, choose_best, choose_for_host, parse_platform
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_platforms_are_normalized_as_in_image_indexes() -> None:
 
 def test_the_image_for_this_host() -> None:
     others = {"linux/s390x": "first", "linux/mips64le": "second"}
-    assert for_host(others) == "first"
-    assert for_host({**others, str(HOST): "own"}) == "own"
-    assert suited(others, parse_platform("linux/mips64le")) == "second"
-    assert suited(others, HOST) is None
+    assert choose_for_host(others) == "first"
+    assert choose_for_host({**others, str(HOST): "own"}) == "own"
+    assert choose_best(others, parse_platform("linux/mips64le")) == "second"
+    assert choose_best(others, HOST) is None

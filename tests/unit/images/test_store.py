@@ -113,7 +113,7 @@ class TestRemoval:
         assert f"deleted {image}" in flat(await store.remove(image, force=True))
         with pytest.raises(NotFound):
             await store.resolve("app")
-        assert list(store.index.visible()) == []
+        assert list(store.index.visible_images()) == []
         await host.shut()
         store = await host.open()
         view = await store.resolve(image)
@@ -410,7 +410,7 @@ async def test_unreferenced_layers_are_identified(store: ImageStore) -> None:
         used = {chain for record in index.images.values() for chain in record.chains}
         assert index.idle == set(index.layers) - used
         for image in ("", *index.images):
-            assert index.children(image) == [one.id for one in index.visible() if one.parent == image]
+            assert index.children_of(image) == [one.id for one in index.visible_images() if one.parent == image]
         for layer in index.layers.values():
             assert index.needs_blob(layer.blob)
 
@@ -419,14 +419,14 @@ async def test_unreferenced_layers_are_identified(store: ImageStore) -> None:
     child = await put(store, TestImage([*base.layers, files({"c": b""})]), "child")
     check()
     await store.set_parent(child, parent)
-    assert index.children(parent) == [child]
+    assert index.children_of(parent) == [child]
     check()
     assert await put(store, base, "again") == parent
     check()
     await store.hold(child, CONTAINER)
     await store.remove("child", force=True)
     check()
-    assert index.children(parent) == []
+    assert index.children_of(parent) == []
     await store.release(child, CONTAINER)
     check()
     await store.remove(parent, force=True)

@@ -24,7 +24,7 @@ from tests.support.log_drivers import ABOUT, AT_NS, entry
 from tests.unit.authority import Authority
 from worker.engine.logs.drivers import connections, formats, options
 from worker.engine.logs.drivers.driver import Driver
-from worker.engine.logs.drivers.info import chosen, tag
+from worker.engine.logs.drivers.info import render_tag, select_attributes
 from worker.engine.logs.jsonfile import PART_BYTES, JsonFileLog
 from worker.engine.logs.reader import LogReader
 
@@ -125,17 +125,17 @@ def test_the_daemons_default() -> None:
 
 
 def test_what_can_be_read_and_how_much_is_kept() -> None:
-    assert options.readable(LogConfig(type="syslog", config={}))
-    assert not options.readable(LogConfig(type="syslog", config={"cache-disabled": "true"}))
-    assert not options.readable(LogConfig(type="none"))
+    assert options.is_readable(LogConfig(type="syslog", config={}))
+    assert not options.is_readable(LogConfig(type="syslog", config={"cache-disabled": "true"}))
+    assert not options.is_readable(LogConfig(type="none"))
     assert options.log_file_limits(LogConfig(type="gelf", config=GELF)) == (20 << 20, 5)
     assert options.log_file_limits(LogConfig(type="json-file", config={})) == (0, 1)
 
 
 def test_log_tags_are_expanded() -> None:
-    found = tag("{{.ImageName}}/{{ .Name }}/{{.ID}}/{{.ImageID}}/{{.DaemonName}}", ABOUT)
+    found = render_tag("{{.ImageName}}/{{ .Name }}/{{.ID}}/{{.ImageID}}/{{.DaemonName}}", ABOUT)
     assert found == "busybox/web/0123456789ab/sha256:4003b/docker"
-    assert tag("", ABOUT) == "0123456789ab"
+    assert render_tag("", ABOUT) == "0123456789ab"
     for template, words in (
         ('{{with split .ImageName "s"}}{{join . "_"}}{{end}}', "bu_ybox"),
         ('{{(.ExtraAttributes nil).x}}{{(index .ContainerLabels "tier") | upper}}', "1DB"),
@@ -145,7 +145,7 @@ def test_log_tags_are_expanded() -> None:
             '["-c","true"] sh - Web web |',
         ),
     ):
-        assert tag(template, ABOUT) == words
+        assert render_tag(template, ABOUT) == words
     for template, words in (
         ("{{.Foo}}", 'template: log-tag:1:2: executing "log-tag" at <.Foo>: can\'t evaluate field Foo in type'),
         ("{{", "template: log-tag:1: unclosed action"),
@@ -153,14 +153,14 @@ def test_log_tags_are_expanded() -> None:
         ('{{pad "x" 1 9999999}}', "more than 1000 spaces"),
     ):
         with pytest.raises(InvalidArgument) as caught:
-            tag(template, ABOUT)
+            render_tag(template, ABOUT)
         assert words in caught.value.message
 
 
 def test_labels_and_variables_are_chosen_by_name_and_by_pattern() -> None:
     labels, env = {"tier": "db", "com.a": "1", "no": "2"}, ["FOO=bar", "FOX=b=c", "X=1"]
     wanted = {"labels": "tier,absent", "labels-regex": r"^com\.", "env": "X", "env-regex": "^FO"}
-    assert chosen(wanted, labels, env) == {"tier": "db", "com.a": "1", "FOO": "bar", "FOX": "b=c", "X": "1"}
+    assert select_attributes(wanted, labels, env) == {"tier": "db", "com.a": "1", "FOO": "bar", "FOX": "b=c", "X": "1"}
 
 
 # --- formats: the bytes are those of a dockerd 20.10 -----------------------------------------------------------------

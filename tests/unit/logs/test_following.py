@@ -35,7 +35,7 @@ async def test_a_follower_is_notified_of_new_lines(tmp_path: Path) -> None:
             log.write(1, b"%d\n" % number)
         while len(heard) < 80:
             await asyncio.sleep(0.01)
-        assert directories.watched() == 1
+        assert directories.count_watched() == 1
         asked = time.monotonic()
         ended.set()
     assert time.monotonic() - asked < following.NOTIFIED_SECONDS / 2, "the end is told, too"
@@ -43,7 +43,7 @@ async def test_a_follower_is_notified_of_new_lines(tmp_path: Path) -> None:
     late = sorted(at - written[number] for number, at in heard)
     assert late[len(late) // 2] < following.POLL_SECONDS, "told, not looked for"
     log.close()
-    assert directories.watched() == 0
+    assert directories.count_watched() == 0
     assert len(os.listdir("/proc/self/fd")) == before
 
 
@@ -55,4 +55,4 @@ async def test_what_cannot_be_watched_is_reported(tmp_path: Path) -> None:
         assert event is not None
         (tmp_path / "file").write_text("x")
         await asyncio.wait_for(event.wait(), 5)
-    assert directories.watched() == 0
+    assert directories.count_watched() == 0

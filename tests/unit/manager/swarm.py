@@ -32,7 +32,7 @@ from base.clock import NS, SystemClock
 from base.supervise import TaskOwner, cancel_and_wait
 from ca.client import join
 from ca.identity import Identity
-from ca.tls import channel
+from ca.tls import open_channel
 from manager.cluster.bootstrap import init_cluster
 from manager.manager import Manager, ManagerConfig
 from manager.store.store import Store
@@ -102,7 +102,7 @@ class Host:
         self._tasks["agent"] = self.swarm.owner.spawn(agent.run(), name=f"{self.name}/agent")
 
     def _connect(self, addr: str) -> grpc.aio.Channel:
-        return channel(addr, self.identity, self.identity.root_pem)
+        return open_channel(addr, self.identity, self.identity.root_pem)
 
     async def stop_manager(self) -> None:
         """As a node does that was demoted."""

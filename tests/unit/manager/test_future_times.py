@@ -12,7 +12,7 @@ from api.types.labelstate import ScheduleStatus
 from api.types.objects import Cluster, Eviction, EvictionCause, Meta, Node, Service, Task, TaskState, TaskStatus
 from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec
 from base.clock import NS
-from base.supervise import alongside
+from base.supervise import run_alongside
 from manager.cluster import clockwatch
 from manager.cron import runs
 from manager.cron.schedule import of_labels
@@ -82,7 +82,7 @@ async def test_a_new_leader_corrects_an_idle_swarm(store):
     store.clock.now += 30 * MINUTE
     await add_task(store, "task")
     store.clock.now = MIDNIGHT
-    async with store.watch(("tasks",)) as watch, alongside(clockwatch.run(store)), asyncio.timeout(DEADLINE_S):
+    async with store.watch(("tasks",)) as watch, run_alongside(clockwatch.run(store)), asyncio.timeout(DEADLINE_S):
         (change,) = (await watch.next()).changes
     assert change.new.meta.created_at < MIDNIGHT + NS
 
@@ -91,7 +91,7 @@ async def test_a_status_from_a_node_whose_clock_is_ahead_gets_the_time_of_the_le
     store._memory.rows["tasks"].put(Task(id="t", node_id="n", status=TaskStatus(state=TaskState.RUNNING)))
     wrong, writer = MIDNIGHT + 30 * MINUTE, StatusWriter(store)
     status = TaskStatus(state=TaskState.FAILED, timestamp=wrong, ran_at=wrong - MINUTE)
-    async with alongside(writer.run()):
+    async with run_alongside(writer.run()):
         await writer.report("n", [TaskStatusUpdate(task_id="t", status=status)])
     assert store.view().get(Task, "t").status == replace(status, timestamp=MIDNIGHT, ran_at=MIDNIGHT - MINUTE)
 

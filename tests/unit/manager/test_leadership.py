@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from api.errors import Unavailable
-from base.supervise import alongside
+from base.supervise import run_alongside
 from manager.leadership import Leadership
 from raft.node import LeadershipChange
 from tests.support.waiting import DEADLINE_S
@@ -81,7 +81,7 @@ async def test_a_failing_loop_restarts_alone() -> None:
         await asyncio.Event().wait()
 
     leadership = Leadership(cast(Any, raft), lambda: asyncio.sleep(0), {"failing": failing, "healthy": healthy})
-    async with asyncio.timeout(DEADLINE_S), alongside(leadership.run()):
+    async with asyncio.timeout(DEADLINE_S), run_alongside(leadership.run()):
         raft.lead(1, leads=True)
         await restarted.wait()
     assert starts == {"failing": 3, "healthy": 1}

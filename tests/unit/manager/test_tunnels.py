@@ -190,7 +190,7 @@ async def test_a_lost_node_ends_the_stream(world: World) -> None:
 
 async def test_a_node_that_does_not_connect_back_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
-    monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)
+    monkeypatch.setattr("worker.agent.tunnels.TunnelClient.apply_orders", lambda *_: None)
     status, told = await world.get("top")
     assert status == 503
     assert "node w1 did not connect back" in told["message"]

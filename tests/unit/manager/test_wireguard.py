@@ -23,7 +23,7 @@ from manager.wireguard import plans
 from manager.wireguard.loop import WireGuardLoop, advance, apply_change
 from tests.support.manager_networks import fill, network, node
 from tests.support.manager_store import new_store
-from worker.engine.networks.wireguard.config import lasting_part, settings
+from worker.engine.networks.wireguard.config import lasting_part, render_settings
 
 ON, OFF = WireGuardChange(enabled=True), WireGuardChange(enabled=False)
 
@@ -204,7 +204,7 @@ def test_a_node_cannot_write_into_the_configuration_of_another():
         WireGuardPeer(public_key=key("b"), endpoint="10.0.0.1\n[Peer]", addresses=["198.18.0.3"]),
         WireGuardPeer(public_key=key("c"), endpoint="10.0.0.4", addresses=["198.18.0.4"]),
     ]
-    text = settings(WireGuardPlan(peers=peers), key("own"), behind_nat=False)
+    text = render_settings(WireGuardPlan(peers=peers), key("own"), behind_nat=False)
     assert [line for line in text.splitlines() if "Allowed" in line] == ["AllowedIPs = 198.18.0.4/32"]
 
 

@@ -13,7 +13,7 @@ from api.types.dataplane import OverlayChange, OverlayService, OverlayTask
 from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec
-from base.supervise import alongside
+from base.supervise import run_alongside
 from tests.support.overlay_state import HERE, overlay, service, task
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
@@ -116,7 +116,7 @@ async def test_an_ipv6_address_must_correspond_to_the_ipv4_address() -> None:
         swarm.six = given
         with pytest.raises(errors.InvalidArgument, match=words):
             await swarm.attachments.attach(request(f"other{given}", net=wish))
-        swarm.attachments.done(f"other{given}")
+        swarm.attachments.finish_start(f"other{given}")
     await swarm.attachments.close()
 
 
@@ -126,9 +126,9 @@ async def test_a_reconnect_does_not_count_on_the_attachment_that_was_just_releas
     await swarm.attachments.attach(same_address)
     (old,) = swarm.places.values()
     deliver, swarm.tell = swarm.tell, lambda: None  # the assignments are slow
-    swarm.attachments.done("c")
+    swarm.attachments.finish_start("c")
     await swarm.returned.wait()
-    async with alongside(swarm.attachments.attach(same_address)) as attaching:
+    async with run_alongside(swarm.attachments.attach(same_address)) as attaching:
         for _ in range(10):
             await asyncio.sleep(0)
         assert not attaching.done(), "the removal of the old attachment, and of its network, is still on its way"
@@ -152,9 +152,9 @@ async def test_an_attachment_is_released_when_no_sandbox_uses_it() -> None:
     swarm = Swarm()
     await swarm.attachments.attach(request("a"))
     swarm.sandboxes.append(sandbox("a", "10.1.0.11"))
-    swarm.attachments.done("a")
+    swarm.attachments.finish_start("a")
     await swarm.attachments.attach(request("b"))
-    swarm.attachments.done("b")  # its start failed
+    swarm.attachments.finish_start("b")  # its start failed
     await swarm.returned.wait()
     assert set(swarm.places) == {"guest-a"}
     swarm.returned.clear()
@@ -174,7 +174,7 @@ async def test_a_node_local_network_is_created_and_removed_with_its_last_contain
     assert swarm.here == {"own"}
     held = sandbox("a", "10.99.0.5")
     swarm.sandboxes.append(replace(held, endpoints=(replace(held.endpoints[0], network_id="own"),)))
-    swarm.attachments.done("a")
+    swarm.attachments.finish_start("a")
     assert swarm.here == {"own"}
     swarm.sandboxes.clear()
     swarm.attachments.tidy()
@@ -188,6 +188,6 @@ async def test_a_start_without_managers_says_why_and_holds_nothing() -> None:
     swarm.away = True
     with pytest.raises(errors.Unavailable, match="no manager"):
         await swarm.attachments.attach(request())
-    swarm.attachments.done("c")
+    swarm.attachments.finish_start("c")
     assert not swarm.places
     await swarm.attachments.close()

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.dns import ADDRESSES, answer, lookup, reverse
-from worker.engine.networks.dns.responses import Forward, Reply, fits
+from worker.engine.networks.dns.responses import Forward, Reply, is_response_to
 from worker.engine.networks.dns.table import NameTable, split_link
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 
@@ -108,17 +108,17 @@ def test_messages_that_are_not_dns_queries() -> None:
 @given(st.binary(max_size=600))
 def test_arbitrary_bytes_do_not_crash_the_dns_server(data: bytes) -> None:
     answer(data, lookup, reverse, random.Random(1), udp=True)
-    fits(data, data)
+    is_response_to(data, data)
 
 
 def test_only_the_right_upstream_answer_fits() -> None:
     question = dns.message.make_query("a.test", "A")
     other = dns.message.make_query("b.test", "A", id=question.id)
     right = dns.message.make_response(question).to_wire()
-    assert fits(question.to_wire(), right)
-    assert not fits(question.to_wire(), bytes([right[0] ^ 1]) + right[1:])
-    assert not fits(question.to_wire(), question.to_wire())
-    assert not fits(question.to_wire(), dns.message.make_response(other).to_wire())
+    assert is_response_to(question.to_wire(), right)
+    assert not is_response_to(question.to_wire(), bytes([right[0] ^ 1]) + right[1:])
+    assert not is_response_to(question.to_wire(), question.to_wire())
+    assert not is_response_to(question.to_wire(), dns.message.make_response(other).to_wire())
 
 
 def endpoint(identity: str, network: str, address: str, *names: str, links: tuple[str, ...] = ()) -> EndpointRecord:
@@ -143,8 +143,8 @@ def test_names_are_seen_on_shared_networks_only() -> None:
     assert table.lookup(inside, "web.blue.") == ["10.0.0.2"]
     assert table.lookup(inside, "backend") == ["10.0.0.2"]
     assert table.lookup(inside, "db") is None
-    assert table.reverse(inside, "10.0.0.2") == "web.blue"
-    assert table.reverse(inside, "10.1.0.2") is None
+    assert table.reverse_lookup(inside, "10.0.0.2") == "web.blue"
+    assert table.reverse_lookup(inside, "10.1.0.2") is None
     table.remove(web)
     table.remove(web)
     assert table.lookup(inside, "www") is None

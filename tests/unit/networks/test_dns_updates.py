@@ -59,7 +59,7 @@ def test_a_container_sees_the_names_of_its_own_networks_only() -> None:
     index.set_service(SetService(web.key, None))
     assert index.find("in", "web", "").addresses is None
     index.set_container(SetContainer("out", None))
-    assert (index.upstreams("in"), index.upstreams("out")) == (("192.0.2.1",), ())
+    assert (index.upstreams_of("in"), index.upstreams_of("out")) == (("192.0.2.1",), ())
 
 
 def test_a_starting_task_has_its_own_names_but_gets_no_traffic() -> None:

@@ -22,8 +22,8 @@ from worker.engine.networks.overlay.sendingkeys import (
     OwnKeys,
     Steps,
     desired_keys,
-    nothing,
-    steps,
+    plan_steps,
+    plan_teardown,
 )
 
 HERE, THERE, THIRD = "192.168.9.1", "192.168.9.2", "192.168.9.3"
@@ -151,7 +151,7 @@ class Host:
         ours = frozenset(own.key.spi for own in self.keys.all()) if known else frozenset[int]()
         kernel = Kernel(frozenset(self.states), frozenset(self.policies))
         return self.do(
-            steps(self.keys, DesiredKeys(self.local, keys, ours), kernel, self.draw, now_ns, replace_key=turn)
+            plan_steps(self.keys, DesiredKeys(self.local, keys, ours), kernel, self.draw, now_ns, replace_key=turn)
         )
 
     def sends(self) -> dict[str, int]:
@@ -217,7 +217,7 @@ def test_an_spi_that_another_node_has_is_given_up() -> None:
     host = Host()
     host.draw = counter(5)
     theirs = {(THERE, spi): OverlayKey(node=THERE, spi=spi, key=b"k") for spi in (1, 2)}
-    host.do(steps(host.keys, DesiredKeys(HERE, theirs, frozenset({1, 2, 5})), Kernel(), host.draw, 1))
+    host.do(plan_steps(host.keys, DesiredKeys(HERE, theirs, frozenset({1, 2, 5})), Kernel(), host.draw, 1))
     assert host.sends() == {THERE: 5}
 
 
@@ -244,7 +244,7 @@ def test_whatever_happens_no_key_is_given_to_the_kernel_twice(seed: int) -> None
                 lost = {state for state in host.states if chance.random() < 0.3}
                 host.states -= lost
             case 2:
-                host.do(nothing(host.keys, Kernel(frozenset(host.states), frozenset(host.policies)), host.draw))
+                host.do(plan_teardown(host.keys, Kernel(frozenset(host.states), frozenset(host.policies)), host.draw))
                 assert not host.states | host.policies
             case 3:
                 before = host.keys

@@ -6,16 +6,16 @@ import pytest
 
 from api.errors import InvalidArgument
 from api.types.network import OPTION_INTERFACE, OPTION_SYSCTLS
-from worker.engine.networks.endpointoptions import interface, sysctls
+from worker.engine.networks.endpointoptions import interface_name_in, parse_sysctls
 
 
 def test_settings_are_for_the_containers_own_link() -> None:
     asked = {OPTION_SYSCTLS: "net.ipv4.conf.ifname.log_martians=1,net.ipv6.neigh.IFNAME.gc_stale_time=9"}
-    assert sysctls(asked, "web") == (
+    assert parse_sysctls(asked, "web") == (
         ("ipv4/conf/web/log_martians", "1"),
         ("ipv6/neigh/web/gc_stale_time", "9"),
     )
-    assert sysctls({}, "eth0") == ()
+    assert parse_sysctls({}, "eth0") == ()
 
 
 @pytest.mark.parametrize(
@@ -31,11 +31,11 @@ def test_settings_are_for_the_containers_own_link() -> None:
 )
 def test_other_settings_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="sysctl"):
-        sysctls({OPTION_SYSCTLS: text}, "eth0")
+        parse_sysctls({OPTION_SYSCTLS: text}, "eth0")
 
 
 def test_interface_names_are_validated() -> None:
-    assert (interface({OPTION_INTERFACE: "web0"}), interface({})) == ("web0", "")
+    assert (interface_name_in({OPTION_INTERFACE: "web0"}), interface_name_in({})) == ("web0", "")
     for name in ("a/b", "..", "x" * 16, "a b"):
         with pytest.raises(InvalidArgument, match=OPTION_INTERFACE):
-            interface({OPTION_INTERFACE: name})
+            interface_name_in({OPTION_INTERFACE: name})

@@ -10,11 +10,11 @@ from worker.engine.networks.firewall.foreignrules import (
     FOREIGN_CHAINS,
     Chain,
     ForeignChain,
-    apart,
     as_nft,
+    build_rules,
     decide,
-    outward,
-    wanted,
+    find_foreign_bridges,
+    find_uplink_bridges,
     ways_out,
 )
 from worker.engine.networks.kernel.rtnl import LinkSeen
@@ -45,10 +45,10 @@ def last(theirs: Chain, refusing: tuple[str, ...] = (), now: Chain = IN_ORDER) -
 
 
 def test_rules_accept_what_our_own_table_decides_on_and_leave_others_alone() -> None:
-    assert wanted(IPTABLES, [FOUR], ["docker0"]) == RULES
-    assert wanted(IP6TABLES, [FOUR], ["docker0"]) == []
-    assert wanted(IP6TABLES, [FOUR, SIX], []) == ['oifname "br-six" accept', 'iifname "br-six" accept']
-    assert wanted(FIREWALLD, [FOUR, SIX], [])[:2] == [
+    assert build_rules(IPTABLES, [FOUR], ["docker0"]) == RULES
+    assert build_rules(IP6TABLES, [FOUR], ["docker0"]) == []
+    assert build_rules(IP6TABLES, [FOUR, SIX], []) == ['oifname "br-six" accept', 'iifname "br-six" accept']
+    assert build_rules(FIREWALLD, [FOUR, SIX], [])[:2] == [
         'meta nfproto ipv4 oifname "shoal0" accept',
         'oifname "br-six" accept',
     ]
@@ -99,8 +99,8 @@ def test_bridges_of_other_engines_are_recognized() -> None:
         LinkSeen(8, "virbr0", "bridge", 0),
         LinkSeen(9, "vnet0", "tun", 8),
     ]
-    assert apart(links, {"shoal0"}, {"nested"}) == ["docker0", "virbr0"]
-    assert outward(links, {"nested"}) == ["lan0", "nested"]
+    assert find_foreign_bridges(links, {"shoal0"}, {"nested"}) == ["docker0", "virbr0"]
+    assert find_uplink_bridges(links, {"nested"}) == ["lan0", "nested"]
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,7 @@ def test_bridges_of_other_engines_are_recognized() -> None:
     ],
 )
 def test_whether_rules_of_others_decide_on_all_packets(theirs: Chain, decides: bool) -> None:
-    assert foreignrules.decides(theirs, ["all-refused"]) is decides
+    assert foreignrules.denies_by_default(theirs, ["all-refused"]) is decides
 
 
 def test_links_with_a_gateway_behind_them() -> None:

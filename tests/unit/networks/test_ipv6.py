@@ -22,11 +22,18 @@ from tests.support.dns import answer
 from worker.engine.networks import addresses
 from worker.engine.networks.dns.responses import Reply
 from worker.engine.networks.dns.table import NameTable
-from worker.engine.networks.firewall.rules import IPV6, bridges, bridges6, members, publish, unpublish
-from worker.engine.networks.kernel.conntrack import leads_to_port, within
+from worker.engine.networks.firewall.rules import (
+    IPV6,
+    bridge_set_elements,
+    ipv4_bridge_rules,
+    ipv6_bridge_rules,
+    publish,
+    unpublish,
+)
+from worker.engine.networks.kernel.conntrack import leads_to_port, tuple_if_within
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, PublishedPort, SandboxRecord
 from worker.engine.networks.ports.allocator import HostPorts, PortInUse, PortRequest, port_requests
-from worker.engine.networks.store import NetworkStore, shown
+from worker.engine.networks.store import NetworkStore, to_api_network
 
 # --- addresses ------------------------------------------------------------------------------------------------------
 
@@ -96,7 +103,7 @@ def test_a_dual_stack_network_is_shown(catalog: NetworkStore) -> None:
     four = IPAMConfig(subnet="10.9.0.0/24", gateway="10.9.0.9")
     six = IPAMConfig(subnet="fd00:9::/64", ip_range="fd00:9::100/120", auxiliary_addresses={"a": "fd00:9::7"})
     made = plan(catalog, six, four)
-    view = msgspec.to_builtins(shown(made, []))
+    view = msgspec.to_builtins(to_api_network(made, []))
     assert view["EnableIPv6"] is True
     assert view["IPAM"]["Config"] == [
         {"Subnet": "10.9.0.0/24", "Gateway": "10.9.0.9"},
@@ -111,7 +118,7 @@ def test_a_dual_stack_network_is_shown(catalog: NetworkStore) -> None:
 
 def test_an_ipv6_subnet_without_the_flag_is_shown_but_unused(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"), ipv6=False)
-    view = msgspec.to_builtins(shown(made, []))
+    view = msgspec.to_builtins(to_api_network(made, []))
     assert view["EnableIPv6"] is False
     assert view["IPAM"]["Config"][1] == {"Subnet": "fd00:9::/64"}
     assert catalog.subnets6 == {}
@@ -164,22 +171,24 @@ def wish(**fields: object) -> EndpointSettings:
 def test_invalid_addresses_are_refused(catalog: NetworkStore, settings: EndpointSettings, text: str) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     with pytest.raises(InvalidArgument, match=text):
-        addresses.requested(made, settings, catalog)
+        addresses.parse_request(made, settings, catalog)
 
 
 def test_a_network_without_ipv6_has_no_such_addresses(catalog: NetworkStore) -> None:
     made = plan(catalog, ipv6=False)
-    assert addresses.requested(made, wish(link_local_ips=["169.254.1.1"]), catalog).link_local == ("169.254.1.1",)
+    assert addresses.parse_request(made, wish(link_local_ips=["169.254.1.1"]), catalog).link_local == ("169.254.1.1",)
     for settings in (wish(ipv6_address="fd00::2"), wish(link_local_ips=["fe80::2"])):
         with pytest.raises(InvalidArgument) as refused:
-            addresses.requested(made, settings, catalog)
+            addresses.parse_request(made, settings, catalog)
         assert refused.value.legacy_message.endswith("network six has no IPv6")
 
 
 def test_all_that_is_wrong_is_reported_at_once(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     with pytest.raises(InvalidArgument) as refused:
-        addresses.requested(made, wish(ipv4_address="bad", ipv6_address="fd01::2", link_local_ips=["none"]), catalog)
+        addresses.parse_request(
+            made, wish(ipv4_address="bad", ipv6_address="fd01::2", link_local_ips=["none"]), catalog
+        )
     assert refused.value.message.splitlines() == [
         "invalid endpoint settings:",
         "* invalid IPv4 address: bad",
@@ -192,7 +201,7 @@ def test_all_that_is_wrong_is_reported_at_once(catalog: NetworkStore) -> None:
 
 def test_of_two_addresses_none_is_kept_when_one_is_taken(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
-    want = addresses.requested(made, wish(ipv6_address="fd00:9::5"), catalog)
+    want = addresses.parse_request(made, wish(ipv6_address="fd00:9::5"), catalog)
     addresses.allocate(made, want, catalog)
     before = set(catalog.subnets[made.id].used)
     with pytest.raises(Conflict):
@@ -219,7 +228,7 @@ def test_names_are_answered_in_the_family_that_is_asked_for() -> None:
     def ask(name: str, kind: str) -> list[str]:
         question = dns.message.make_query(name, kind).to_wire()
         got = answer(
-            question, lambda n: table.lookup(box, n), lambda a: table.reverse(box, a), random.Random(1), udp=True
+            question, lambda n: table.lookup(box, n), lambda a: table.reverse_lookup(box, a), random.Random(1), udp=True
         )
         assert isinstance(got, Reply)
         return [item.to_text() for rrset in dns.message.from_wire(got.wire).answer for item in rrset]
@@ -229,7 +238,7 @@ def test_names_are_answered_in_the_family_that_is_asked_for() -> None:
     assert ask(f"2.{'0.' * 27}0.0.d.f.ip6.arpa", "PTR") == ["web.blue."]
     table.remove(there)
     assert table.lookup(box, "web") is None
-    assert table.reverse(box, "fd00::2") is None
+    assert table.reverse_lookup(box, "fd00::2") is None
 
 
 # --- ports ----------------------------------------------------------------------------------------------------------
@@ -304,13 +313,13 @@ def test_each_port_is_in_the_table_of_its_family() -> None:
 def test_the_ipv6_table_lists_its_networks_and_isolates_the_others(catalog: NetworkStore) -> None:
     six = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     four = plan(catalog, ipv6=False, name="four")
-    elements = members(bridges6([six, four]), IPV6)
+    elements = bridge_set_elements(ipv6_bridge_rules([six, four]), IPV6)
     assert {(name, key) for name, key, _ in elements if name in ("internal", "masqueraded", "subnets")} == {
         ("internal", f'"{four.bridge}"'),
         ("masqueraded", "fd00:9::/64"),
         ("subnets", "fd00:9::/64"),
     }
-    assert not [key for _, key, _ in members(bridges([six, four])) if "fd00" in key]
+    assert not [key for _, key, _ in bridge_set_elements(ipv4_bridge_rules([six, four])) if "fd00" in key]
 
 
 def attribute(kind: int, *data: bytes) -> bytes:
@@ -327,9 +336,9 @@ def flow(source: str, target: str, port: int, protocol: int = socket.IPPROTO_UDP
 
 def test_flows_of_both_families_are_found() -> None:
     entry = flow("fd00:9::2", "2001:db8::1", 53)
-    assert within(entry, IPv6Network("fd00:9::/64"))
-    assert not within(entry, IPv6Network("fd00:8::/64"))
-    assert not within(flow("10.0.0.1", "10.0.0.2", 53), IPv6Network("::/0"))
+    assert tuple_if_within(entry, IPv6Network("fd00:9::/64"))
+    assert not tuple_if_within(entry, IPv6Network("fd00:8::/64"))
+    assert not tuple_if_within(flow("10.0.0.1", "10.0.0.2", 53), IPv6Network("::/0"))
     for one in (entry, flow("10.0.0.1", "10.0.0.2", 53)):
         assert leads_to_port(one, {53})
         assert not leads_to_port(one, {54})

@@ -19,7 +19,7 @@ from worker.engine.networks.kernel import nftelements
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
 from worker.engine.networks.kernel.nft import Context, apply_here, list_here
 from worker.engine.networks.kernel.rtnl import RouteSocket
-from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.syscalls import netns
 
@@ -27,7 +27,7 @@ IP_PKTINFO = 8
 
 
 def change(table, before, after) -> None:
-    if encoded := nftelements.transaction(table, *loadbalancer.difference(before, after)):
+    if encoded := nftelements.encode_transaction(table, *loadbalancer.diff_elements(before, after)):
         nftelements.commit_here(encoded)
 
 
@@ -38,9 +38,9 @@ def listing(whole: str, table: str, *steps, families=("ip",)) -> list[str]:
             change(table, before, after)
         return list_here(*(f"{family} {table}" for family in families))
 
-    listed = netns.in_new(work)
+    listed = netns.run_in_new_namespace(work)
     assert listed
-    return loadbalancer.tokens(listed)
+    return loadbalancer.tokenize(listed)
 
 
 STATES: list[dict[str, tuple[str, ...]]] = [
@@ -102,8 +102,10 @@ def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
         finally:
             context.free()
 
-    host = netns.in_new(lambda: listed(loadbalancer.whole_mesh("shoal_x_mesh", publications), "shoal_x_mesh"))
-    gate = netns.in_new(
+    host = netns.run_in_new_namespace(
+        lambda: listed(loadbalancer.whole_mesh("shoal_x_mesh", publications), "shoal_x_mesh")
+    )
+    gate = netns.run_in_new_namespace(
         lambda: listed(loadbalancer.whole_ingress_sandbox(publications, "eth0"), loadbalancer.INGRESS_SANDBOX)
     )
     assert "tcp . 80 . 1 : 10.0.0.2 . 81" in host
@@ -113,15 +115,15 @@ def test_the_tables_of_the_mesh_are_ones_that_the_kernel_takes() -> None:
 
 
 def test_two_listings_of_one_table_have_the_same_tokens() -> None:
-    assert loadbalancer.tokens("{ 1 : a, 2 : b }") == loadbalancer.tokens("{ 2 : b, 1 : a }")
-    assert loadbalancer.tokens("{ 1 : a }") != loadbalancer.tokens("{ 1 : b }")
+    assert loadbalancer.tokenize("{ 1 : a, 2 : b }") == loadbalancer.tokenize("{ 2 : b, 1 : a }")
+    assert loadbalancer.tokenize("{ 1 : a }") != loadbalancer.tokenize("{ 1 : b }")
 
 
 @pytest.mark.root
 def test_udp_flows_to_a_backend_that_left_are_forgotten_and_no_others() -> None:
     def inside() -> tuple[list[bytes], int, int]:
         with RouteSocket() as route:
-            route.up(1)
+            route.set_up(1)
             for last in (2, 3, 4):
                 route.add_address(1, f"10.5.0.{last}", 32)
         old, new, client = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(3))
@@ -140,7 +142,7 @@ def test_udp_flows_to_a_backend_that_left_are_forgotten_and_no_others() -> None:
             client.send(b"second")
             return [*seen, new.recv(9)], others, forgotten
 
-    assert netns.in_new(inside) == ([b"first", b"second"], 0, 1)
+    assert netns.run_in_new_namespace(inside) == ([b"first", b"second"], 0, 1)
 
 
 @pytest.mark.root
@@ -157,9 +159,9 @@ def test_a_virtual_ipv6_address_reaches_current_backends_and_refuses_without_any
             return False
 
     def inside() -> tuple[bytes, int, bytes]:
-        sysctl("ipv6/conf/all/disable_ipv6", "0")
+        write_sysctl("ipv6/conf/all/disable_ipv6", "0")
         with RouteSocket() as route:
-            route.up(1)
+            route.set_up(1)
             for address in places:
                 route.add_address6(1, address, 128)
         until(lambda: all(map(usable, places)), what="the kernel to take packets for the addresses")
@@ -182,7 +184,7 @@ def test_a_virtual_ipv6_address_reaches_current_backends_and_refuses_without_any
             refused.bind((first, 0))
             return seen, forgotten, refused.connect_ex((vip, 99))
 
-    assert netns.in_new(inside) == (b"onetwo", 1, errno.ECONNREFUSED)
+    assert netns.run_in_new_namespace(inside) == (b"onetwo", 1, errno.ECONNREFUSED)
 
 
 TCP_REPAIR = 19
@@ -193,7 +195,7 @@ TCP_REPAIR = 19
 def test_a_reused_client_port_does_not_reach_a_removed_task() -> None:
     def inside() -> tuple[int, int, bytes]:
         with RouteSocket() as route:
-            route.up(1)
+            route.set_up(1)
             for last in (2, 3, 4):
                 route.add_address(1, f"10.5.0.{last}", 32)
         before, after = {"10.5.0.2": ("10.5.0.3",)}, {"10.5.0.2": ("10.5.0.4",)}
@@ -221,7 +223,7 @@ def test_a_reused_client_port_does_not_reach_a_removed_task() -> None:
                 client.send(b"here")
                 return others, forgotten, there.recv(9)
 
-    assert netns.in_new(inside) == (0, 1, b"here")
+    assert netns.run_in_new_namespace(inside) == (0, 1, b"here")
 
 
 @pytest.mark.root
@@ -233,7 +235,7 @@ def test_backends_get_equal_shares(count: int, by_port: bool) -> None:
 
     def inside() -> Counter:
         with RouteSocket() as route:
-            route.up(1)
+            route.set_up(1)
         if by_port:
             apply_here(loadbalancer.whole_mesh("mesh", {}, 16))
             change("mesh", {}, {("udp", 53): [(backend, 99) for backend in backends]})
@@ -252,7 +254,7 @@ def test_backends_get_equal_shares(count: int, by_port: bool) -> None:
                 shares[socket.inet_ntoa(server.recvmsg(1, 64)[1][0][2][8:])] += 1
         return shares
 
-    shares = netns.in_new(inside)
+    shares = netns.run_in_new_namespace(inside)
     assert shares.keys() == set(backends)
     assert all(190 < share < 410 for share in shares.values()), shares  # more than six standard deviations
 
@@ -261,15 +263,15 @@ def test_backends_keep_their_slots() -> None:
     rng, slots = random.Random(1), ()
     for _ in range(500):
         wanted = sorted(rng.sample(range(12), rng.randrange(12)))
-        before, slots = slots, loadbalancer.in_slots(slots, wanted)
+        before, slots = slots, loadbalancer.keep_slot_order(slots, wanted)
         assert sorted(slots) == wanted
         assert all(old == new for old, new in zip(before, slots, strict=False) if old in wanted)
 
 
 def test_one_more_backend_among_many_is_one_element() -> None:
     many = [f"10.1.{number // 200}.{number % 200 + 2}" for number in range(900)]
-    more = loadbalancer.in_slots(many, sorted([*many, "10.1.0.1"]))
-    deleted, added = loadbalancer.difference({"10.1.9.9": many}, {"10.1.9.9": more})
+    more = loadbalancer.keep_slot_order(many, sorted([*many, "10.1.0.1"]))
+    deleted, added = loadbalancer.diff_elements({"10.1.9.9": many}, {"10.1.9.9": more})
     assert (deleted, [rule.text for rule in added]) == (set(), ["10.1.9.9 . 900 : 10.1.0.1"])
 
 
@@ -279,11 +281,13 @@ def test_a_large_change_is_one_transaction_and_a_failed_one_changes_nothing() ->
 
     def inside() -> str:
         apply_here(loadbalancer.whole_client({}))
-        start = nftelements.generation()
+        start = nftelements.read_generation()
         change(loadbalancer.TABLE, {}, many)
         with pytest.raises(errors.Internal, match="No such file"):
             change(loadbalancer.TABLE, {"10.9.9.9": ()}, {"10.9.9.8": ()})
-        assert nftelements.generation() == start + 1
+        assert nftelements.read_generation() == start + 1
         return list_here(f"ip {loadbalancer.TABLE}")
 
-    assert loadbalancer.tokens(netns.in_new(inside)) == listing(loadbalancer.whole_client(many), loadbalancer.TABLE)
+    assert loadbalancer.tokenize(netns.run_in_new_namespace(inside)) == listing(
+        loadbalancer.whole_client(many), loadbalancer.TABLE
+    )

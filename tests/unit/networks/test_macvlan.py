@@ -51,4 +51,4 @@ def test_invalid_parents_are_refused(options: dict[str, str], kind: type[Excepti
 
 
 def test_macvlan_modes_map_to_kernel_numbers() -> None:
-    assert (macvlan.mode({}), macvlan.mode({"macvlan_mode": "private"})) == (4, 1)
+    assert (macvlan.parse_mode({}), macvlan.parse_mode({"macvlan_mode": "private"})) == (4, 1)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.types.dataplane import OverlayPort
 from base.incremental import Merged
 from tests.support.overlay_state import HERE, THERE, overlay, service, task
-from worker.engine.networks.listenaddresses import HostAddresses, addresses
+from worker.engine.networks.listenaddresses import HostAddresses, resolve_addresses
 from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay.meshplan import MeshPlan, host_targets, ingress_targets, proxy_entries
 
@@ -51,7 +51,7 @@ def test_the_mesh_plan_stays_correct_under_random_changes() -> None:
 
         published = [service for service in services.values() if service.entrances]
         local = {sandbox.container_name: sandbox.endpoints[0].address for sandbox in sandboxes.values()}
-        listen = partial(addresses, ingress=ingress, host=host)
+        listen = partial(resolve_addresses, ingress=ingress, host=host)
         assert plan.sandbox.values == ingress_targets(published)
         assert plan.host.values == host_targets(published, local, gateway, listen)
         assert plan.proxied.values == proxy_entries(published, HERE, listen)

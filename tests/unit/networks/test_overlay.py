@@ -23,9 +23,9 @@ from tests.support.overlay_state import HERE, THERE, overlay, service, task
 from worker.engine.networks.dns.swarmnames import OverlayNames
 from worker.engine.networks.endpoints import overlay_endpoint
 from worker.engine.networks.firewall.rules import ANY, ANY6
-from worker.engine.networks.firewall.watch import Change, Commit, changes
-from worker.engine.networks.kernel.netlink import attribute
-from worker.engine.networks.listenaddresses import HostAddresses, addresses, listen_address, number
+from worker.engine.networks.firewall.watch import Change, Commit, parse_changes
+from worker.engine.networks.kernel.netlink import encode_attribute
+from worker.engine.networks.listenaddresses import HostAddresses, listen_address, listener_number, resolve_addresses
 from worker.engine.networks.model import GATEWAY_NETWORK, EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.meshplan import host_targets, ingress_targets, proxy_entries, udp_gone
@@ -34,7 +34,7 @@ from worker.engine.networks.overlay.state import OverlayState, changed_backends,
 from worker.engine.networks.proxy.table import Entry
 from worker.engine.networks.sandbox import links as sandbox_links
 from worker.engine.networks.sandbox import plan as sandbox_plan
-from worker.engine.networks.store import NetworkStore, shown
+from worker.engine.networks.store import NetworkStore, to_api_network
 
 
 def state(*services: OverlayService, networks: tuple[Overlay, ...] = ()) -> OverlayState:
@@ -61,8 +61,8 @@ def test_names_resolve_to_serving_tasks() -> None:
     assert names.lookup("net", "4" * 12) == ["10.1.0.4"]
     assert names.lookup("net", "web.5.t5") is None, "not running: nobody's name"
     assert names.lookup("other", "web") is None
-    assert names.reverse("net", "10.1.0.2") == "web"
-    assert names.reverse("net", "10.1.0.5") == "web.5.t5"
+    assert names.reverse_lookup("net", "10.1.0.2") == "web"
+    assert names.reverse_lookup("net", "10.1.0.5") == "web.5.t5"
 
 
 def test_tasks_are_found_by_alias_and_by_their_host_names() -> None:
@@ -88,7 +88,7 @@ def test_an_incremental_update_changes_only_the_named_objects() -> None:
     assert effect.touched == {"net"}
     assert changed_backends(effect, ["net"]) == ({"10.1.0.2": ("10.1.0.3",)}, {"10.1.0.2": ("10.1.0.3", "10.1.0.4")})
     assert changed_backends(effect, ["other"]) == ({}, {})
-    assert held.backends(["net"]) == {"10.1.0.2": ("10.1.0.3", "10.1.0.4"), "10.1.0.9": ("10.1.0.6",)}
+    assert held.backends_of(["net"]) == {"10.1.0.2": ("10.1.0.3", "10.1.0.4"), "10.1.0.9": ("10.1.0.6",)}
     assert held.peers("net") == {"10.1.0.4": THERE}
     assert not held.apply(OverlayChange(index=7, update_services=[service(task(3), task(4, THERE))]))
     assert held.index == 7
@@ -122,14 +122,14 @@ def test_gateways_of_other_nodes_are_peers() -> None:
 
 
 def test_a_worker_shows_which_network_is_the_meshs() -> None:
-    assert [shown(record_of(overlay(ingress=mesh)), ()).ingress for mesh in (True, False)] == [True, False]
+    assert [to_api_network(record_of(overlay(ingress=mesh)), ()).ingress for mesh in (True, False)] == [True, False]
 
 
 def test_only_a_task_of_this_host_may_take_its_address() -> None:
     held = state(service(task(3), task(4, THERE)))
-    assert held.assigned("net", "web.3.t3", "10.1.0.3") is not None
-    assert held.assigned("net", "web.3.t3", "10.1.0.4") is None
-    assert held.assigned("net", "web.4.t4", "10.1.0.4") is None, "that one is elsewhere"
+    assert held.find_assigned_task("net", "web.3.t3", "10.1.0.3") is not None
+    assert held.find_assigned_task("net", "web.3.t3", "10.1.0.4") is None
+    assert held.find_assigned_task("net", "web.4.t4", "10.1.0.4") is None, "that one is elsewhere"
 
 
 def test_a_container_can_outlive_an_overlay_and_still_change_its_other_networks() -> None:
@@ -142,10 +142,10 @@ def test_a_container_can_outlive_an_overlay_and_still_change_its_other_networks(
     box = SandboxRecord(
         id="b", container_id="c", container_name="/c", mode="bridge", directory="/d", endpoints=(gone, app, way_out)
     )
-    assert [plan.link for plan in sandbox_links.plans(box, catalog, Path("/o"), vxlan.BRIDGE)] == ["app"]
+    assert [plan.link for plan in sandbox_links.plan_links(box, catalog, Path("/o"), vxlan.BRIDGE)] == ["app"]
     network = catalog.resolve("app")
-    assert sandbox_plan.disconnected(box, network, catalog).endpoints == (gone, way_out)
-    assert sandbox_plan.disconnected(replace(box, endpoints=(app, way_out)), network, catalog).endpoints == ()
+    assert sandbox_plan.without_network(box, network, catalog).endpoints == (gone, way_out)
+    assert sandbox_plan.without_network(replace(box, endpoints=(app, way_out)), network, catalog).endpoints == ()
 
 
 WEB = SandboxRecord(id="b", container_id="c" * 64, container_name="web.1.x", mode="bridge", directory="/d")
@@ -174,9 +174,9 @@ def test_ipv6_addresses_stand_beside_the_others() -> None:
     assert names_of(held).lookup("net", "rr") == both[2:]
     assert names_of(held).lookup("net", "web.3.t3") == both[:2]
     assert names_of(held).lookup("net", "web") == ["10.1.0.2", "fd00:77::a01:2"]
-    assert [names_of(held).reverse("net", f"fd00:77::a01:{n}") for n in (2, 3)] == ["web", "web.3.t3"]
+    assert [names_of(held).reverse_lookup("net", f"fd00:77::a01:{n}") for n in (2, 3)] == ["web", "web.3.t3"]
     assert held.peers("net") == dict.fromkeys(both[2:], THERE)
-    assert held.backends(["net"]) == {"10.1.0.2": (both[0], both[2]), "fd00:77::a01:2": (both[1], both[3])}
+    assert held.backends_of(["net"]) == {"10.1.0.2": (both[0], both[2]), "fd00:77::a01:2": (both[1], both[3])}
     effect = held.apply(OverlayChange(index=6, update_services=[replace(virtual, tasks=[here])]))
     assert changed_backends(effect, ["net"])[1] == {"10.1.0.2": (both[0],), "fd00:77::a01:2": (both[1],)}
     assert ended_tasks(effect, ["net"]) == set(both[2:])
@@ -187,7 +187,7 @@ def test_an_overlay_endpoint_gets_the_ipv6_address_that_matches_its_ipv4_address
     settings = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.2.0.7"))
     made = overlay_endpoint(record, settings, WEB)
     assert (made.address6, made.prefix_len6, made.gateway6) == ("fd00:77::a02:7", 64, "")
-    assert vxlan.mac(made.address6) == made.mac
+    assert vxlan.mac_for_address(made.address6) == made.mac
 
 
 def test_peers_are_nodes_with_the_same_kind_of_address() -> None:
@@ -239,23 +239,23 @@ def test_a_port_on_chosen_addresses_answers_there_alone() -> None:
     one = replace(service(task(3), task(4, THERE)), ports=[], placed=[place])
     host = HostAddresses({"eth1": ("192.0.2.1", "2001:db8::1")}, ipv6=True)
     ingress = overlay(node_labels={"public": "198.51.100.7"})
-    places = partial(addresses, ingress=ingress, host=host)
+    places = partial(resolve_addresses, ingress=ingress, host=host)
     assert places(place) == ("192.0.2.1", "2001:db8::1", "198.51.100.7", "10.9.9.9")
     local = {"web.3.t3": "172.18.0.5"}
     found = host_targets([one], local, "172.18.0.2", places)
     assert found == {
         ("tcp", 8080, address): [("172.18.0.5", 80)] for address in ("192.0.2.1", "198.51.100.7", "10.9.9.9")
     }
-    six = number(("2001:db8::1", 8080))
+    six = listener_number(("2001:db8::1", 8080))
     assert proxy_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
     assert ingress_targets([one]) == {("tcp", 8080): [("10.1.0.3", 80), ("10.1.0.4", 80)]}
-    elsewhere = partial(addresses, ingress=overlay(), host=HostAddresses())
+    elsewhere = partial(resolve_addresses, ingress=overlay(), host=HostAddresses())
     assert host_targets([one], local, "172.18.0.2", elsewhere) == {("tcp", 8080, "10.9.9.9"): [("172.18.0.5", 80)]}
 
 
 def test_ports_answer_by_ipv6_where_the_host_has_it() -> None:
-    one, six = service(task(3), task(4, THERE)), number((ANY6, 8080))
-    places = partial(addresses, ingress=overlay(), host=HostAddresses(ipv6=True))
+    one, six = service(task(3), task(4, THERE)), listener_number((ANY6, 8080))
+    places = partial(resolve_addresses, ingress=overlay(), host=HostAddresses(ipv6=True))
     assert proxy_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
     proxied = replace(one, proxied=one.ports, ports=[])
     both = Entry(80, ("10.1.0.3",), ("10.1.0.4",))
@@ -265,27 +265,29 @@ def test_ports_answer_by_ipv6_where_the_host_has_it() -> None:
 
 @pytest.mark.parametrize("where", [(ANY, 80), (ANY6, 65535), ("10.0.0.5", 1), ("2001:db8::5", 8080)])
 def test_the_number_of_a_socket_identifies_its_address_and_port(where: tuple[str, int]) -> None:
-    assert listen_address(number(where)) == where
-    assert number((ANY, 80)) == 80
+    assert listen_address(listener_number(where)) == where
+    assert listener_number((ANY, 80)) == 80
 
 
 def test_hardware_addresses_follow_from_addresses() -> None:
-    assert vxlan.mac("10.1.0.3") == "02:42:0a:01:00:03"
+    assert vxlan.mac_for_address("10.1.0.3") == "02:42:0a:01:00:03"
 
 
 def test_netlink_messages_are_told_apart_and_broken_ones_end_the_search() -> None:
     def message(kind: int, body: bytes = bytes(4), length: int = 0) -> bytes:
         return struct.pack("=IHHII", length or 16 + len(body), kind, 0, 0, 0) + body
 
-    filters = b"\2\0\0\0" + attribute(1, b"filter\0")  # of its family, then its name
-    assert list(changes(message(10 << 8 | 2, filters) + message(10 << 8 | 15) + message(10 << 8 | 6, filters))) == [
+    filters = b"\2\0\0\0" + encode_attribute(1, b"filter\0")  # of its family, then its name
+    assert list(
+        parse_changes(message(10 << 8 | 2, filters) + message(10 << 8 | 15) + message(10 << 8 | 6, filters))
+    ) == [
         Change("filter", deleted=True),
         Commit(by_shoald=False),
         Change("filter", deleted=False),
     ]
-    assert list(changes(message(9 << 8 | 2, filters))) == []
-    assert list(changes(message(10 << 8 | 2, length=3))) == []
-    assert list(changes(b"short")) == []
+    assert list(parse_changes(message(9 << 8 | 2, filters))) == []
+    assert list(parse_changes(message(10 << 8 | 2, length=3))) == []
+    assert list(parse_changes(b"short")) == []
 
 
 def test_only_udp_ports_have_flows_to_forget() -> None:

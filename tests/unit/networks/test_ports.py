@@ -115,7 +115,7 @@ async def test_connections_are_reset_until_a_proxy_gets_the_socket(ports: HostPo
         await asyncio.wait_for(reader.read(), 10)
     writer.close()
 
-    listener = ports.lend("tcp", "127.0.0.1", port)
+    listener = ports.lend_socket("tcp", "127.0.0.1", port)
     _, writer = await asyncio.open_connection("127.0.0.1", port)
     listener.accept()[0].close()
     writer.close()

@@ -38,16 +38,16 @@ class Swarm:
     def tick(self):
         sent_s, self.now_s = self.now_s, self.now_s + TICK_S
         for node, other in self._replies:
-            self.detectors[node].replied(other, sent_s, self.now_s)
+            self.detectors[node].record_reply(other, sent_s, self.now_s)
         for node, notice in self._notices:
             if node in self.detectors:
-                self.detectors[node].received(notice, self.now_s)
+                self.detectors[node].record_notice(notice, self.now_s)
         self._replies, self._notices = [], []
         for node, detector in self.detectors.items():
-            for other in detector.due(self.now_s):
+            for other in detector.take_due_nodes(self.now_s):
                 if self._arrives(node, other) and self._arrives(other, node):
                     self._replies.append((node, other))
-            for other, notice in detector.notices(self.now_s):
+            for other, notice in detector.take_notices(self.now_s):
                 self.notices += 1
                 if self._arrives(node, other):
                     self._notices.append((other, notice))
@@ -188,11 +188,11 @@ def test_a_node_that_leaves_the_ring_says_so_once() -> None:
     ring, peers = Ring(), [f"b{number:02}" for number in range(20)]
     ring.set_peers("a", peers, peers)
     ring.plan(peers, 0)
-    assert ring.notices(0) == [(node, Notice("a", tuple(peers[:WATCHED]))) for node in peers]
+    assert ring.take_notices(0) == [(node, Notice("a", tuple(peers[:WATCHED]))) for node in peers]
     ring.set_peers("a", peers[:3], peers[:3])
     ring.plan(peers, 1)
-    assert ring.notices(1) == [(node, Notice("a", ())) for node in peers[:3]]
-    assert ring.notices(100) == []
+    assert ring.take_notices(1) == [(node, Notice("a", ())) for node in peers[:3]]
+    assert ring.take_notices(100) == []
 
 
 @pytest.mark.parametrize(("paths", "checks"), [(12, 6), (60, 2), (100, 2)])
@@ -200,8 +200,8 @@ def test_many_paths_are_checked_less_often(paths, checks) -> None:
     measured, sent = PathMtu(), 0
     measured.keep([str(number) for number in range(paths)])
     for second in range(60):
-        for size in measured.sizes("0", second):
-            measured.replied("0", size, second)
+        for size in measured.next_sizes("0", second):
+            measured.record_reply("0", size, second)
             sent += 1
     assert sent == checks
 
@@ -210,7 +210,7 @@ def test_many_paths_are_checked_less_often(paths, checks) -> None:
 @pytest.mark.parametrize("alarm", [False, True])
 def test_a_notice_has_the_form_of_a_reply_to_no_probe(address, alarm) -> None:
     notice = Notice(address, (address,) * WATCHED, alarm)
-    frame = packets.notice(300, "10.1.0.3", "10.1.0.1", packets.BROADCAST, notice)[8:]
+    frame = packets.encode_notice(300, "10.1.0.3", "10.1.0.1", packets.BROADCAST, notice)[8:]
     assert packets.reply(frame[: packets.FRAME_MAX]) == notice
     for part in (frame[14:34], frame[34:]):
         assert sum(struct.unpack(f"!{len(part) // 2}H", part)) % 0xFFFF == 0
@@ -228,14 +228,14 @@ def test_an_alarm_may_name_a_node_that_has_just_left() -> None:
     detector = Detector()
     detector.watch(peers, (), "10.0.0.1")
     for node in peers:
-        detector.replied(node, 0.0, 0.01)
+        detector.record_reply(node, 0.0, 0.01)
     left = peers[10]
     for watcher in peers[6:10]:
-        detector.received(Notice(watcher, (left,)), 0.02)
-    detector.due(0.03)
+        detector.record_notice(Notice(watcher, (left,)), 0.02)
+    detector.take_due_nodes(0.03)
     detector.watch([node for node in peers if node != left], (), "10.0.0.1")
-    detector.received(Notice(peers[9], (left,), alarm=True), 0.04)
-    assert left not in detector.due(0.05)
+    detector.record_notice(Notice(peers[9], (left,), alarm=True), 0.04)
+    assert left not in detector.take_due_nodes(0.05)
 
 
 @pytest.mark.parametrize(("size", "backends"), [(3, slice(0)), (100, slice(3))])

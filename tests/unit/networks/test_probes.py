@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from api.types.dataplane import IngressEndpoint, OverlayChange
 from tests.support.overlay_state import HERE, THERE, overlay, service, task
-from worker.engine.networks.overlay.routing import Reachability, routed
-from worker.engine.networks.overlay.state import OverlayState, serving, silenced
+from worker.engine.networks.overlay.routing import Reachability, choose_serving_tasks
+from worker.engine.networks.overlay.state import OverlayState, addresses_on_silent_nodes, serving_addresses
 from worker.engine.networks.probes import packets
 from worker.engine.networks.probes.detector import PER_TICK_MAX, RECOVERY_S, TICK_S, Detector
 from worker.engine.networks.probes.pathmtu import PathMtu
-from worker.engine.networks.probes.paths import Path, paths
+from worker.engine.networks.probes.paths import Path, find_paths
 
 RESPONDS, SILENT, NO_CONTACT = Reachability.RESPONDS, Reachability.SILENT, Reachability.NO_CONTACT
 THIRD = "192.168.0.3"
@@ -38,9 +38,9 @@ class Network:
         self.now_s += seconds
         for arrival_s, node, sent_s in self._replies:
             if arrival_s <= self.now_s:
-                self.detector.replied(node, sent_s, self.now_s)
+                self.detector.record_reply(node, sent_s, self.now_s)
         self._replies = [reply for reply in self._replies if reply[0] > self.now_s]
-        due = self.detector.due(self.now_s)
+        due = self.detector.take_due_nodes(self.now_s)
         assert len(due) <= PER_TICK_MAX
         self.sent += len(due)
         self._replies += [(self.now_s + took, node, self.now_s) for node in due if (took := self.round_trip(node))]
@@ -139,17 +139,17 @@ def test_the_rate_is_bounded_with_a_thousand_nodes(round_trip_s: float | None, v
 def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, most_probes: int) -> None:
     measured, sent = PathMtu(), 0
     measured.keep([THERE])
-    assert measured.smallest([THERE]) == 0
+    assert measured.smallest_mtu([THERE]) == 0
     for second in range(20):
-        for size in measured.sizes(THERE, second):
+        for size in measured.next_sizes(THERE, second):
             sent += 1
             if size <= mtu:
-                measured.replied(THERE, size, second)
-    assert measured.smallest([THERE]) == found
+                measured.record_reply(THERE, size, second)
+    assert measured.smallest_mtu([THERE]) == found
     assert sent <= most_probes
     measured.keep([THERE, THIRD])
-    assert measured.smallest([THERE, THIRD]) == 0, "one path is not measured yet"
-    assert measured.smallest([THERE]) == found
+    assert measured.smallest_mtu([THERE, THIRD]) == 0, "one path is not measured yet"
+    assert measured.smallest_mtu([THERE]) == found
 
 
 @pytest.mark.parametrize(("mtu", "narrowest"), [(1500, []), (1400, [THIRD])])
@@ -158,9 +158,9 @@ def test_the_narrowest_path_is_named_if_the_paths_differ(mtu: int, narrowest: li
     measured.keep([THERE, THIRD])
     for second in range(20):
         for node, limit in ((THERE, 1500), (THIRD, mtu)):
-            for size in measured.sizes(node, second):
+            for size in measured.next_sizes(node, second):
                 if size <= limit:
-                    measured.replied(node, size, second)
+                    measured.record_reply(node, size, second)
     assert measured.narrowest() == narrowest
 
 
@@ -169,9 +169,9 @@ def test_a_lower_path_mtu_is_found_soon_and_a_higher_one_later() -> None:
     measured.keep([THERE])
     for tick in range(4000):
         now_s, mtu = tick * TICK_S, 1300 if 300 <= tick < 900 else 1500
-        for size in measured.sizes(THERE, now_s):
+        for size in measured.next_sizes(THERE, now_s):
             if size <= mtu:
-                measured.replied(THERE, size, now_s)
+                measured.record_reply(THERE, size, now_s)
         found.append(measured.of(THERE))
     assert (found[299], set(found[460:900]), found[-1]) == (1500, {1300}, 1500)
 
@@ -183,7 +183,7 @@ def test_a_probe_has_valid_checksums_and_the_requested_size() -> None:
         assert sum(struct.unpack(f"!{len(part) // 2}H", part)) % 0xFFFF == 0
     assert packets.reply(probe[8:]) == (2**64 - 2, bytes.fromhex("02420a010003"))
     assert packets.reply(probe[8:-1]) is None
-    assert [len(packets.padded(probe, 1400, ipv6=ipv6)) for ipv6 in (False, True)] == [1372, 1352]
+    assert [len(packets.pad_probe(probe, 1400, ipv6=ipv6)) for ipv6 in (False, True)] == [1372, 1352]
 
 
 def test_only_nodes_that_can_respond_are_probed() -> None:
@@ -199,11 +199,11 @@ def test_only_nodes_that_can_respond_are_probed() -> None:
     ]
     networks = [overlay(), ingress, overlay("without-local-task")]
     state.apply(OverlayChange(index=1, complete=True, update=networks, update_services=services))
-    found = paths(state, state.networks)
+    found = find_paths(state, state.networks)
     assert (found.networks, found.backends) == ({THERE: ["net"], THIRD: ["in"]}, {THERE})
     assert [found.choose(THERE, attempt).source for attempt in range(3)] == ["10.1.0.4", "10.1.0.3", "10.1.0.4"]
     assert found.choose(THIRD, 0) == Path("in", "10.1.0.9")
-    assert paths(state, ["in"]).backends == set()
+    assert find_paths(state, ["in"]).backends == set()
 
 
 LOST = replace(task(5, THIRD, serving=False), node_down=True, lost=True)
@@ -229,11 +229,13 @@ LOST = replace(task(5, THIRD, serving=False), node_down=True, lost=True)
     ],
 )
 def test_which_tasks_get_traffic(tasks, nodes, expected) -> None:
-    assert serving(routed(service(*tasks), nodes)) == [f"10.1.0.{number}" for number in expected]
+    assert serving_addresses(choose_serving_tasks(service(*tasks), nodes)) == [
+        f"10.1.0.{number}" for number in expected
+    ]
 
 
 def test_a_responding_task_on_a_down_node_keeps_its_own_names() -> None:
-    assert routed(service(task(3), LOST), {THIRD: RESPONDS}).tasks[1].pending
+    assert choose_serving_tasks(service(task(3), LOST), {THIRD: RESPONDS}).tasks[1].pending
 
 
 @pytest.mark.parametrize(
@@ -262,14 +264,14 @@ def test_verdicts_change_the_backends_but_not_what_is_stored() -> None:
     state, web = OverlayState(), service(task(3), task(4, THERE))
     state.apply(OverlayChange(index=1, complete=True, update=[overlay()], update_services=[web]))
     effect = state.set_reachability({THERE: SILENT})
-    assert (state.backends(["net"]), effect.assigned) == ({"10.1.0.2": ("10.1.0.3",)}, {})
-    assert silenced(state.on("net"), {"10.1.0.4"}) == {"10.1.0.4"}
+    assert (state.backends_of(["net"]), effect.assigned) == ({"10.1.0.2": ("10.1.0.3",)}, {})
+    assert addresses_on_silent_nodes(state.services_on("net"), {"10.1.0.4"}) == {"10.1.0.4"}
     assert state.peers("net") == {"10.1.0.4": THERE}
     grown = service(task(3), task(4, THERE), task(5, THERE))
     assert state.apply(OverlayChange(index=2, update_services=[grown])).assigned == {grown.key: grown}
-    assert state.backends(["net"]) == {"10.1.0.2": ("10.1.0.3",)}
+    assert state.backends_of(["net"]) == {"10.1.0.2": ("10.1.0.3",)}
     state.set_reachability({THERE: RESPONDS})
-    assert list(state.on("net")) == [grown]
+    assert list(state.services_on("net")) == [grown]
 
 
 @pytest.mark.parametrize(

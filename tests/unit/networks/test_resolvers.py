@@ -8,7 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.dns.files import follow_resolver, only_host_reaches, resolver_text, upstreams, write_files
+from worker.engine.networks.dns.files import (
+    follow_resolver,
+    has_host_only_servers,
+    resolver_text,
+    upstreams_of,
+    write_files,
+)
 from worker.engine.networks.dns.table import NameTable
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 
@@ -38,7 +44,7 @@ def test_beside_systemd_resolved_containers_ask_its_real_servers(resolved: Netwo
 def test_a_container_that_reaches_the_hosts_loopback_uses_that_resolver(resolved: NetworkConfig) -> None:
     """Containers on the host's network, and the embedded server on behalf of all others."""
     assert resolver_text(replace(BOX, mode="host"), resolved) == STUB
-    assert upstreams(replace(BOX, embedded_dns=True), resolved) == ("127.0.0.53",)
+    assert upstreams_of(replace(BOX, embedded_dns=True), resolved) == ("127.0.0.53",)
     assert resolver_lines("bridge", resolved, embedded_dns=True) == [
         "nameserver 127.0.0.11",
         "options edns0 trust-ad ndots:0",
@@ -96,18 +102,18 @@ def test_queries_are_forwarded_to_servers_that_a_container_cannot_reach(
     """`written` is what its resolv.conf says; None: only the host reaches any of them."""
     named = "".join(f"nameserver {server}\n" for server in servers)
     (resolved.resolved_conf if behind_resolved else resolved.resolv_conf).write_text(named)
-    assert only_host_reaches(box, resolved) == (written is None)
+    assert has_host_only_servers(box, resolved) == (written is None)
     if written is not None:
         assert resolver_text(box, resolved) == "".join(f"nameserver {server}\n" for server in written)
 
 
 def test_explicit_dns_servers_are_proxied_only_if_they_are_on_a_link_of_the_host(resolved: NetworkConfig) -> None:
     resolved.resolv_conf.write_text("nameserver 127.0.0.1\n")
-    assert not only_host_reaches(replace(OUTWARD, dns=("127.0.0.1",)), resolved)
-    assert only_host_reaches(replace(OUTWARD, dns=("fe80::1%eth0",)), resolved)
-    assert not only_host_reaches(BOX, resolved)  # no way out, so nobody to ask
+    assert not has_host_only_servers(replace(OUTWARD, dns=("127.0.0.1",)), resolved)
+    assert has_host_only_servers(replace(OUTWARD, dns=("fe80::1%eth0",)), resolved)
+    assert not has_host_only_servers(BOX, resolved)  # no way out, so nobody to ask
     resolved.resolv_conf.write_text("")
-    assert not only_host_reaches(OUTWARD, resolved)
+    assert not has_host_only_servers(OUTWARD, resolved)
 
 
 def test_files_follow_the_host_unless_their_user_has_changed_them(resolved: NetworkConfig, tmp_path: Path) -> None:

@@ -9,10 +9,10 @@ from worker.engine.networks.firewall.rules import (
     IPV4,
     BridgeRules,
     add,
-    chains,
+    bridge_set_elements,
     delete,
-    members,
     publish,
+    render_chains,
     table_name,
     unpublish,
 )
@@ -47,15 +47,15 @@ def test_unpublishing_is_idempotent_because_it_adds_before_it_deletes() -> None:
 
 
 def test_the_chains_replace_their_table_and_name_no_other() -> None:
-    text = chains("t", [BridgeRules("shoal0", "172.17.0.0/16")])
+    text = render_chains("t", [BridgeRules("shoal0", "172.17.0.0/16")])
     assert lines(text)[:3] == ["add table ip t", "delete table ip t", "table ip t {"]
     assert text.count("table ") == 3
 
 
 def test_the_chains_are_the_same_for_any_networks() -> None:
     some = [BridgeRules("shoal0", "172.17.0.0/16"), BridgeRules("br-a", "10.0.0.0/24", internal=True, icc=False)]
-    assert chains("t", some) == chains("t", [])
-    assert members(some) == {
+    assert render_chains("t", some) == render_chains("t", [])
+    assert bridge_set_elements(some) == {
         ("bridges", '"shoal0"', ""),
         ("bridges", '"br-a"', ""),
         ("same", '"shoal0" . "shoal0"', ""),
@@ -68,7 +68,7 @@ def test_the_chains_are_the_same_for_any_networks() -> None:
 
 
 def test_elements_of_a_set_are_written_together() -> None:
-    elements = members([BridgeRules("a", "10.0.0.0/24"), BridgeRules("b", "10.0.1.0/24")])
+    elements = bridge_set_elements([BridgeRules("a", "10.0.0.0/24"), BridgeRules("b", "10.0.1.0/24")])
     assert 'add element ip t bridges { "a", "b" }' in lines(add("t", IPV4, elements))
     assert "delete element ip t masqueraded { 10.0.0.0/24, 10.0.1.0/24 }" in lines(delete("t", IPV4, elements))
     assert delete("t", IPV4, []) == ""
@@ -79,31 +79,34 @@ def test_a_subnet_inside_another_is_no_element_of_its_own() -> None:
         BridgeRules(f"b{subnet}"[:15], subnet)
         for subnet in ("10.0.5.0/24", "10.0.0.0/16", "10.0.0.0/24", "10.1.0.0/24")
     ]
-    assert [key for name, key, _ in sorted(members(nested)) if name == "masqueraded"] == ["10.0.0.0/16", "10.1.0.0/24"]
+    assert [key for name, key, _ in sorted(bridge_set_elements(nested)) if name == "masqueraded"] == [
+        "10.0.0.0/16",
+        "10.1.0.0/24",
+    ]
 
 
 def test_a_link_in_a_rule_is_just_that_link() -> None:
     """One that an earlier release made may have a star at its end, which else is any ending."""
-    assert ("bridges", '"yy\\*"', "") in members([BridgeRules("yy*", "10.0.0.0/24")])
+    assert ("bridges", '"yy\\*"', "") in bridge_set_elements([BridgeRules("yy*", "10.0.0.0/24")])
     for subnet in ("10.0.0.0/24 accept; drop", "fd00::%x/64", "10.0.0.0/24\n"):
         with pytest.raises(InvalidArgument, match="is not an address"):
-            members([BridgeRules("br-a", subnet)])
+            bridge_set_elements([BridgeRules("br-a", subnet)])
 
 
 def test_packets_leave_with_the_address_that_is_asked_for() -> None:
     bridges = [BridgeRules("br-a", "10.0.0.0/24", source="192.0.2.7")]
-    assert "ip saddr 10.0.0.0/24 snat to 192.0.2.7" in lines(chains("t", bridges))
-    assert "masqueraded" not in {name for name, _, _ in members(bridges)}
+    assert "ip saddr 10.0.0.0/24 snat to 192.0.2.7" in lines(render_chains("t", bridges))
+    assert "masqueraded" not in {name for name, _, _ in bridge_set_elements(bridges)}
 
 
 def test_masquerade_off_keeps_the_containers_addresses() -> None:
-    found = {name for name, _, _ in members([BridgeRules("br-a", "10.0.0.0/24", masquerade=False)])}
+    found = {name for name, _, _ in bridge_set_elements([BridgeRules("br-a", "10.0.0.0/24", masquerade=False)])}
     assert "own" in found
     assert "masqueraded" not in found
 
 
 def test_packets_between_other_networks_are_dropped_last() -> None:
-    text = chains("t", [], outward=["br0"])
+    text = render_chains("t", [], outward=["br0"])
     forward = lines(text[text.index("chain forward") :])
     assert forward[forward.index("iifname @bridges accept") + 1 :] == [
         'iifname "br0" oifname "br0" accept',
@@ -115,4 +118,4 @@ def test_packets_between_other_networks_are_dropped_last() -> None:
         "}",
         "}",
     ]
-    assert "iifkind" not in chains("t", [])
+    assert "iifkind" not in render_chains("t", [])

@@ -19,7 +19,7 @@ from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.model import NetworkRecord, PoolRecord, PublishedPort, SandboxRecord
 from worker.engine.networks.ports import mapper as port_mapper
 from worker.engine.networks.sandbox import plan as sandbox_plan
-from worker.engine.networks.sandbox.views import view
+from worker.engine.networks.sandbox.views import to_view
 from worker.engine.networks.store import NetworkStore
 
 TAKEN = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.2.0.9"))
@@ -44,7 +44,7 @@ def catalog() -> NetworkStore:
 def start(catalog: NetworkStore, *names: str, **wishes: EndpointSettings) -> SandboxRecord:
     endpoints = {name: wishes.get(name, EndpointSettings()) for name in names}
     request = NetworkRequest("c" * 64, "web", "web", mode=names[0], endpoints=endpoints)
-    return sandbox_plan.sandbox(request, [catalog.resolve(name) for name in names], catalog, Path("/n"), "")
+    return sandbox_plan.plan_sandbox(request, [catalog.resolve(name) for name in names], catalog, Path("/n"), "")
 
 
 def used(catalog: NetworkStore) -> dict[str, int]:
@@ -62,7 +62,7 @@ def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_har
     catalog: NetworkStore,
 ) -> None:
     wish = EndpointSettings(mac_address="02-00-00-00-00-AA", aliases=["also"])
-    running = sandbox_plan.connected(start(catalog, "one"), catalog.resolve("two"), wish, catalog)
+    running = sandbox_plan.with_network(start(catalog, "one"), catalog.resolve("two"), wish, catalog)
     started = start(catalog, "one", "three", three=wish)
     late, early = running.endpoints[1], started.endpoints[1]
     assert (late.interface, late.aliases) == ("eth1", ("also", "c" * 12, "web"))
@@ -74,11 +74,11 @@ def test_what_a_running_container_cannot_join_or_leave(catalog: NetworkStore) ->
     running = start(catalog, "one")
     before = used(catalog)
     with pytest.raises(Forbidden, match="already exists in network one"):
-        sandbox_plan.connected(running, catalog.resolve("one"), EndpointSettings(), catalog)
+        sandbox_plan.with_network(running, catalog.resolve("one"), EndpointSettings(), catalog)
     with pytest.raises(Forbidden, match="sharing network namespace"):
-        sandbox_plan.connected(replace(running, mode="host"), catalog.resolve("two"), EndpointSettings(), catalog)
+        sandbox_plan.with_network(replace(running, mode="host"), catalog.resolve("two"), EndpointSettings(), catalog)
     with pytest.raises(NotFound, match="is not connected to network two"):
-        sandbox_plan.disconnected(running, catalog.resolve("two"), catalog)
+        sandbox_plan.without_network(running, catalog.resolve("two"), catalog)
     assert used(catalog) == before
 
 
@@ -88,22 +88,22 @@ def test_published_ports_follow_the_endpoints_that_are_left(catalog: NetworkStor
         protocol="tcp", host_ip="0.0.0.0", host_port=80, container_ip=running.endpoints[0].address, container_port=80
     )
     running = replace(running, published=(port,))
-    assert port_mapper.led_on(running) == running
-    rest = port_mapper.led_on(sandbox_plan.disconnected(running, catalog.resolve("one"), catalog))
+    assert port_mapper.retarget_ports(running) == running
+    rest = port_mapper.retarget_ports(sandbox_plan.without_network(running, catalog.resolve("one"), catalog))
     assert [port.container_ip for port in rest.published] == ["10.2.0.2"], "an internal network publishes nothing"
-    left = sandbox_plan.beyond(running, rest)
+    left = sandbox_plan.subtract(running, rest)
     assert ([made.network_name for made in left.endpoints], left.published) == (["one"], (port,))
-    last = port_mapper.led_on(sandbox_plan.disconnected(rest, catalog.resolve("two"), catalog))
+    last = port_mapper.retarget_ports(sandbox_plan.without_network(rest, catalog.resolve("two"), catalog))
     assert last.published == ()
 
 
 def test_ports_are_shown_as_far_as_a_network_can_publish_them(catalog: NetworkStore) -> None:
     running = replace(start(catalog, "one"), exposed=("53/udp",))
-    assert view(running).ports == {"53/udp": None}
-    alone = sandbox_plan.disconnected(running, catalog.resolve("one"), catalog)
-    assert view(alone).ports == {}
-    inside = sandbox_plan.connected(alone, catalog.resolve("inner"), EndpointSettings(), catalog)
-    assert view(inside).ports == {}
+    assert to_view(running).ports == {"53/udp": None}
+    alone = sandbox_plan.without_network(running, catalog.resolve("one"), catalog)
+    assert to_view(alone).ports == {}
+    inside = sandbox_plan.with_network(alone, catalog.resolve("inner"), EndpointSettings(), catalog)
+    assert to_view(inside).ports == {}
 
 
 def test_a_container_of_an_earlier_release_starts_with_aliases_on_the_default_bridge() -> None:
@@ -114,7 +114,7 @@ def test_a_container_of_an_earlier_release_starts_with_aliases_on_the_default_br
     made.add(bridge)
     assert bridge.predefined
     with pytest.raises(InvalidArgument, match="network-scoped alias"):
-        addresses.requested(bridge, EndpointSettings(aliases=["db"]), made)
+        addresses.parse_request(bridge, EndpointSettings(aliases=["db"]), made)
     assert start(made, "bridge", bridge=EndpointSettings(aliases=["db"])).endpoints[0].address == "10.9.0.2"
 
 
@@ -172,7 +172,7 @@ def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> Non
     made.add(both)
     request = NetworkRequest("c" * 64, "web", "web", mode="n")
     found = [
-        sandbox_plan.sandbox(variant, [both], made, Path("/n"), "").endpoints[0]
+        sandbox_plan.plan_sandbox(variant, [both], made, Path("/n"), "").endpoints[0]
         for variant in (request, msgspec.structs.replace(request, without_ipv6=True))
     ]
     assert [(endpoint.address6, endpoint.gateway6) for endpoint in found] == [("2001:db8::2", "2001:db8::1"), ("", "")]

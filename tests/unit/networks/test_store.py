@@ -9,9 +9,9 @@ from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalErro
 from api.rules.ipam import AddressPools
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate
 from base.ids import hex_id
-from worker.engine.networks.filters import matcher
+from worker.engine.networks.filters import make_matcher
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, SandboxRecord
-from worker.engine.networks.store import NetworkStore, shown
+from worker.engine.networks.store import NetworkStore, to_api_network
 
 
 def plan(catalog: NetworkStore, name: str = "blue", **body: object) -> NetworkRecord:
@@ -65,7 +65,7 @@ def test_requested_network_settings_are_shown(catalog: NetworkStore) -> None:
             options={"com.docker.network.driver.mtu": "1400"},
         )
     )
-    json = msgspec.to_builtins(shown(catalog.resolve("blue"), []))
+    json = msgspec.to_builtins(to_api_network(catalog.resolve("blue"), []))
     assert json["IPAM"]["Config"] == [{"Subnet": "10.9.0.0/24", "IPRange": "10.9.0.128/25", "Gateway": "10.9.0.9"}]
     assert json["Labels"] == {"a": "b"}
     assert json["Options"] == {"com.docker.network.driver.mtu": "1400"}
@@ -169,7 +169,7 @@ def test_containers_are_shown(catalog: NetworkStore) -> None:
     box = SandboxRecord(
         id="s", container_id="c1", container_name="web", mode="bridge", directory="/x", endpoints=(there,)
     )
-    assert msgspec.to_builtins(shown(bridge, [box]))["Containers"] == {
+    assert msgspec.to_builtins(to_api_network(bridge, [box]))["Containers"] == {
         "c1": {
             "Name": "web",
             "EndpointID": "e1",
@@ -198,7 +198,7 @@ def test_network_filters(catalog: NetworkStore) -> None:
     catalog.add(plan(catalog, "green"))
 
     def names(**filters: list[str]) -> list[str]:
-        wanted = matcher(filters, lambda record: record is blue)
+        wanted = make_matcher(filters, lambda record: record is blue)
         return sorted(record.name for record in catalog.networks.values() if wanted(record))
 
     assert names(driver=["null"]) == ["none"]

@@ -37,7 +37,7 @@ async def test_tables_follow_the_state(tmp_path) -> None:
         return [{int(word[7:]) for word in words if word.startswith("10.1.0.")} - {2} for words in listings]
 
     def transactions() -> list[int]:
-        return [netns.call(path, nftelements.generation) for path in paths]
+        return [netns.call(path, nftelements.read_generation) for path in paths]
 
     for path in paths:
         netns.create(path)

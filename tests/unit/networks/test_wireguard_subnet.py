@@ -32,7 +32,7 @@ class Host:
         monkeypatch.setattr(link, "ROUTES", directory / "route")
         monkeypatch.setattr(link, "RouteSocket", lambda: contextlib.nullcontext(SimpleNamespace(addresses=list)))
         monkeypatch.setattr(link, "connections_into", lambda subnet: [])
-        monkeypatch.setattr(link, "wg", lambda *words, text="": KEY)
+        monkeypatch.setattr(link, "run_wg", lambda *words, text="": KEY)
         monkeypatch.setattr(link, "ensure", lambda address, mtu, owner: setattr(self, "address", str(address)))
         monkeypatch.setattr(link, "remove", lambda: setattr(self, "address", None))
         monkeypatch.setattr(node, "Nft", lambda: SimpleNamespace(run=self.nft, close=AsyncMock()))
@@ -157,10 +157,10 @@ async def test_a_subnet_that_has_worked_keeps_working_after_the_removal_of_a_dam
 
 async def test_the_endpoint_of_a_peer_behind_nat_outlasts_a_power_loss(host, monkeypatch):
     endpoints, commands = {}, []
-    monkeypatch.setattr(link, "endpoints", endpoints.copy)
+    monkeypatch.setattr(link, "read_endpoints", endpoints.copy)
     monkeypatch.setattr(link, "mtu_towards", lambda addresses: 1420)
-    monkeypatch.setattr(peers, "responds", AsyncMock(return_value=True))
-    monkeypatch.setattr(link, "wg", lambda *words, text="": commands.append(words) or KEY)
+    monkeypatch.setattr(peers, "is_reachable", AsyncMock(return_value=True))
+    monkeypatch.setattr(link, "run_wg", lambda *words, text="": commands.append(words) or KEY)
     async with host.booted() as wireguard:
         await wireguard.apply(replace(PLAN, peers=[WireGuardPeer(public_key=KEY, addresses=["10.0.128.6"])]))
         endpoints[KEY] = "192.0.2.7:40000"

@@ -13,7 +13,7 @@ from api.errors import Forbidden, NotSupported, Unavailable
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.peers import PeerAddress, PeerHello
 from base.clock import SystemClock
-from base.supervise import alongside
+from base.supervise import run_alongside
 from ca import certificates
 from ca.identity import Identity
 from tests.support.waiting import DEADLINE_S
@@ -50,7 +50,7 @@ async def echoed(stream, data):
         await stream.write(data)
         await stream.end()
 
-    async with alongside(send()):
+    async with run_alongside(send()):
         chunks = []
         while chunk := await stream.read():
             chunks.append(chunk)
@@ -66,7 +66,7 @@ async def pair(server_identity, client_identity):
     )
     server.serve("echo", echo)
     server.serve("refuse", refuse)
-    async with alongside(server.run("127.0.0.1")):
+    async with run_alongside(server.run("127.0.0.1")):
         await server.listening.wait()
         yield client, port
 
@@ -134,7 +134,7 @@ async def test_cancellation_at_any_point_of_the_handshake_leaves_no_transport():
     gc.disable()  # a leaked transport must still be there to be found
     try:
         for steps in range(30):
-            async with pair(server, client) as (channel, _), alongside(use(channel)):
+            async with pair(server, client) as (channel, _), run_alongside(use(channel)):
                 for _ in range(steps):
                     await asyncio.sleep(0)
         for _ in range(5):  # transports close in later iterations of the loop
@@ -190,7 +190,7 @@ async def test_a_released_port_is_free_at_once_and_is_taken_back_later(monkeypat
     monkeypatch.setattr(channel, "LISTEN_RETRY_S", 0.01)
     port = int(free_addr().rpartition(":")[2])
     server = PeerChannel(None, list, None, CLOCK, port)
-    async with asyncio.timeout(DEADLINE_S), alongside(server.run("127.0.0.1")):
+    async with asyncio.timeout(DEADLINE_S), run_alongside(server.run("127.0.0.1")):
         await server.listening.wait()
         server.listening.clear()
         server.release_port(port)

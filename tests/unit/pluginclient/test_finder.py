@@ -42,7 +42,7 @@ async def test_managed_plugins_come_first_and_need_no_handshake(tmp_path: Path) 
     assert finder.names() == ["acme/vols:latest", "little"]
     assert finder.driver_name("acme/vols") == "acme/vols:latest"
     assert finder.driver_name("little") == "little"
-    found = await finder.driver("acme/vols")
+    found = await finder.get_driver("acme/vols")
     assert (found.name, found.directory, await found.activate()) == ("acme/vols:latest", Path("/home"), True)
     assert managed.waited == ["acme/vols"]
     assert list(finder.managed_names(LOG)) == []

@@ -19,7 +19,7 @@ from tests.unit.registry.server import RegistryServer
 from worker.engine.database.records import Records
 from worker.engine.images import reference as references
 from worker.engine.images.manifest import DOCKER_LAYER, DOCKER_MANIFEST, PLUGIN_CONFIG
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.plugins.artifacts import Artifacts
 from worker.engine.registry.config import RegistryConfig
 
@@ -67,10 +67,10 @@ async def test_a_plugin_is_created_pushed_garbage_collected_and_pulled(host: Hos
     async with RegistryServer() as registry:
         reference = references.parse(f"{registry.host}/acme/p:1")
         made = await host.artifacts.make(body(gzip.compress(archive(RootFS={"type": "layers", "diff_ids": ["x"]}))))
-        assert (await host.artifacts.config(made)).description == "made"
+        assert (await host.artifacts.read_config(made)).description == "made"
         (layer,) = await host.artifacts.layers(made)
         assert sorted(path.name for path in layer.iterdir()) == ["run"]
-        await host.artifacts.push(reference, made, None, silent)
+        await host.artifacts.push(reference, made, None, ignore_progress)
         manifest = json.loads(registry.manifests["acme/p", "1"][0])
         assert manifest["config"]["mediaType"] == PLUGIN_CONFIG
         assert manifest["config"]["digest"] == made
@@ -85,11 +85,11 @@ async def test_a_plugin_is_created_pushed_garbage_collected_and_pulled(host: Hos
         await host.open()
         assert host.stored() == set()
 
-        assert await host.artifacts.pull(reference, None, None, silent) == made
+        assert await host.artifacts.pull(reference, None, None, ignore_progress) == made
         assert ((await host.artifacts.layers(made))[0] / "run").read_bytes() == b"#!/bin/sh\n"
         await host.close()
         await host.open()
-        assert (await host.artifacts.config(made)).entrypoint == ["/run"]
+        assert (await host.artifacts.read_config(made)).entrypoint == ["/run"]
 
 
 async def test_two_removals_at_a_time_collect_the_same(host: Host) -> None:
@@ -106,7 +106,7 @@ async def test_a_tag_moves_to_a_plugin_that_needs_more_privileges(host: Host) ->
         modest, greedy = references.parse(f"{registry.host}/acme/p:1"), references.parse(f"{registry.host}/acme/p:2")
         for reference, changes in ((modest, {}), (greedy, {"ipchost": True})):
             made = await host.artifacts.make(body(archive(**changes)))
-            await host.artifacts.push(reference, made, None, silent)
+            await host.artifacts.push(reference, made, None, ignore_progress)
         await host.artifacts.collect(())
 
         def move(request: web.Request, seen: int) -> None:
@@ -116,7 +116,7 @@ async def test_a_tag_moves_to_a_plugin_that_needs_more_privileges(host: Host) ->
 
         registry.fault = move
         with pytest.raises(InvalidArgument, match="not granted: host ipc namespace"):
-            await host.artifacts.pull(modest, [], None, silent)
+            await host.artifacts.pull(modest, [], None, ignore_progress)
 
 
 async def test_dockerds_diff_ids_are_those_of_compressed_layers(host: Host) -> None:
@@ -132,7 +132,7 @@ async def test_dockerds_diff_ids_are_those_of_compressed_layers(host: Host) -> N
     async with RegistryServer() as registry:
         registry.blobs |= {digest_of(blob): blob for blob in (config, *packed)}
         registry.add_manifest("p", "latest", json.dumps(manifest).encode(), DOCKER_MANIFEST)
-        pulled = await host.artifacts.pull(references.parse(f"{registry.host}/p:latest"), None, None, silent)
+        pulled = await host.artifacts.pull(references.parse(f"{registry.host}/p:latest"), None, None, ignore_progress)
     lower, upper = await host.artifacts.layers(pulled)
     assert sorted(path.name for path in lower.iterdir()) == ["a", "b"]
     assert (upper / "b").read_bytes() == b"2"

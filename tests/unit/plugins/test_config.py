@@ -13,7 +13,7 @@ from tests.support.plugin_config import IN_THE_WILD, LEAST, read
 from worker.engine.plugins import settings
 from worker.engine.plugins.config import check_supported, parse
 from worker.engine.plugins.model import Overrides
-from worker.engine.plugins.privileges import check_granted, privileges
+from worker.engine.plugins.privileges import check_granted, required_privileges
 
 FIRST_FORMAT = {
     "ManifestVersion": "v0",
@@ -81,8 +81,8 @@ def test_unsupported_plugins() -> None:
 
 
 def test_the_privileges_that_a_plugin_requests() -> None:
-    assert privileges(read(LEAST)) == []
-    asked = privileges(read(IN_THE_WILD, ipchost=True, pidhost=True, linux={"allowalldevices": True}))
+    assert required_privileges(read(LEAST)) == []
+    asked = required_privileges(read(IN_THE_WILD, ipchost=True, pidhost=True, linux={"allowalldevices": True}))
     assert [(privilege.name, privilege.value) for privilege in asked] == [
         ("network", ["host"]),
         ("host ipc namespace", ["true"]),
@@ -90,7 +90,7 @@ def test_the_privileges_that_a_plugin_requests() -> None:
         ("mount", ["/var/lib/docker/plugins/"]),
         ("allow-all-devices", ["true"]),
     ]
-    assert [(privilege.name, privilege.value) for privilege in privileges(read(FIRST_FORMAT))] == [
+    assert [(privilege.name, privilege.value) for privilege in required_privileges(read(FIRST_FORMAT))] == [
         ("device", ["/dev/cpu_dma_latency"]),
         ("capabilities", ["CAP_NET_ADMIN"]),
     ]
@@ -99,20 +99,20 @@ def test_the_privileges_that_a_plugin_requests() -> None:
 class TestSettings:
     def test_settings_override_the_defaults(self) -> None:
         config, nothing = read(IN_THE_WILD), Overrides()
-        assert settings.environment(config, nothing) == ["DEBUG=0"]
+        assert settings.effective_environment(config, nothing) == ["DEBUG=0"]
         wishes = ["DEBUG=a=b", "state.source=/elsewhere", "sshkey.source=/root/.ssh", "args=-v  --fast"]
-        found = settings.changed(config, nothing, wishes)
-        assert settings.environment(config, found) == ["DEBUG=a=b"]
-        assert [mount.source for mount in settings.mounts(config, found)] == ["/elsewhere", "/root/.ssh"]
-        assert settings.arguments(config, found) == ["-v", "--fast"]
-        again = settings.changed(config, found, ["DEBUG.value=1"])
-        assert settings.environment(config, again) == ["DEBUG=1"]
-        assert [mount.source for mount in settings.mounts(config, again)] == ["/elsewhere", "/root/.ssh"]
+        found = settings.apply_settings(config, nothing, wishes)
+        assert settings.effective_environment(config, found) == ["DEBUG=a=b"]
+        assert [mount.source for mount in settings.effective_mounts(config, found)] == ["/elsewhere", "/root/.ssh"]
+        assert settings.effective_arguments(config, found) == ["-v", "--fast"]
+        again = settings.apply_settings(config, found, ["DEBUG.value=1"])
+        assert settings.effective_environment(config, again) == ["DEBUG=1"]
+        assert [mount.source for mount in settings.effective_mounts(config, again)] == ["/elsewhere", "/root/.ssh"]
 
     def test_a_device_setting(self) -> None:
         config = read(FIRST_FORMAT)
-        found = settings.changed(config, Overrides(), ["device.path=/dev/zero"])
-        assert [device.path for device in settings.devices(config, found)] == ["/dev/zero"]
+        found = settings.apply_settings(config, Overrides(), ["device.path=/dev/zero"])
+        assert [device.path for device in settings.effective_devices(config, found)] == ["/dev/zero"]
 
     @pytest.mark.parametrize(
         ("wish", "text"),
@@ -126,14 +126,14 @@ class TestSettings:
     )
     def test_invalid_plugin_settings_are_refused(self, wish: str, text: str) -> None:
         with pytest.raises(InvalidArgument) as error:
-            settings.changed(read(IN_THE_WILD), Overrides(), [wish])
+            settings.apply_settings(read(IN_THE_WILD), Overrides(), [wish])
         assert text in error.value.message
 
 
 def test_granted_privileges_must_equal_the_requested_ones() -> None:
     """All of it is compared, wherever in the list it stands; the order says nothing."""
     config = read(IN_THE_WILD, ipchost=True)
-    asked = privileges(config)
+    asked = required_privileges(config)
     assert len(asked) > 2
     check_granted("p", config, asked[::-1])
     for at, privilege in enumerate(asked):

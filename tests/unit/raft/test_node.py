@@ -50,9 +50,9 @@ async def test_a_sole_member_ticks_again_once_it_has_peers_and_they_learn_of_a_s
     founder = group.hosts[0].node
     await eventually(lambda: not founder._ticks_needed.is_set())
     second, third = await group.join(2), await group.join(3)
-    await eventually(second.node.all_active)
+    await eventually(second.node.are_all_active)
     await third.stop()
-    await eventually(lambda: not founder.all_active() and not second.node.all_active())
+    await eventually(lambda: not founder.are_all_active() and not second.node.are_all_active())
 
 
 async def test_three_members_agree_and_read_everywhere(group: Group) -> None:

@@ -9,7 +9,7 @@ import pytest
 from api.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from raft.core import quorum
 from raft.core.limits import Limits
-from raft.core.membership import AddLearner, Membership, Promote, Remove, UpdateAddr, changed
+from raft.core.membership import AddLearner, Membership, Promote, Remove, UpdateAddr, apply_change
 from raft.core.messages import (
     Append,
     AppendReply,
@@ -138,7 +138,7 @@ def test_messages_of_older_terms_change_nothing_and_teach_the_sender() -> None:
     net.elect(1)
     net.pending.clear()
     net.step(Append(to=2, sender=3, term=1, prev_index=1, prev_term=1, commit=1, entries=(data(2, 1, "old"),)))
-    assert net.raft(2).log.term(2) == 2
+    assert net.raft(2).log.term_at(2) == 2
     (reply,) = sent(net, AppendReply)
     assert (reply.term, reply.to) == (2, 3)
 
@@ -329,7 +329,7 @@ def test_an_entry_counts_once_a_majority_has_it_on_disk() -> None:
     assert raft.log.commit == index - 1  # the follower alone is no majority: our disk has not answered
     raft.step(AppendReply(to=1, sender=3, term=2, index=index))
     assert raft.log.commit == index  # two followers are
-    raft.persisted(ready)
+    raft.on_persisted(ready)
 
 
 def test_entries_of_older_terms_are_not_committed_by_counting() -> None:
@@ -491,7 +491,7 @@ def test_a_removed_leader_may_hold_the_only_log_that_can_win() -> None:
 def test_changes_that_make_no_sense_are_refused(change: AddLearner, error: type[Exception]) -> None:
     now = Membership(voters={1: "a"}, learners={2: "b"}, removed=(7,))
     with pytest.raises(error):
-        changed(now, change)
+        apply_change(now, change)
 
 
 # Snapshots, reads, transfer

@@ -54,7 +54,7 @@ async def test_a_read_response_still_counts_after_the_request_was_repeated(leade
         first = await leader.next_question()
         await leader.next_question()
         await leader.next_question()
-        reads.answered(ReadState(context=first, index=7))
+        reads.on_answer(ReadState(context=first, index=7))
         async with asyncio.timeout(DEADLINE_S):
             assert await caller == 7
 
@@ -65,11 +65,11 @@ async def test_a_read_waits_for_a_request_that_was_sent_after_it_began(leader: L
         first = await leader.next_question()
         late = group.create_task(reads.latest())
         await asyncio.sleep(0)
-        reads.answered(ReadState(context=first, index=7))
+        reads.on_answer(ReadState(context=first, index=7))
         assert await early == 7
         second = await leader.next_question()
         assert not late.done(), "something may have been agreed between the first question and this call"
-        reads.answered(ReadState(context=second, index=9))
+        reads.on_answer(ReadState(context=second, index=9))
         assert await late == 9
 
 

@@ -17,7 +17,7 @@ import pytest
 from raft.core.membership import Membership
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored, first_member
 from raft.errors import StorageCorrupt
-from raft.storage.sqlite import ROWS, SqliteStorage, _sum
+from raft.storage.sqlite import ROWS, SqliteStorage, _checksum
 
 
 def entry(index: int, term: int = 1) -> Entry:
@@ -227,7 +227,7 @@ def older_release(path: Path, hard_state: HardState) -> None:
         fields = msgspec.msgpack.decode(data)
         del fields["writes"]
         data = msgspec.msgpack.encode(fields | {"hard_state": hard_state})
-        database.execute("UPDATE records SET data = ?, sum = ? WHERE name = 'state'", (data, _sum("state", data)))
+        database.execute("UPDATE records SET data = ?, sum = ? WHERE name = 'state'", (data, _checksum("state", data)))
 
 
 def test_a_lost_or_damaged_high_water_mark_does_not_prevent_a_start(tmp_path: Path) -> None:

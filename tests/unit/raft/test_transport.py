@@ -34,7 +34,7 @@ class Events:
     def connection_lost(self, peer: int) -> None:
         self.lost.append(peer)
 
-    def unreachable(self, peer: int) -> None:
+    def on_unreachable(self, peer: int) -> None:
         self.dropped.append(peer)
 
     def snapshot_done(self, peer: int, *, delivered: bool) -> None:

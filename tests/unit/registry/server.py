@@ -18,7 +18,7 @@ from api.types.build import Attestation
 from tests.unit.images.archives import TestImage, digest_of
 from worker.engine.images import reference as references
 from worker.engine.images.attestations import attach
-from worker.engine.images.manifest import DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST, entry, index_of
+from worker.engine.images.manifest import DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST, index_of, make_index_entry
 from worker.engine.images.platforms import HOST, Platform
 
 _STATE = "state=a%2Fb%3D&sig=c+d%20e"
@@ -114,7 +114,7 @@ class RegistryServer:
         attached = attach(digest, [references.parse(f"{name}:{tag}")], platform, [statement])
         self.blobs |= attached.blobs
         self.add_manifest(name, tag, attached.manifest, OCI_MANIFEST)
-        own = {**entry(digest, len(image.manifest()), platform), "mediaType": DOCKER_MANIFEST}
+        own = {**make_index_entry(digest, len(image.manifest()), platform), "mediaType": DOCKER_MANIFEST}
         return self.add_manifest(name, tag, index_of([own, attached.entry]), OCI_INDEX)
 
     def add_manifest(self, name: str, tag: str, raw: bytes, media_type: str) -> str:

@@ -20,7 +20,7 @@ from worker.engine.files import limits
 from worker.engine.images import reference as references
 from worker.engine.images.attestations import attach
 from worker.engine.images.platforms import HOST, parse_platform
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.images.service import ImageService
 from worker.engine.registry.registries import Registries
 
@@ -61,7 +61,7 @@ def publish(registry: RegistryServer, name: str, *images: TestImage, told: bool 
 async def copied(registries: Registries, images: ImageService, registry: RegistryServer) -> bytes:
     """What a push of `app:1` by another name writes."""
     await images.tag(f"{registry.host}/app:1", f"{registry.host}/copy", "1")
-    await registries.push(f"{registry.host}/copy", "1", None, silent)
+    await registries.push(f"{registry.host}/copy", "1", None, ignore_progress)
     return registry.manifests["copy", "1"][0]
 
 
@@ -103,7 +103,7 @@ async def test_the_same_index_from_an_archive(
         file = members.extractfile("index.json")
         assert file is not None
         assert [manifest["digest"] for manifest in json.load(file)["manifests"]] == [digest_of(index)]
-    await images.load(stream(archive), silent)
+    await images.load(stream(archive), ignore_progress)
     assert await copied(registries, images, registry) == index
 
 
@@ -133,7 +133,7 @@ async def test_a_layer_in_another_compression(
     images: ImageService, registries: Registries, registry: RegistryServer
 ) -> None:
     """The image's manifest is another one then, and the statements are about this one."""
-    await images.load(stream(docker_archive(OWN, "old:1")), silent)
+    await images.load(stream(docker_archive(OWN, "old:1")), ignore_progress)
     publish(registry, "app", OWN)
     for blob in OWN.blobs():
         del registry.blobs[digest_of(blob)]
@@ -168,7 +168,7 @@ async def test_statements_have_a_limit(
     monkeypatch.setattr(limits, "STATEMENTS_MAX", 100)
     for way in ("pull", "load"):
         await images.remove(name, force=False, prune=True)
-        await (registries.pull(name) if way == "pull" else images.load(stream(archive), silent))
+        await (registries.pull(name) if way == "pull" else images.load(stream(archive), ignore_progress))
         assert await copied(registries, images, registry) == OWN.manifest(), way
 
 
@@ -176,12 +176,12 @@ async def test_statements_of_a_build_in_an_archive(
     host: Host, images: ImageService, registries: Registries, registry: RegistryServer
 ) -> None:
     name = f"{registry.host}/app:1"
-    await images.load(stream(docker_archive(OWN, "old:1")), silent)
+    await images.load(stream(docker_archive(OWN, "old:1")), ignore_progress)
     await host.store.name(references.parse(name), OWN.id, {}, {OWN.id: [TOLD]})
     archive = b"".join([piece async for piece in images.save([name], layout=True)])
     for reference in (name, "old:1"):
         await images.remove(reference, force=False, prune=True)
-    await images.load(stream(archive), silent)
+    await images.load(stream(archive), ignore_progress)
     written = await copied(registries, images, registry)
     (entry, _) = json.loads(written)["manifests"]
     assert entry["platform"] == {"architecture": HOST.architecture, "os": "linux"}

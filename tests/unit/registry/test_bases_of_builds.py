@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.images.archives import TestImage, files
 from worker.engine.builder.job import Tools
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.registry.registries import Registries
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
@@ -24,7 +24,7 @@ async def base_of(store, name):
 
 async def pull_for_task(registries, registry, image):
     registry.add("base", "1", image)
-    await registries.pull_for_task(f"{registry.host}/base:1", None, silent, lambda _: contextlib.nullcontext())
+    await registries.pull_for_task(f"{registry.host}/base:1", None, ignore_progress, lambda _: contextlib.nullcontext())
 
 
 @pytest.fixture

@@ -17,12 +17,12 @@ from tests.unit.authority import Authority
 from tests.unit.images.archives import two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.images.reference import parse
 from worker.engine.registry import endpoints as endpoints_module
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.registries import Registries
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
@@ -100,7 +100,7 @@ async def test_an_added_authority_is_trusted_without_a_restart(
     auth = AuthConfig(username="user", password="secret")
     image = await registries.pull(f"{registry.host}/app:v1", auth)
     await host.store.tag(image, f"{registry.host}/app", "v2")
-    await registries.push(f"{registry.host}/app", "v2", auth, silent)
+    await registries.push(f"{registry.host}/app", "v2", auth, ignore_progress)
     assert ("app", "v2") in registry.manifests
 
 
@@ -138,7 +138,7 @@ async def test_each_registry_has_a_directory_of_its_own() -> None:
     config = RegistryConfig(certificates=Path("/c"), mirrors=["https://mirror:5000"], insecure=["plain:5000"])
 
     async def places(name: str) -> list[Path | None]:
-        return [endpoint.certificates for endpoint in await endpoints(parse(name), config)]
+        return [endpoint.certificates for endpoint in await list_endpoints(parse(name), config)]
 
     assert await places("example.com/app") == [Path("/c/example.com")]
     assert await places("example.com:444/app") == [Path("/c/example.com:444")]
@@ -169,7 +169,7 @@ async def test_a_name_is_as_insecure_as_its_addresses(
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (resolved, 0)) for resolved in ("192.0.2.1", address)]
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
-    found = await endpoints(parse("registry.test:5000/app"), RegistryConfig(insecure=configured))
+    found = await list_endpoints(parse("registry.test:5000/app"), RegistryConfig(insecure=configured))
     assert [endpoint.base.scheme for endpoint in found] == (["https", "http"] if insecure else ["https"])
     assert [endpoint.verify for endpoint in found] == ([False, False] if insecure else [True])
     assert asked == ["registry.test"]
@@ -180,5 +180,5 @@ async def test_an_unresolvable_name_counts_as_secure(monkeypatch: pytest.MonkeyP
         raise socket.gaierror(socket.EAI_NONAME, "Name or registries not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
-    [only] = await endpoints(parse("nobody.invalid/app"), RegistryConfig(insecure=["10.0.0.0/8"]))
+    [only] = await list_endpoints(parse("nobody.invalid/app"), RegistryConfig(insecure=["10.0.0.0/8"]))
     assert only.verify

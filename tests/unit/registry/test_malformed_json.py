@@ -46,7 +46,7 @@ def test_malformed_json_in_inline_cache(records):
 async def test_malformed_json_in_error_response(registries: Registries, registry: RegistryServer, body):
     respond(registry, "/manifests/", body, status=400)
     with pytest.raises(ShoalError, match="unexpected HTTP status: 400"):
-        await registries.distribution(f"{registry.host}/app", None)
+        await registries.inspect_distribution(f"{registry.host}/app", None)
 
 
 async def test_malformed_json_in_token_response(registries: Registries, registry: RegistryServer):

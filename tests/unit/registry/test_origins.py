@@ -8,7 +8,7 @@ from aiohttp import web
 from yarl import URL
 
 from api.types.auth import AuthConfig
-from base.http.urls import same_origin
+from base.http.urls import is_same_origin
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
 
@@ -24,7 +24,7 @@ from worker.engine.registry.config import Endpoint, RegistryConfig
     ],
 )
 def test_urls_are_compared_by_origin(first, second, same):
-    assert same_origin(URL(first), URL(second)) is same
+    assert is_same_origin(URL(first), URL(second)) is same
 
 
 async def test_a_registry_named_with_its_default_port_gets_the_login(tmp_path):

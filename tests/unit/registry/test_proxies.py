@@ -9,8 +9,8 @@ import pytest
 from aiohttp import web
 from yarl import URL
 
-from base.http.noproxy import excepted
-from worker.engine.builder.downloads import requested
+from base.http.noproxy import bypasses_proxy
+from worker.engine.builder.downloads import open_url
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
 
@@ -50,7 +50,7 @@ async def server(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> AsyncIterat
 
 async def ask(base: str) -> None:
     """As ADD and as a pull."""
-    async with requested(f"{base}/file"):
+    async with open_url(f"{base}/file"):
         pass
     async with Repository(Endpoint(URL(base)), "app", None, RegistryConfig()) as repository:
         await repository.check()
@@ -65,7 +65,7 @@ async def test_logins_of_this_hosts_root_are_sent_to_nobody(server: Server) -> N
 async def test_addresses_are_sent_as_they_are_written(server: Server) -> None:
     base = f"http://127.0.0.1:{server.port}"
     for written, sent in (("a%2Fb?sig=c%2Fd%2B+e%20", "a%2Fb?sig=c%2Fd%2B+e%20"), ("a b|?c=\xfc", "a%20b%7C?c=%C3%BC")):
-        async with requested(f"{base}/{written}"):
+        async with open_url(f"{base}/{written}"):
             pass
         assert server.paths.pop() == f"/{sent}"
 
@@ -89,8 +89,8 @@ async def test_addresses_are_sent_as_they_are_written(server: Server) -> None:
     ],
 )
 def test_hosts_without_a_proxy(no_proxy: str, straight: str, by_proxy: str) -> None:
-    assert [host for host in straight.split() if not excepted(URL(host), no_proxy)] == []
-    assert [host for host in by_proxy.split() if excepted(URL(host), no_proxy)] == []
+    assert [host for host in straight.split() if not bypasses_proxy(URL(host), no_proxy)] == []
+    assert [host for host in by_proxy.split() if bypasses_proxy(URL(host), no_proxy)] == []
 
 
 async def test_mirrors_are_reached_through_the_proxy(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

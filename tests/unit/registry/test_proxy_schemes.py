@@ -18,7 +18,7 @@ from worker.engine.images.reference import parse
 from worker.engine.registry import endpoints as endpoints_module
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 
 NAME = "registry.invalid"
 CONFIG = RegistryConfig(attempts=1)
@@ -156,7 +156,7 @@ async def test_insecure_registries_count_for_mirrors(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(endpoints_module, "addresses_of", unknown)
     mirrors = ["https://own.invalid:5000", "https://other.invalid"]
-    found = await endpoints(parse("app"), RegistryConfig(mirrors=mirrors, insecure=["own.invalid:5000"]))
+    found = await list_endpoints(parse("app"), RegistryConfig(mirrors=mirrors, insecure=["own.invalid:5000"]))
     assert [(endpoint.base.host, endpoint.verify) for endpoint in found] == [
         ("own.invalid", False),
         ("other.invalid", True),

@@ -17,7 +17,7 @@ from tests.unit.images.archives import TestImage, digest_of, files
 from tests.unit.registry.server import RegistryServer
 from worker.engine.images.manifest import OCI_MANIFEST
 from worker.engine.images.platforms import HOST, Platform
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.registry import retry
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.documentcache import DocumentCache
@@ -30,7 +30,7 @@ LOGIN = AuthConfig(username="user", password="secret")
 
 
 async def pull_for_task(registries, name):
-    return await registries.pull_for_task(name, None, silent, lambda _: contextlib.nullcontext())
+    return await registries.pull_for_task(name, None, ignore_progress, lambda _: contextlib.nullcontext())
 
 
 async def test_a_push_sends_no_cookie_back(host, registries, registry):
@@ -39,7 +39,7 @@ async def test_a_push_sends_no_cookie_back(host, registries, registry):
     registry.add("app", "1", IMAGE)
     await registries.pull(f"{registry.host}/app:1")
     await host.store.tag(IMAGE.id, f"{registry.host}/copy", "1")
-    await registries.push(f"{registry.host}/copy", "1", None, silent)
+    await registries.push(f"{registry.host}/copy", "1", None, ignore_progress)
     assert ("copy", "1") in registry.manifests
 
 
@@ -59,7 +59,7 @@ async def test_a_redirected_upload_is_sent_again(host, registries, registry, sta
 
     await prepare_push(host, registries, registry)
     registry.fault = redirect_upload
-    await registries.push(f"{registry.host}/copy", "1", None, silent)
+    await registries.push(f"{registry.host}/copy", "1", None, ignore_progress)
     assert IMAGE.id in registry.blobs
     assert ("copy", "1") in registry.manifests
 
@@ -71,7 +71,7 @@ async def test_an_upload_that_is_redirected_in_a_loop_fails(host, registries, re
     await prepare_push(host, registries, registry)
     registry.fault = redirect_upload
     with pytest.raises(Upstream, match="stopped after 10 redirects"):
-        await registries.push(f"{registry.host}/copy", "1", None, silent)
+        await registries.push(f"{registry.host}/copy", "1", None, ignore_progress)
 
 
 @pytest.fixture
@@ -108,10 +108,10 @@ async def test_a_private_repository_behind_a_redirect_is_refused(registries, reg
 async def test_look_ups_and_the_pulls_of_tasks_cost_what_one_pull_of_dockerd_does(registries, registry):
     digest = registry.add_index("app", "1", IMAGE)
     name = f"{registry.host}/app:1"
-    assert (await registries.distribution(name, None, platforms=False)).descriptor.digest == digest
+    assert (await registries.inspect_distribution(name, None, platforms=False)).descriptor.digest == digest
     assert registry.pulls == 0
     assert (await registries.image_volumes(f"{name}@{digest}", None)).volumes == ["/data"]
-    assert len((await registries.distribution(name, None)).platforms) == 2
+    assert len((await registries.inspect_distribution(name, None)).platforms) == 2
     assert await pull_for_task(registries, f"{name}@{digest}") == IMAGE.id
     assert registry.pulls == 2
     assert registry.requests.count(f"GET /v2/app/blobs/{IMAGE.id}") == 1
@@ -172,7 +172,7 @@ async def test_a_limit_is_reported_at_once_with_its_remedy(registries, registry)
     digest = registry.add_index("app", "1", IMAGE)
     name = f"{registry.host}/app:1"
     registry.pulls_max = 0
-    assert (await registries.distribution(name, None, platforms=False)).descriptor.digest == digest
+    assert (await registries.inspect_distribution(name, None, platforms=False)).descriptor.digest == digest
     with pytest.raises(Upstream, match=r"^toomanyrequests: No pulls are left\. .*docker login.*--with-registry-auth"):
         await registries.pull(name)
     assert registry.requests.count("GET /v2/app/manifests/1") == 1

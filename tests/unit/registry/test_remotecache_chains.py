@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from worker.engine.remotecache.chains import Key, Link, Record, Records, Result, written
+from worker.engine.remotecache.chains import Key, Link, Record, Records, Result, build_records
 
 OLD, NEW = Result(1, "2021-01-01T00:00:00Z"), Result(2, "2022-01-01T00:00:00Z")
 
 
 def test_either_cache_key_gives_a_hit() -> None:
     origin, content, other = (Key(f"sha256:{name}") for name in ("origin", "content", "other"))
-    cache = Records(written({Key("sha256:step", [[Link(origin, "paths"), Link(content)], [Link(other)]]): NEW}))
+    cache = Records(build_records({Key("sha256:step", [[Link(origin, "paths"), Link(content)], [Link(other)]]): NEW}))
 
     def found(*inputs: list[Link]) -> bool:
         return cache.find(Key("sha256:step", inputs)) is not None
@@ -31,4 +31,4 @@ def test_a_stage_of_thousands_of_steps() -> None:
     key = Key("sha256:base")
     for number in range(5000):
         key = Key(f"sha256:{number}", [[Link(key)]])
-    assert Records(written({key: NEW})).find(key) == NEW
+    assert Records(build_records({key: NEW})).find(key) == NEW

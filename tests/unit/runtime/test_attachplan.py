@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from worker.engine.runtime import spec
-from worker.engine.runtime.attachplan import divide, find_covered_devices
+from worker.engine.runtime.attachplan import divide_mounts, find_covered_devices
 from worker.engine.runtime.host import read_host
 from worker.engine.runtime.mounthook import MountHook
 from worker.engine.syscalls.attach import NOEXEC, PRIVATE, READ_ONLY, SHARED, SLAVE, Flags
@@ -21,7 +21,7 @@ def build(*mounts, **settings):
 
 def test_crun_gets_no_bind_and_no_destination_that_a_user_chose():
     mounts = [spec.Mount("/a", "/host"), spec.Mount("/a/b", "tmpfs", "tmpfs"), spec.Mount("/a/b/c", "/host")]
-    for_crun, attachments = divide(build(*mounts, ipc_ns="host"))
+    for_crun, attachments = divide_mounts(build(*mounts, ipc_ns="host"))
     assert [mount for mount in for_crun if mount["type"] == "bind"] == []
     assert {mount["destination"].split("/")[1] for mount in for_crun} == {"proc", "dev", "sys"}
     assert [attachment.destination for attachment in attachments] == ["/dev/shm", "/a", "/a/b", "/a/b/c"]
@@ -29,7 +29,7 @@ def test_crun_gets_no_bind_and_no_destination_that_a_user_chose():
 
 
 def test_crun_remounts_nothing_at_a_destination_that_a_user_chose():
-    for_crun, _ = divide(build(spec.Mount("/link", "tmpfs", "tmpfs", ("remount",))))
+    for_crun, _ = divide_mounts(build(spec.Mount("/link", "tmpfs", "tmpfs", ("remount",))))
     assert "/link" not in [mount["destination"] for mount in for_crun]
 
 
@@ -39,11 +39,11 @@ def test_crun_remounts_nothing_at_a_destination_that_a_user_chose():
 def test_the_devices_that_a_bind_covers(destination, covered):
     specification = build(spec.Mount(destination, "/host"))
     specification["linux"]["devices"] = [{"path": "/dev/bus/a"}, {"path": "/dev/other"}]
-    assert find_covered_devices(specification, divide(specification)[1]) == covered
+    assert find_covered_devices(specification, divide_mounts(specification)[1]) == covered
 
 
 def test_the_hosts_sysfs_stays_below_the_cgroups():
-    for_crun, attachments = divide(build(userns=Path("/userns")))
+    for_crun, attachments = divide_mounts(build(userns=Path("/userns")))
     assert [mount["destination"] for mount in for_crun if mount["type"] == "bind"] == ["/sys"]
     assert attachments == []
 
@@ -58,7 +58,7 @@ def test_the_hosts_sysfs_stays_below_the_cgroups():
     ],
 )
 def test_the_options_of_a_bind(options, changes, is_read_only_at_last):
-    _, (attachment,) = divide(build(spec.Mount("/a", "/host", options=options)))
+    _, (attachment,) = divide_mounts(build(spec.Mount("/a", "/host", options=options)))
     assert list(attachment.changes) == changes
     assert attachment.is_read_only_at_last == is_read_only_at_last
 
@@ -66,9 +66,9 @@ def test_the_options_of_a_bind(options, changes, is_read_only_at_last):
 async def test_the_hook_comes_first_and_fails_without_a_daemon(tmp_path):
     specification = build() | {"hooks": {"prestart": [{"path": "/driver"}]}}
     hook = MountHook(tmp_path, specification)
-    ours, drivers = hook.added_to(specification)["hooks"]["prestart"]
+    ours, drivers = hook.add_to(specification)["hooks"]["prestart"]
     assert drivers == {"path": "/driver"}
-    async with hook.serving():
+    async with hook.serve():
         pass
     result = subprocess.run(ours["args"], executable=ours["path"], input=b'{"pid": 1}', timeout=60, check=False)
     assert result.returncode != 0

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from worker.engine.runtime import capabilities, seccomp
-from worker.engine.runtime.bpf import ARCHITECTURES, Instruction, decisions, quickened, read, written
+from worker.engine.runtime.bpf import ARCHITECTURES, Instruction, encode_program, list_decisions, optimize, read
 
 MACHINE = "x86_64"
 NATIVE, COMPAT = ARCHITECTURES[MACHINE]
@@ -65,7 +65,7 @@ def compiled(caps: tuple[str, ...]) -> bytes:
     """The default profile as libseccomp compiles it for crun."""
     library = ctypes.CDLL("libseccomp.so.2")
     library.seccomp_init.restype = ctypes.c_void_p
-    profile = seccomp.profile(caps)
+    profile = seccomp.build_profile(caps)
 
     class Comparison(ctypes.Structure):
         _fields_ = (("arg", ctypes.c_uint), ("op", ctypes.c_int), ("a", ctypes.c_uint64), ("b", ctypes.c_uint64))
@@ -106,7 +106,7 @@ def calls(rng: random.Random) -> Iterator[bytes]:
 )
 def test_the_optimized_default_profile_decides_the_same_in_fewer_steps(caps: tuple[str, ...]) -> None:
     old = compiled(tuple(caps))
-    new = quickened(old, MACHINE)
+    new = optimize(old, MACHINE)
     first, second = read(old), read(new)
     assert len(second) > len(first)
     before = after = 0
@@ -136,7 +136,7 @@ def random_program(rng: random.Random) -> list[Instruction]:
 def test_optimizing_random_programs_keeps_their_decisions(seed: int) -> None:
     rng = random.Random(seed)
     program = random_program(rng)
-    quick = read(quickened(written(program), MACHINE))
+    quick = read(optimize(encode_program(program), MACHINE))
     for architecture in (NATIVE, COMPAT, 7):
         for number in (*range(22), NATIVE, NATIVE + 1, COMPAT, 0xFFFFFFFF):
             data = call(number, architecture, rng.randrange(20))
@@ -145,12 +145,12 @@ def test_optimizing_random_programs_keeps_their_decisions(seed: int) -> None:
 
 def test_long_and_unknown_programs_stay_as_they_are() -> None:
     program = compiled(capabilities.DEFAULT)
-    assert quickened(program, "riscv64") == program
-    longest = written([*read(program)[:1], *[Instruction(0x15, 0, 0, 1)] * 4094, Instruction(0x06, 0, 0, ALLOW)])
-    assert quickened(longest, MACHINE) == longest
+    assert optimize(program, "riscv64") == program
+    longest = encode_program([*read(program)[:1], *[Instruction(0x15, 0, 0, 1)] * 4094, Instruction(0x06, 0, 0, ALLOW)])
+    assert optimize(longest, MACHINE) == longest
 
 
 def test_a_bpf_program_is_evaluated() -> None:
     program = [Instruction(0x20, 0, 0, 0), Instruction(0x15, 0, 1, 3), Instruction(0x06, 0, 0, ALLOW),
                Instruction(0x20, 0, 0, 16), Instruction(0x06, 0, 0, ERRNO)]  # fmt: skip
-    assert decisions(program, NATIVE) == [(0, None), (3, ALLOW), (4, None)]
+    assert list_decisions(program, NATIVE) == [(0, None), (3, ALLOW), (4, None)]

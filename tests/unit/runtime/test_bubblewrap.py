@@ -18,7 +18,7 @@ import asyncio, subprocess, sys
 from worker.engine.runtime import bubblewrap
 
 async def run():
-    async with bubblewrap.command(sys.argv[1], [], bubblewrap.Sandbox()) as command:
+    async with bubblewrap.sandbox_command(sys.argv[1], [], bubblewrap.Sandbox()) as command:
         subprocess.run(command.argv, pass_fds=command.descriptors, check=True)
 
 asyncio.run(run())
@@ -57,7 +57,7 @@ async def test_a_linked_certificate_is_in_the_sandbox_without_the_key_beside_it(
     (tmp_path / "certs/directory").symlink_to("../authority")
     monkeypatch.setattr(bubblewrap, "_CERTIFICATES", tmp_path / "certs")
     program = write_script(tmp_path / "bin/program", f"ls {tmp_path}/authority")
-    async with bubblewrap.command(program, [], bubblewrap.Sandbox(has_network=True)) as command:
+    async with bubblewrap.sandbox_command(program, [], bubblewrap.Sandbox(has_network=True)) as command:
         listing = subprocess.check_output(command.argv, pass_fds=command.descriptors, text=True)
     assert listing == "root.crt\n"
 

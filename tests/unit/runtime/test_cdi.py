@@ -9,7 +9,7 @@ import pytest
 
 from api.errors import Conflict, InvalidArgument
 from api.types.container import DeviceRequest
-from worker.engine.runtime.cdi import NVIDIA_HOOK, edits
+from worker.engine.runtime.cdi import NVIDIA_HOOK, resolve_edits
 from worker.engine.runtime.cdiedits import Edits, Hook, apply
 from worker.engine.runtime.host import device_node
 
@@ -38,7 +38,7 @@ def hook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     ],
 )
 def test_gpu_requests_are_resolved(hook: str, request_: DeviceRequest, env: list[str]) -> None:
-    (found,) = edits([request_])
+    (found,) = resolve_edits([request_])
     assert found.env == env
     (program,) = found.hooks
     assert (program.moment, program.path, program.args) == ("prestart", hook, (NVIDIA_HOOK, "prestart"))
@@ -47,12 +47,12 @@ def test_gpu_requests_are_resolved(hook: str, request_: DeviceRequest, env: list
 def test_unavailable_gpus_are_refused(hook: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for request in (DeviceRequest(capabilities=[["tpu"]]), DeviceRequest(driver="odd", capabilities=GPU)):
         with pytest.raises(InvalidArgument, match="could not select device driver"):
-            edits([request])
+            resolve_edits([request])
     with pytest.raises(Conflict, match="cannot set both Count and DeviceIDs"):
-        edits([DeviceRequest(count=1, device_ids=["0"], capabilities=GPU)])
+        resolve_edits([DeviceRequest(count=1, device_ids=["0"], capabilities=GPU)])
     monkeypatch.setenv("PATH", "/nonexistent")
     with pytest.raises(InvalidArgument, match=r'could not select device driver "" with capabilities: \[\[gpu\]\]'):
-        edits([DeviceRequest(count=-1, capabilities=GPU)])
+        resolve_edits([DeviceRequest(count=-1, capabilities=GPU)])
 
 
 def test_cdi_devices_are_resolved(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def test_cdi_devices_are_resolved(tmp_path: Path) -> None:
     places = [str(tmp_path / "one"), str(tmp_path / "two"), str(tmp_path / "absent")]
 
     def asked(*names: str) -> list[Edits]:
-        return edits([DeviceRequest(driver="cdi", device_ids=list(names))], places)
+        return resolve_edits([DeviceRequest(driver="cdi", device_ids=list(names))], places)
 
     device, common = asked("acme.org/dev=x")
     (node,) = device.devices

@@ -9,7 +9,7 @@ import pytest
 
 from api.errors import Internal, InvalidArgument, NotFound, ShoalError
 from worker.engine.containers.lifecycle.start import exit_code_of
-from worker.engine.runtime.errors import failure
+from worker.engine.runtime.errors import to_docker_error
 from worker.engine.runtime.monitor import last_message
 
 NOT_FOUND, NOT_EXECUTABLE, FAILED = 127, 126, 128
@@ -66,7 +66,7 @@ COMMANDS = {
     [(*about, words) for about, messages in COMMANDS.items() for words in messages],
 )
 def test_error_for_a_command_that_cannot_run(action: str, command: str, told: str, code: int, words: str) -> None:
-    error = failure(action, words, {"args": [command], "cwd": "/"})
+    error = to_docker_error(action, words, {"args": [command], "cwd": "/"})
     assert type(error) is InvalidArgument
     assert error.message == f'OCI runtime {action} failed: exec: "{command}": {told}: unknown'
     assert exit_code_of(error.message) == code
@@ -74,7 +74,7 @@ def test_error_for_a_command_that_cannot_run(action: str, command: str, told: st
 
 @pytest.mark.parametrize("words", ["chdir `/plain`: Not a directory", "chdir to `/plain`: Not a directory"])
 def test_error_for_a_workdir_that_is_not_a_directory(words: str) -> None:
-    error = failure("create", words, {"args": ["executable"], "cwd": "/plain"})
+    error = to_docker_error("create", words, {"args": ["executable"], "cwd": "/plain"})
     assert type(error) is InvalidArgument
     assert error.message.endswith('chdir to cwd ("/plain") set in config.json failed: not a directory: unknown')
 
@@ -103,7 +103,7 @@ def test_error_for_a_workdir_that_is_not_a_directory(words: str) -> None:
     ],
 )
 def test_other_errors_keep_their_text_except_for_capitalization(words: str, kind: type[ShoalError]) -> None:
-    error = failure("create", words, {"args": ["true"], "cwd": "/"})
+    error = to_docker_error("create", words, {"args": ["true"], "cwd": "/"})
     reason = words.rfind(": ") + 2 if ": " in words else 0
     told = f"OCI runtime create failed: {words[:reason]}{words[reason].lower()}{words[reason + 1 :]}: unknown"
     assert (type(error), error.message) == (kind, told)
@@ -111,7 +111,7 @@ def test_other_errors_keep_their_text_except_for_capitalization(words: str, kind
 
 def test_the_docker_cli_finds_the_reason_of_a_missing_file() -> None:
     """Its exit status is 127 for these words alone."""
-    error = failure("create", "open `/proc/sys/net/ipv4/nope`: No such file or directory", {"args": ["true"]})
+    error = to_docker_error("create", "open `/proc/sys/net/ipv4/nope`: No such file or directory", {"args": ["true"]})
     assert "no such file or directory" in error.message
 
 
@@ -124,7 +124,7 @@ def test_the_docker_cli_finds_the_reason_of_a_missing_file() -> None:
     ],
 )
 def test_an_exec_in_a_container_that_went_is_not_found(words: str) -> None:
-    assert type(failure("exec", words, {"args": ["true"]})) is NotFound
+    assert type(to_docker_error("exec", words, {"args": ["true"]})) is NotFound
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from worker.engine.runtime.oom import _counter_file
     st.lists(st.integers(1, 50), min_size=1),
 )
 def test_frames_survive_any_chopping(sent: list[tuple[int, bytes]], cuts: list[int]) -> None:
-    content = b"".join(frames.frame(kind, payload) for kind, payload in sent)
+    content = b"".join(frames.encode_frame(kind, payload) for kind, payload in sent)
     parser = frames.Parser()
     received = []
     position = turn = 0

@@ -20,11 +20,13 @@ async def test_output_is_whole_though_the_monitor_left_before_stdin_was_closed(t
         async with asyncio.TaskGroup() as group:
             attaching = group.create_task(MonitoredProcess(tmp_path, tmp_path / "exit", lambda _: None).attach())
             monitor, _ = await asyncio.get_running_loop().sock_accept(listening)
-            monitor.sendall(frames.frame(frames.READY, b"{}"))
+            monitor.sendall(frames.encode_frame(frames.READY, b"{}"))
         stream = attaching.result()
         with monitor:
-            monitor.sendall(frames.frame(frames.STDOUT, b"a few ") + frames.frame(frames.STDOUT, b"words"))
-            monitor.sendall(frames.frame(frames.EXIT, b"{}"))
+            monitor.sendall(
+                frames.encode_frame(frames.STDOUT, b"a few ") + frames.encode_frame(frames.STDOUT, b"words")
+            )
+            monitor.sendall(frames.encode_frame(frames.EXIT, b"{}"))
         await stream.close_stdin()  # comes too late, before the event loop had time to read
         assert [item async for item in stream] == [(STDOUT, b"a few "), (STDOUT, b"words")]
         await stream.close()

@@ -15,15 +15,15 @@ import pytest
 
 from tests.support.seccomp import answer
 from worker.engine.runtime import capabilities, seccomp
-from worker.engine.runtime.bpf import quickened
+from worker.engine.runtime.bpf import optimize
 from worker.engine.runtime.bpf_cache import ANNOTATION, BpfCache
 
-PROGRAM = base64.b64encode(quickened(b"12345678" * 3, platform.machine())).decode()
+PROGRAM = base64.b64encode(optimize(b"12345678" * 3, platform.machine())).decode()
 
 
 def allowed(caps: tuple[str, ...]) -> set[str]:
     """Calls that are allowed whatever their arguments."""
-    rules = seccomp.profile(caps)["syscalls"]
+    rules = seccomp.build_profile(caps)["syscalls"]
     return {
         name for rule in rules if rule["action"] == "SCMP_ACT_ALLOW" and "args" not in rule for name in rule["names"]
     }
@@ -136,7 +136,7 @@ def spec_with(profile: dict[str, Any]) -> dict[str, Any]:
 
 def test_a_compiled_program_is_found_again_by_the_next_daemon_and_only_for_its_profile(tmp_path: Path) -> None:
     cache = BpfCache(tmp_path / "cache", "crun version 1")
-    profile = seccomp.profile(capabilities.DEFAULT)
+    profile = seccomp.build_profile(capabilities.DEFAULT)
     wanted = spec_with(profile)
     key = cache.apply(wanted)
     assert key
@@ -150,22 +150,22 @@ def test_a_compiled_program_is_found_again_by_the_next_daemon_and_only_for_its_p
     assert wanted["annotations"] == {"own": "1", ANNOTATION: PROGRAM}
     # A runtime that does not know the annotation must refuse every call, not allow it.
     assert wanted["linux"]["seccomp"] == {"defaultAction": "SCMP_ACT_ERRNO", "syscalls": []}
-    assert seccomp.profile(capabilities.DEFAULT) == profile
-    assert later.apply(spec_with(seccomp.profile(()))) not in ("", key)
+    assert seccomp.build_profile(capabilities.DEFAULT) == profile
+    assert later.apply(spec_with(seccomp.build_profile(()))) not in ("", key)
     assert BpfCache(tmp_path / "cache", "crun version 2").apply(spec_with(profile)) not in ("", key)
 
 
 def test_several_containers_bring_the_same_program_at_once(tmp_path: Path) -> None:
     cache, compiled = BpfCache(tmp_path / "cache", "crun version 1"), tmp_path / "seccomp.bpf"
     compiled.write_bytes(b"12345678" * 300)
-    key = cache.apply(spec_with(seccomp.profile(())))
+    key = cache.apply(spec_with(seccomp.build_profile(())))
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda _: cache.keep(key, compiled), range(200)))
     assert [path.name for path in (tmp_path / "cache").iterdir()] == [key]
 
 
 def test_other_runtimes_and_damaged_programs_use_no_cache(tmp_path: Path) -> None:
-    wanted = spec_with(seccomp.profile(()))
+    wanted = spec_with(seccomp.build_profile(()))
     assert BpfCache(tmp_path, "runc version 1").apply(wanted) == ""
     assert wanted["annotations"] == {"own": "1"}
     cache = BpfCache(tmp_path, "crun version 1")

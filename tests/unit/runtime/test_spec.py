@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from worker.engine.idmap import IdMap, joined
+from worker.engine.idmap import IdMap, join_ranges
 from worker.engine.runtime import capabilities, spec
 from worker.engine.runtime.crun import Crun
 from worker.engine.runtime.host import DeviceNode, Host, read_host
@@ -68,7 +68,7 @@ def test_shared_namespaces() -> None:
 
 
 def test_a_user_namespace_omits_what_its_root_may_not_do() -> None:
-    ids = IdMap(joined([(100000, 65536)]), joined([(200000, 10)]))
+    ids = IdMap(join_ranges([(100000, 65536)]), join_ranges([(200000, 10)]))
     built = build(userns=Path("/u"), ids=ids, ipc_ns="host", domainname="here")
     assert namespaces(built)["user"] == "/u"
     assert built["linux"]["uidMappings"] == [{"containerID": 0, "hostID": 100000, "size": 65536}]
@@ -83,14 +83,14 @@ def test_a_user_namespace_omits_what_its_root_may_not_do() -> None:
 
 async def test_crun_is_not_given_the_host_id_of_the_remapped_root(tmp_path: Path) -> None:
     """It would give him the host's /dev/null."""
-    built = build(userns=Path("/u"), ids=IdMap(joined([(100000, 65536)]), joined([(100000, 65536)])))
+    built = build(userns=Path("/u"), ids=IdMap(join_ranges([(100000, 65536)]), join_ranges([(100000, 65536)])))
     for name, told in (("crun", False), ("runc", True)):
         program = tmp_path / name
         program.write_text(f"#!/bin/sh\necho {name} version 1\n")
         program.chmod(0o755)
         runtime = Crun(str(program), tmp_path)
         await runtime.version()
-        linux = runtime.suited(built)["linux"]
+        linux = runtime.adapt_spec(built)["linux"]
         assert ("uidMappings" in linux) == told
         assert ("gidMappings" in linux) == told
         assert linux["namespaces"] == built["linux"]["namespaces"]
@@ -120,7 +120,7 @@ def test_capabilities_never_exceed_the_daemons() -> None:
 
 
 def test_another_user_than_root_starts_without_capabilities_in_force() -> None:
-    built = spec.process(replace(PROCESS, user=spec.User(1000, 1000, (5,))), HOST)
+    built = spec.build_process(replace(PROCESS, user=spec.User(1000, 1000, (5,))), HOST)
     assert built["capabilities"]["effective"] == []
     assert built["capabilities"]["bounding"] == list(capabilities.DEFAULT)
     assert built["user"] == {"uid": 1000, "gid": 1000, "additionalGids": [5]}
@@ -129,23 +129,23 @@ def test_another_user_than_root_starts_without_capabilities_in_force() -> None:
 def test_rlimits_are_lowered_to_the_daemons_hard_limit() -> None:
     weak = Host(capabilities=frozenset(), hard_limits={"nofile": 20000})
     limits = (spec.Rlimit("nofile", 1024, 1048576), spec.Rlimit("nproc", -1, -1))
-    built = spec.process(replace(PROCESS, rlimits=limits), weak)
+    built = spec.build_process(replace(PROCESS, rlimits=limits), weak)
     assert built["rlimits"] == [
         {"type": "RLIMIT_NOFILE", "soft": 1024, "hard": 20000},
         {"type": "RLIMIT_NPROC", "soft": 2**64 - 1, "hard": 2**64 - 1},
     ]
-    strong = spec.process(replace(PROCESS, rlimits=limits[:1]), replace(HOST, hard_limits={"nofile": 20000}))
+    strong = spec.build_process(replace(PROCESS, rlimits=limits[:1]), replace(HOST, hard_limits={"nofile": 20000}))
     assert strong["rlimits"][0]["hard"] == 1048576
 
 
 def test_the_default_oom_score_is_set_and_not_inherited() -> None:
-    assert spec.process(PROCESS, HOST)["oomScoreAdj"] == 0
+    assert spec.build_process(PROCESS, HOST)["oomScoreAdj"] == 0
 
 
 def test_oom_score_is_not_lowered_below_the_daemons() -> None:
     process = replace(PROCESS, oom_score_adj=-500)
-    assert spec.process(process, Host(oom_score_adj_min=0))["oomScoreAdj"] == 0
-    assert spec.process(process, HOST)["oomScoreAdj"] == -500
+    assert spec.build_process(process, Host(oom_score_adj_min=0))["oomScoreAdj"] == 0
+    assert spec.build_process(process, HOST)["oomScoreAdj"] == -500
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_oom_score_is_not_lowered_below_the_daemons() -> None:
 )
 def test_bad_processes_are_named(change: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
-        spec.process(replace(PROCESS, **change), HOST)
+        spec.build_process(replace(PROCESS, **change), HOST)
 
 
 @pytest.mark.parametrize("rule", ["", "c 1:3", "x 1:3 r", "c 1 r", "c 1:3 q", "c a:3 r"])
@@ -184,12 +184,12 @@ def test_resource_limits_reach_the_spec() -> None:
         "cpu": {"quota": 50000, "shares": 2, "cpus": "0"},
         "pids": {"limit": 7},
     }
-    assert spec.warnings(wanted, host) == [
+    assert spec.resource_warnings(wanted, host) == [
         "Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded."
     ]
     assert spec.oci_resources(spec.Resources(memory=100, memory_swap=-1), host)["memory"]["swap"] == -1
     assert spec.oci_resources(spec.Resources(), host) == {}
-    assert spec.warnings(spec.Resources(), host) == []
+    assert spec.resource_warnings(spec.Resources(), host) == []
 
 
 def test_what_only_cgroups_of_version_1_have_is_left_out_of_version_2_with_a_warning() -> None:
@@ -198,14 +198,14 @@ def test_what_only_cgroups_of_version_1_have_is_left_out_of_version_2_with_a_war
     assert spec.oci_resources(wanted, first)["memory"] == {
         "limit": 100, "swap": 200, "swappiness": 0, "disableOOMKiller": True
     }  # fmt: skip
-    assert spec.warnings(wanted, first) == []
+    assert spec.resource_warnings(wanted, first) == []
     assert spec.oci_resources(wanted, second)["memory"] == {"limit": 100, "swap": 200}
-    assert spec.warnings(wanted, second) == [
+    assert spec.resource_warnings(wanted, second) == [
         "Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. "
         "Memory swappiness discarded.",
         "Your kernel does not support OomKillDisable. OomKillDisable discarded.",
     ]
-    assert spec.warnings(spec.Resources(memory=100), second) == []
+    assert spec.resource_warnings(spec.Resources(memory=100), second) == []
 
 
 @pytest.mark.parametrize("privileged", [False, True])
@@ -219,7 +219,7 @@ def test_with_version_2_every_container_has_a_cgroup_namespace(privileged: bool)
 
 
 def test_environment_has_dockers_defaults_which_entries_replace_or_remove() -> None:
-    found = spec.environment(["A=1", "PATH=/x", "A=2", "TERM"], hostname="box", tty=True)
+    found = spec.build_environment(["A=1", "PATH=/x", "A=2", "TERM"], hostname="box", tty=True)
     assert found == ["PATH=/x", "HOSTNAME=box", "A=2"]
 
 
@@ -249,8 +249,8 @@ def test_privileged_has_all_the_daemon_has() -> None:
 
 
 def test_a_profile_of_apparmor_is_passed_to_the_runtime() -> None:
-    assert spec.process(replace(PROCESS, apparmor="mine"), HOST)["apparmorProfile"] == "mine"
-    assert "apparmorProfile" not in spec.process(PROCESS, HOST)
+    assert spec.build_process(replace(PROCESS, apparmor="mine"), HOST)["apparmorProfile"] == "mine"
+    assert "apparmorProfile" not in spec.build_process(PROCESS, HOST)
 
 
 def test_limits_without_a_controller_are_left_out_with_a_warning(tmp_path: Path) -> None:
@@ -261,7 +261,7 @@ def test_limits_without_a_controller_are_left_out_with_a_warning(tmp_path: Path)
     (tmp_path / "cgroup.controllers").write_text("cpu pids\n")
     some = read_host(tmp_path)
     assert spec.oci_resources(wanted, some) == {"cpu": {"shares": 5, "quota": 5}, "pids": {"limit": 9}}
-    assert [text.split("support ")[1].split(" or ")[0] for text in spec.warnings(wanted, some)] == [
+    assert [text.split("support ")[1].split(" or ")[0] for text in spec.resource_warnings(wanted, some)] == [
         "Block I/O weight",
         "memory limit capabilities",
         "memory soft limit capabilities",
@@ -270,4 +270,4 @@ def test_limits_without_a_controller_are_left_out_with_a_warning(tmp_path: Path)
     (tmp_path / "cgroup.controllers").write_text("\n")
     assert spec.oci_resources(wanted, read_host(tmp_path)) == {}
     (tmp_path / "cgroup.controllers").write_text("cpuset cpu io memory hugetlb pids rdma misc\n")
-    assert spec.warnings(wanted, read_host(tmp_path)) == []
+    assert spec.resource_warnings(wanted, read_host(tmp_path)) == []

@@ -6,7 +6,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from worker.engine.runtime.spec import User
-from worker.engine.runtime.users import owner, resolve
+from worker.engine.runtime.users import resolve, resolve_owner
 
 PASSWD = """root:x:0:0:root:/root:/bin/sh
 # comment
@@ -62,7 +62,7 @@ def test_numeric_users_resolve_without_a_passwd_file() -> None:
 
 @pytest.mark.parametrize(("wish", "ids"), [("www", (33, 33)), ("5", (5, 0)), ("www:adm", (33, 4)), (":9", (0, 9))])
 def test_the_owner_of_copied_files(wish: str, ids: tuple[int, int]) -> None:
-    assert owner(wish, PASSWD, GROUP) == ids
+    assert resolve_owner(wish, PASSWD, GROUP) == ids
 
 
 @pytest.mark.parametrize(
@@ -75,4 +75,4 @@ def test_the_owner_of_copied_files(wish: str, ids: tuple[int, int]) -> None:
 )
 def test_an_unknown_owner_of_copied_files(wish: str, words: str) -> None:
     with pytest.raises(InvalidArgument, match=f"^failed to look up {words}$"):
-        owner(wish, PASSWD, GROUP)
+        resolve_owner(wish, PASSWD, GROUP)

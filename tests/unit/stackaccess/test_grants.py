@@ -27,7 +27,7 @@ from manager.store.transitions import Component
 from tests.support.waiting import eventually
 from tests.unit.stackaccess.test_classes import mount
 from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, deep_merge, named_spec, spec, world_in
-from worker.distribution.local import parsed
+from worker.distribution.local import parse_name
 
 pytestmark = pytest.mark.virtual_time
 
@@ -86,7 +86,7 @@ async def test_an_administrators_login_and_key_stay_theirs(tmp_path):
         login = base64.b64encode(b'{"username": "ann", "password": "p"}').decode()
         await world.ok(world.admin, "POST", world.update(), spec(), X_Registry_Auth=login)
         service = world.manager.store.view().service_named("shop_web")
-        assert [_stored_login(service, parsed(name)) for name in ("other", f"a.test/{PUBLIC}")] == [login, ""]
+        assert [_stored_login(service, parse_name(name)) for name in ("other", f"a.test/{PUBLIC}")] == [login, ""]
         path = "/swarm/version-key?stack=shop"
         assert (await world.ok(world.ci, "POST", path))["Key"] != (await world.ok(world.admin, "POST", path))["Key"]
 
@@ -169,10 +169,13 @@ async def test_an_outdated_label_does_not_give_a_build_the_name_of_another_image
 
 async def test_the_approval_of_a_registry_expires_and_belongs_to_one_certificate(tmp_path, monkeypatch):
     async with world_in(tmp_path) as world:
-        images, by_digest = world.gate.images("ci"), parsed(f"private:1@{BLOG_IMAGE}")
+        images, by_digest = world.gate.images("ci"), parse_name(f"private:1@{BLOG_IMAGE}")
         assert not await images.is_in_registry(by_digest, None)
-        assert await images.is_in_registry(parsed("private:1"), AuthConfig(username="ci"))
-        assert [await images.is_in_registry(name, None) for name in (by_digest, parsed("private:2"))] == [True, False]
+        assert await images.is_in_registry(parse_name("private:1"), AuthConfig(username="ci"))
+        assert [await images.is_in_registry(name, None) for name in (by_digest, parse_name("private:2"))] == [
+            True,
+            False,
+        ]
         await world.manager.access.revoke("ci")
         await world.manager.access.add("ci", ClientBody(role="stack", stack="shop", request=new_key()[1], address="m"))
         assert not await world.gate.images("ci").is_in_registry(by_digest, None)
@@ -250,9 +253,9 @@ async def test_a_build_cannot_take_the_name_that_another_stack_or_a_privileged_r
         images = world.gate.images("ci")
         for name in ("acme/app:1", "shop-old", f"acme/fixed@{BLOG_IMAGE}"):
             with pytest.raises(Forbidden, match=r"equals root|a digest"):
-                images.scope.require("the build", images.naming_needs(parsed(name)))
+                images.scope.require("the build", images.naming_needs(parse_name(name)))
         for name in ("acme/app:staging", "acme/fixed", "shop-new"):
-            images.scope.require("the build", images.naming_needs(parsed(name)))
+            images.scope.require("the build", images.naming_needs(parse_name(name)))
 
 
 async def test_no_node_replaces_a_new_pin_by_its_own_build(tmp_path):

@@ -113,7 +113,7 @@ async def world_in(directory, more_routes=()):
     async with Swarm(directory) as swarm:
         host, index, pins = swarm.first, Index(), NoLocalImages()
         index.put_image(ImageRecord(id=BLOG_IMAGE), ImageConfig())
-        index.point("docker.io/library/blog-web:latest", ReferenceRecord(image=BLOG_IMAGE))
+        index.set_reference("docker.io/library/blog-web:latest", ReferenceRecord(image=BLOG_IMAGE))
         engine, world = Engine(host), World(host.manager, directory)
         world.gate = ScopeGate(lambda: host.manager, index, SimpleNamespace(puller=engine), engine.api)
         routes = [*service.routes(host, pins), *secret.routes(host), *plan.routes(host, engine, pins)]

@@ -95,7 +95,7 @@ async def test_only_readable_logs_of_tasks_are_kept(node):
     node.run("c")
     for task_id in "abc":
         await node.remove(task_id)
-    assert files.directories(node.archive.root) == []
+    assert files.list_directories(node.archive.root) == []
 
 
 async def test_the_end_of_a_long_log_is_kept_also_from_another_file_system(tmp_path, monkeypatch):
@@ -119,9 +119,9 @@ async def test_limits_apply_after_a_restart_and_leftovers_are_deleted(node, tmp_
         os.utime(node.archive.root / f"c{task_id}" / files.ABOUT, ns=(0, SystemClock().now_ns()))
     (node.archive.root / "cd.new").mkdir()
     await Node(tmp_path, Limits(max_bytes=6 * files.BLOCK_BYTES)).archive.collect()
-    assert sorted(path.name for path in files.directories(node.archive.root)) == ["cb", "cc"]
+    assert sorted(path.name for path in files.list_directories(node.archive.root)) == ["cb", "cc"]
     await Node(tmp_path, Limits(max_bytes=0)).archive.collect()
-    assert files.directories(node.archive.root) == []
+    assert files.list_directories(node.archive.root) == []
 
 
 async def test_a_failure_to_keep_a_log_does_not_prevent_the_removal(node, caplog):

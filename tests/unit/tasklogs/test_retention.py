@@ -1,7 +1,7 @@
 """Which logs of removed tasks are deleted."""
 
 from api.types.logsearch import LoggedTask
-from worker.tasklogs.retention import LOGS_MAX, KeptLog, Limits, shortfall, surplus
+from worker.tasklogs.retention import LOGS_MAX, KeptLog, Limits, bytes_to_free, select_surplus
 
 GIB = 2**30
 
@@ -13,7 +13,7 @@ def kept(service, time, size=10, failed=False):
 
 
 def deleted(logs, max_bytes=GIB, lacking=0, age=10**6, now=100):
-    return [log.task.name for log in surplus(logs, Limits(age, max_bytes), now, lacking)]
+    return [log.task.name for log in select_surplus(logs, Limits(age, max_bytes), now, lacking)]
 
 
 def test_old_logs_are_deleted():
@@ -33,6 +33,6 @@ def test_the_number_of_logs_is_limited():
 
 
 def test_logs_give_way_on_a_nearly_full_disk():
-    assert (shortfall(2 * GIB, 10 * GIB), shortfall(6 * GIB, 1000 * GIB)) == (0, 0)
-    assert shortfall(GIB - 15, 10 * GIB) == 15
+    assert (bytes_to_free(2 * GIB, 10 * GIB), bytes_to_free(6 * GIB, 1000 * GIB)) == (0, 0)
+    assert bytes_to_free(GIB - 15, 10 * GIB) == 15
     assert deleted([kept("a", time) for time in (1, 2, 3)], lacking=15) == ["a1", "a2"]

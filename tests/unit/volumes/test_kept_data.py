@@ -36,7 +36,7 @@ async def test_a_prune_of_all_volumes_keeps_an_old_copy(store):
 
 async def test_a_standby_copy_that_no_order_names_becomes_a_volume(store):
     copies, copy_id = Copies(store), f"{STANDBY}set"
-    (directory := copies.side(copy_id) / "data").mkdir(parents=True)
+    (directory := copies.side_directory(copy_id) / "data").mkdir(parents=True)
     (directory / "rows").write_text("the last rows")
     await copies.mark_complete(copy_id, Complete(side="a", volumes=[VolumeInfo(name="data")]))
     await copies.give_up(copy_id)

@@ -120,9 +120,9 @@ async def test_each_run_of_a_plugin_gets_one_handshake(bench: Bench) -> None:
 async def test_a_plugin_that_stopped_after_its_handshake_is_waited_for(bench: Bench) -> None:
     finder = bench.finder(60)
     async with bench.plugin():
-        await finder.awaited("little")
+        await finder.wait_for_driver("little")
     async with asyncio.TaskGroup() as group:
-        waiting = group.create_task(finder.awaited("little"))
+        waiting = group.create_task(finder.wait_for_driver("little"))
         await asyncio.wait([waiting], timeout=0.3)
         assert not waiting.done()
         (bench.sockets / "little.sock").unlink()

@@ -18,7 +18,7 @@ from api.types.disk import CacheRecord
 from api.wire.pruning import Pruning
 from base.clock import Clock, parse_time
 from base.histogram import LONG_S, DurationHistogram
-from worker.engine.builder.cache import build_key, chosen, over, steps
+from worker.engine.builder.cache import build_key, list_steps, matches_filters, select_over_limit
 from worker.engine.builder.cancel import RunningBuilds
 from worker.engine.builder.classic import classic_build
 from worker.engine.builder.client import Client
@@ -96,10 +96,10 @@ class Builder:
         await self._tools.workspace.start_up()
         await self._tools.caches.start_up()
 
-    def limited(self, limits: BuildScope) -> Builder:
+    def with_limits(self, limits: BuildScope) -> Builder:
         """This builder, for a stack's certificate."""
         builder = copy.copy(self)
-        registries = self._tools.registries.limited(limits.require_registry)
+        registries = self._tools.registries.with_admission(limits.require_registry)
         builder._tools = msgspec.structs.replace(self._tools, limits=limits, registries=registries)
         return builder
 
@@ -107,7 +107,7 @@ class Builder:
 
     async def build(self, request: BuildRequest, body: AsyncIterator[bytes], report: Report) -> str:
         """See `classic_build`. Raises Cancelled after `cancel`."""
-        with self.builds.timed(), self._running.named(request.build_id):
+        with self.builds.measure(), self._running.register(request.build_id):
             return await classic_build(self._tools, request, body, report)
 
     def cancel(self, build_id: str) -> None:
@@ -133,13 +133,13 @@ class Builder:
         found = {
             record.id: record
             for record in await self.records()
-            if chosen(record, filters)
+            if matches_filters(record, filters)
             and (every or not record.in_use)
             and before.takes(parse_time(record.last_used_at or record.created_at), {})
         }
         if limits != CacheLimits():
             free = (await self._tools.disk.run(shutil.disk_usage, self._data_root)).free
-            found = {record.id: record for record in over(found.values(), limits, free)}
+            found = {record.id: record for record in select_over_limit(found.values(), limits, free)}
         gone, freed = await self._store.forget_steps(found), 0
         for cache in self._caches:
             removed = await cache.remove(found)
@@ -152,7 +152,7 @@ class Builder:
         """Cached steps and files that later builds can use."""
         if self._tools.limits is not None:  # a prune needs this list too
             raise self._tools.limits.scope.refusal("access to the cache of all builds")
-        found = steps(self._store.index)
+        found = list_steps(self._store.index)
         for cache in self._caches:
             found += await cache.records()
         return found
@@ -162,7 +162,7 @@ class Builder:
         of the client's responses."""
         if self._tools.limits is not None:
             check_request(self._tools.limits.scope, request)
-        with self.builds.timed():
+        with self.builds.measure():
             built = await solve(self._tools, request, client)
         for image in {built.image, *built.platforms.values()}:
             await self._store.count_result(image)
@@ -180,18 +180,18 @@ class Builder:
 
         Raises: NotFound (container), InvalidArgument (name, changes, configuration).
         """
-        target = _target(options)
+        target = _parse_target(options)
         container = self._containers.get(options.container)
         own: ContainerConfig = container.record.config
         config = _image_config(options.config or own)
-        config = _merged(await self._tools.disk.run(apply_changes, config, options.changes), _image_config(own))
-        async with self._still(container) if options.pause else contextlib.nullcontext():
+        config = _merge_config(await self._tools.disk.run(apply_changes, config, options.changes), _image_config(own))
+        async with self._keep_paused(container) if options.pause else contextlib.nullcontext():
             image = await self._committer.commit(
                 NewImage(
                     parent=container.record.image_id,
                     config=config,
                     container_config=_image_config(own),
-                    created_by=" ".join(_words(own.cmd)),
+                    created_by=" ".join(_command_words(own.cmd)),
                     upper=(await self._containers.written(container.id)).host_path(),
                     container=container.id,
                     author=options.author,
@@ -207,7 +207,7 @@ class Builder:
         return image
 
     @contextlib.asynccontextmanager
-    async def _still(self, container: Container) -> AsyncIterator[None]:
+    async def _keep_paused(self, container: Container) -> AsyncIterator[None]:
         """Pause a running container for the time of a `with` block. Ended and paused containers don't change anyway."""
         try:
             await self._containers.pause(container.id)
@@ -221,7 +221,7 @@ class Builder:
                 await self._containers.unpause(container.id)
 
 
-def _target(options: CommitOptions) -> Reference | None:
+def _parse_target(options: CommitOptions) -> Reference | None:
     if not options.repository:
         return None
     target = references.combine(options.repository, options.tag)
@@ -230,7 +230,7 @@ def _target(options: CommitOptions) -> Reference | None:
     return target
 
 
-def _words(command: list[str] | str | None) -> list[str]:
+def _command_words(command: list[str] | str | None) -> list[str]:
     return [command] if isinstance(command, str) else command or []
 
 
@@ -240,7 +240,7 @@ def _image_config(config: ContainerConfig) -> dict[str, Any]:
     return {key: value for key, value in found.items() if value or key not in MAY_LACK}
 
 
-def _merged(config: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
+def _merge_config(config: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     """Complete the request's configuration from the container, as a container's is completed from the image."""
     body = msgspec.convert({**config, "Image": config.get("Image") or ""}, CreateBody)
     merged = merge_config(body, own)

@@ -37,7 +37,7 @@ def find_cached(
     platform (`relabelled`), the platform must match too."""
     wanted = key_of(container_config)
     best, best_time = None, ""
-    for image in index.children(parent):
+    for image in index.children_of(parent):
         config = index.configs[image]
         if not index.images[image].built or config.container_config is None:
             continue
@@ -59,17 +59,23 @@ def build_key(index: Index, image: str) -> str:
     return hashlib.sha256(msgspec.json.encode([image, keys], order="sorted")).hexdigest()[:32] if keys else ""
 
 
-def steps(index: Index) -> list[CacheRecord]:
+def list_steps(index: Index) -> list[CacheRecord]:
     """The cached steps as records for clients."""
-    used = {*index.references.values(), *index.companions(), *(image for image, users in index.holds.items() if users)}
+    used = {
+        *index.references.values(),
+        *index.other_platform_images(),
+        *(image for image, users in index.holds.items() if users),
+    }
     for image in list(used):
         while image in index.images:
             used.add(image)
             image = index.images[image].parent
-    return [_shown(index, record, in_use=record.id in used) for record in index.visible() if record.built]
+    return [
+        _to_cache_record(index, record, in_use=record.id in used) for record in index.visible_images() if record.built
+    ]
 
 
-def _shown(index: Index, record: ImageRecord, *, in_use: bool) -> CacheRecord:
+def _to_cache_record(index: Index, record: ImageRecord, *, in_use: bool) -> CacheRecord:
     config, below = index.configs[record.id], index.images.get(record.parent)
     history = config.history or [HistoryEntry()]
     return CacheRecord(
@@ -83,7 +89,7 @@ def _shown(index: Index, record: ImageRecord, *, in_use: bool) -> CacheRecord:
     )
 
 
-def chosen(record: CacheRecord, filters: Mapping[str, Sequence[str]]) -> bool:
+def matches_filters(record: CacheRecord, filters: Mapping[str, Sequence[str]]) -> bool:
     """Whether a record passes the filters for its fields. Several values of one filter are alternatives. A boolean
     filter needs no value. Raises InvalidArgument."""
     texts = {"id": record.id, "parent": record.parent, "type": record.type, "description": record.description}
@@ -98,7 +104,7 @@ def chosen(record: CacheRecord, filters: Mapping[str, Sequence[str]]) -> bool:
     return True
 
 
-def over(records: Collection[CacheRecord], limits: CacheLimits, free: int) -> list[CacheRecord]:
+def select_over_limit(records: Collection[CacheRecord], limits: CacheLimits, free: int) -> list[CacheRecord]:
     """The records to remove, so that the others keep within the limits: the longest unused first. What shares its bytes
     with images wins nothing back, and stays. `free`: the disk's free bytes."""
     own = sorted((each for each in records if not each.shared), key=lambda each: each.last_used_at or each.created_at)
@@ -122,7 +128,7 @@ def _parse_bool(name: str, value: str) -> bool:
 
 def is_below(index: Index, image: str, sources: Collection[str]) -> bool:
     """Whether one of `sources` was built on this image."""
-    return any(index.ancestor(source, {image}) for source in sources)
+    return any(index.nearest_ancestor(source, {image}) for source in sources)
 
 
 def find_named(

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.builder.dockerfile.mountflags import DEFAULT_AGENT, MountRequest
 from worker.engine.images.platforms import Platform
 from worker.engine.images.reference import digest_of
@@ -63,17 +63,19 @@ class Copied(msgspec.Struct, frozen=True):
     """The one source is a document of the Dockerfile."""
 
 
-def document(name: str, data: bytes) -> Copied:
+def heredoc_source(name: str, data: bytes) -> Copied:
     """A document in the Dockerfile, as a file to copy."""
     encoded = base64.b64encode(data).decode()
-    action = {"path": absolute(name), "mode": 0o644, "data": encoded, "timestamp": _NONE}
-    return Copied(_made(_file_operation([action], [[_NONE, _NONE, 0]]), []), [name], plain=True)
+    action = {"path": make_absolute(name), "mode": 0o644, "data": encoded, "timestamp": _NONE}
+    return Copied(_make_keys(_file_operation([action], [[_NONE, _NONE, 0]]), []), [name], plain=True)
 
 
 def base_image(chain: str, manifests: Sequence[str], platform: Platform) -> Files:
     """The files of an image. `chain`: of its layers. `manifests`: the digests by which registries know the image."""
     about = [
-        _json({"Digest": digest, "OS": platform.os, "Arch": platform.architecture, "Variant": platform.variant})
+        _encode_go_json(
+            {"Digest": digest, "OS": platform.os, "Arch": platform.architecture, "Variant": platform.variant}
+        )
         for digest in manifests
     ]
     known = [*map(digest_of, about), chain]
@@ -94,18 +96,23 @@ def run(
 
     Args:
         env: in BuildKit's order.
-        mounted: the files of mounts by their origins, with the sources in the order of `in_order`.
+        mounted: the files of mounts by their origins, with the sources in the order of `sort_mounts`.
     """
     if not files.keys or network not in _NETWORKS:
         return UNKNOWN
     inputs = [[Link(key, _ALL) for key in files.keys]]
-    inputs += [_links(each, _selector([absolute(path) for path in each.sources])) for each in (mounted or {}).values()]
-    positions = {origin: number for number, origin in enumerate(mounted or {}, 1)}
-    described = [_mount(mount, positions) for mount in in_order(mounts) if mount.target]
-    secrets = [
-        _filled({"ID": mount.id, "name": mount.env, "optional": not mount.required}) for mount in mounts if mount.env
+    inputs += [
+        _links_of_source(each, _selector_digest([make_absolute(path) for path in each.sources]))
+        for each in (mounted or {}).values()
     ]
-    if not all(described) or not all(inputs) or _same(inputs):
+    positions = {origin: number for number, origin in enumerate(mounted or {}, 1)}
+    described = [_mount(mount, positions) for mount in sort_mounts(mounts) if mount.target]
+    secrets = [
+        _omit_empty({"ID": mount.id, "name": mount.env, "optional": not mount.required})
+        for mount in mounts
+        if mount.env
+    ]
+    if not all(described) or not all(inputs) or _has_common_key(inputs):
         return UNKNOWN
     agents = [mount.target for mount in mounts if mount.kind == "ssh"]
     if agents and "SSH_AUTH_SOCK" not in env:
@@ -119,8 +126,8 @@ def run(
     }
     about = {
         "Type": "buildkit.exec.v0",
-        "Exec": _filled({
-            "meta": _filled(meta),
+        "Exec": _omit_empty({
+            "meta": _omit_empty(meta),
             "mounts": [{"dest": "/"}, *described] if described else [],
             "network": _NETWORKS[network],
             "secretenv": secrets,
@@ -129,10 +136,10 @@ def run(
         "Arch": platform.architecture,
         "Variant": platform.variant,
     }  # fmt: skip
-    return _made(_json(about), inputs)
+    return _make_keys(_encode_go_json(about), inputs)
 
 
-def in_order(mounts: Sequence[MountRequest]) -> list[MountRequest]:
+def sort_mounts(mounts: Sequence[MountRequest]) -> list[MountRequest]:
     """Mounts as BuildKit orders them."""
     return sorted(
         mounts,
@@ -152,33 +159,33 @@ def _mount(mount: MountRequest, positions: Mapping[str, int]) -> dict[str, Any]:
             "mode": mount.mode,
             "optional": not mount.required,
         }
-        return {**about, "mountType": kind, name: _filled(given)}
+        return {**about, "mountType": kind, name: _omit_empty(given)}
     about["output"] = _NONE
     if mount.kind == "tmpfs":
-        return {**about, "mountType": 4, "TmpfsOpt": _filled({"size": mount.size})}
+        return {**about, "mountType": 4, "TmpfsOpt": _omit_empty({"size": mount.size})}
     if not mount.writable:
         about["readonly"] = True
     if mount.kind == "bind":
-        return _filled({**about, "input": positions[mount.origin]})
+        return _omit_empty({**about, "input": positions[mount.origin]})
     if mount.origin or (mount.mode, mount.uid, mount.gid) != (0o755, 0, 0):
         return {}
     usual = mount.id == mount.target and mount.sharing == "shared"
     return {**about, "mountType": 3, "cacheOpt": {"ID": f"/{mount.target}"} if usual else {}}
 
 
-def _links(copied: Copied, selector: str) -> list[Link]:
+def _links_of_source(copied: Copied, selector: str) -> list[Link]:
     """What finds the user of some files: where they come from, and their content."""
     content = [Link(Key(copied.content, output=CONTENT))] if copied.content else []
     return [*(Link(key, selector) for key in copied.files.keys), *content]
 
 
-def workdir(files: Files, path: str, user: str) -> Files:
+def keys_after_workdir(files: Files, path: str, user: str) -> Files:
     """The files after a WORKDIR."""
     if not files.known or path == "/":
         return files
     below = 0 if files.keys else _NONE
-    action = {"path": path, "mode": 0o755, "makeParents": True, "owner": _owner(user, below), "timestamp": _NONE}
-    return _made(_file_operation([action], [[below, _NONE, 0]]), [_whole(files)] if files.keys else [])
+    action = {"path": path, "mode": 0o755, "makeParents": True, "owner": _encode_owner(user, below), "timestamp": _NONE}
+    return _make_keys(_file_operation([action], [[below, _NONE, 0]]), [_links_to_all(files)] if files.keys else [])
 
 
 def copy(
@@ -197,15 +204,15 @@ def copy(
     if linked and not chmod and files.keys:
         own = copy(Files(), copied, destination, chown=chown, unpack=unpack)
         merge = {"Type": "buildkit.merge.v0", "Merge": {"inputs": [{}, {"input": 1}]}}
-        return _made(_json(merge), [_whole(files), _whole(own)]) if own.known else UNKNOWN
-    names = [posixpath.basename(absolute(source)) for each in copied for source in each.sources]
+        return _make_keys(_encode_go_json(merge), [_links_to_all(files), _links_to_all(own)]) if own.known else UNKNOWN
+    names = [posixpath.basename(make_absolute(source)) for each in copied for source in each.sources]
     below = 0 if files.keys else _NONE
-    inputs = [_whole(files)] if files.keys else []
+    inputs = [_links_to_all(files)] if files.keys else []
     for each in copied:
-        paths = sorted((absolute(source) for source in each.sources), reverse=True)
-        inputs.append(_links(each, _selector(paths)))
+        paths = sorted((make_absolute(source) for source in each.sources), reverse=True)
+        inputs.append(_links_of_source(each, _selector_digest(paths)))
     # BuildKit's keys don't tell apart `/a/x` and `/b/x` of the stage's own base, or the order of two files `x`.
-    if len(set(names)) < len(names) or not all(inputs) or _same(inputs):
+    if len(set(names)) < len(names) or not all(inputs) or _has_common_key(inputs):
         return UNKNOWN
     exact = int(chmod, 8) if chmod and not chmod.strip("01234567") else None
     look = {"mode": _NONE if not chmod else exact or 0, "modeStr": chmod if exact is None else ""}
@@ -215,9 +222,9 @@ def copy(
     for position, each in enumerate(copied, len(inputs) - len(copied)):
         for source in each.sources:
             about: dict[str, Any] = {
-                "src": posixpath.basename(absolute(source)) or "/",
+                "src": posixpath.basename(make_absolute(source)) or "/",
                 "dest": destination,
-                "owner": _owner(chown, below),
+                "owner": _encode_owner(chown, below),
                 "createDestPath": True,
                 "timestamp": _NONE,
                 **look,
@@ -226,41 +233,41 @@ def copy(
             actions.append({name: about[name] for name in _COPY if name in about})
             positions.append([len(inputs) + len(positions) - 1 if positions else below, position, _NONE])
     positions[-1][-1] = 0
-    return _made(_file_operation(actions, positions), inputs)
+    return _make_keys(_file_operation(actions, positions), inputs)
 
 
-def _selector(paths: Sequence[str]) -> str:
+def _selector_digest(paths: Sequence[str]) -> str:
     return digest_of("\0".join(paths).encode("utf-8", "surrogateescape"))
 
 
-def _same(inputs: Sequence[Sequence[Link]]) -> bool:
+def _has_common_key(inputs: Sequence[Sequence[Link]]) -> bool:
     """Whether two inputs have a key in common."""
     keys = [key for links in inputs for key in {link.key.id for link in links}]
     return len(set(keys)) < len(keys)
 
 
-def absolute(path: str) -> str:
+def make_absolute(path: str) -> str:
     """A path from the top directory, normalized."""
     return "/" + posixpath.normpath(f"/{path}").lstrip("/")
 
 
-def _whole(files: Files) -> list[Link]:
+def _links_to_all(files: Files) -> list[Link]:
     return [Link(key) for key in files.keys]
 
 
-def _made(about: bytes, inputs: Sequence[Sequence[Link]]) -> Files:
+def _make_keys(about: bytes, inputs: Sequence[Sequence[Link]]) -> Files:
     return Files((Key(digest_of(about), inputs),))
 
 
-def _owner(text: str, below: int) -> dict[str, Any] | None:
+def _encode_owner(text: str, below: int) -> dict[str, Any] | None:
     """`user:group`. BuildKit looks names up in the files below."""
     if not text:
         return None
     found = {}
     for kind, name in zip(("user", "group"), text.split(":", 1), strict=False):
-        number = 0 if name == "root" else whole(name)
-        named = _filled({"name": name, "input": below})
-        found[kind] = {"User": _filled({"byId": number}) if number is not None else {"byName": named}}
+        number = 0 if name == "root" else parse_whole_number(name)
+        named = _omit_empty({"name": name, "input": below})
+        found[kind] = {"User": _omit_empty({"byId": number}) if number is not None else {"byName": named}}
     return found
 
 
@@ -271,17 +278,17 @@ def _file_operation(actions: Sequence[Mapping[str, Any]], positions: Sequence[Se
         (first == 0 if number == 0 else first == len(positions) + number - 1) and second in (_NONE, 1)
         for number, (first, second, _output) in enumerate(positions)
     )
-    encoded = [base64.b64encode(_json(_filled(action))).decode() for action in actions]
+    encoded = [base64.b64encode(_encode_go_json(_omit_empty(action))).decode() for action in actions]
     about: dict[str, Any] = {"Type": "buildkit.file.v0", "Actions": encoded}
-    return _json(about if usual else {**about, "indexes": positions})
+    return _encode_go_json(about if usual else {**about, "indexes": positions})
 
 
-def _filled(about: Mapping[str, Any]) -> dict[str, Any]:
+def _omit_empty(about: Mapping[str, Any]) -> dict[str, Any]:
     """Without zeros, as Go writes them with `omitempty`."""
     return {key: value for key, value in about.items() if value}
 
 
-def _json(about: Mapping[str, Any]) -> bytes:
+def _encode_go_json(about: Mapping[str, Any]) -> bytes:
     """As Go writes it."""
     fields = {key: value for key, value in about.items() if value or key != "Variant"}
     text = json.dumps(fields, separators=(",", ":"), ensure_ascii=False)

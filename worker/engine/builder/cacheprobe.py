@@ -19,7 +19,7 @@ from worker.engine.builder.progress import Reporter
 from worker.engine.builder.steps import copystep, runstep
 from worker.engine.builder.steps.layers import LayerBuilder
 from worker.engine.images import reference as references
-from worker.engine.images.config import defaults
+from worker.engine.images.config import default_settings
 from worker.engine.images.layers import chain_ids
 from worker.engine.images.platforms import HOST, Platform, wanted_platform
 
@@ -41,7 +41,7 @@ class CacheProbe:
         self._depth = 0
         self._looking = asyncio.Lock()
 
-    async def after(self, layers: LayerBuilder, instruction: Instruction, index: int) -> Files:
+    async def keys_after_copy(self, layers: LayerBuilder, instruction: Instruction, index: int) -> Files:
         """The keys of the files after a COPY from a stage that need not be built. `index`: of the stage with the COPY,
         which `layers` has so far."""
         name, job = instruction.flags.get("from", ""), self._job
@@ -49,23 +49,23 @@ class CacheProbe:
             return UNKNOWN
         try:
             async with self._looking:
-                return await copystep.foreseen(layers, instruction, await self._origin(name, index, layers))
+                return await copystep.predict_keys(layers, instruction, await self._probe_origin(name, index, layers))
         except (_Unforeseen, ShoalError, OSError):  # the build of the stage will say what is wrong
             return UNKNOWN
 
-    async def _origin(self, name: str, index: int, layers: LayerBuilder) -> Files:
+    async def _probe_origin(self, name: str, index: int, layers: LayerBuilder) -> Files:
         """The files that a step takes from a stage or image."""
         job = self._job
         if job.contexts.find(name, job.platform) is not None:
             raise _Unforeseen
         stage = job.plan.find(name, index)
         return (
-            (await self._stage(stage, layers.reporter)).files
+            (await self._probe_stage(stage, layers.reporter)).files
             if stage is not None
-            else (await self._image(name, job.platform, layers))[1]
+            else (await self._probe_image(name, job.platform, layers))[1]
         )
 
-    async def _stage(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
+    async def _probe_stage(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
         if stage.index not in self._stages:
             if self._depth == _DEPTH_MAX:
                 raise _Unforeseen
@@ -78,19 +78,19 @@ class CacheProbe:
 
     async def _look(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
         job = self._job
-        state = State(defaults(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=True)
-        layers = LayerBuilder(job, state, reporter, _nowhere, cached=False)
-        config = await self._base(stage, layers)
+        state = State(default_settings(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=True)
+        layers = LayerBuilder(job, state, reporter, _skip_stage, cached=False)
+        config = await self._probe_base(stage, layers)
         if config.get("OnBuild"):
             raise _Unforeseen
-        state.stand_on({**defaults(), **config, "OnBuild": None})
+        state.stand_on({**default_settings(), **config, "OnBuild": None})
         for instruction in stage.steps:
-            layers.files = await self._step(layers, instruction, stage.index)
+            layers.files = await self._probe_step(layers, instruction, stage.index)
             if not layers.files.known:
                 raise _Unforeseen
         return layers
 
-    async def _base(self, stage: Stage, layers: LayerBuilder) -> Config:
+    async def _probe_base(self, stage: Stage, layers: LayerBuilder) -> Config:
         """Take the files of the base; returns its settings."""
         job, state = self._job, layers.state
         platform = wanted_platform(await job.tools.disk.run(own_platform, stage, job.arguments) or job.request.platform)
@@ -100,17 +100,17 @@ class CacheProbe:
             raise _Unforeseen
         below = job.plan.find(name, stage.index, by_name_only=True)
         if below is not None:
-            other = await self._stage(below, layers.reporter)
+            other = await self._probe_stage(below, layers.reporter)
             state.args, state.order = job.arguments.for_stage(other.state.args), dict(other.state.order)
             layers.files = other.files
             return other.state.config
         if name == SCRATCH:
             layers.files = Files()
             return {}
-        config, layers.files = await self._image(name, layers.platform, layers)
+        config, layers.files = await self._probe_image(name, layers.platform, layers)
         return config
 
-    async def _image(self, name: str, wanted: Platform | None, layers: LayerBuilder) -> tuple[Config, Files]:
+    async def _probe_image(self, name: str, wanted: Platform | None, layers: LayerBuilder) -> tuple[Config, Files]:
         """The settings and files of an image, which may be in a registry alone."""
         tools, platform = self._job.tools, wanted or HOST
         if not self._job.request.pull:
@@ -122,22 +122,22 @@ class CacheProbe:
         chains = chain_ids(image.rootfs.diff_ids)
         return image.config or {}, base_image(chains[-1] if chains else "", [digest], platform.usual)
 
-    async def _step(self, layers: LayerBuilder, instruction: Instruction, index: int) -> Files:
+    async def _probe_step(self, layers: LayerBuilder, instruction: Instruction, index: int) -> Files:
         state = layers.state
         if instruction.name == "RUN":
-            return await runstep.foreseen(layers, instruction, lambda name: self._origin(name, index, layers))
+            return await runstep.predict_keys(layers, instruction, lambda name: self._probe_origin(name, index, layers))
         if instruction.name in ("COPY", "ADD"):
             name = await self._job.tools.disk.run(state.expand, instruction.flags.get("from", ""))
-            origin = await self._origin(name, index, layers) if name else None
-            return await copystep.foreseen(layers, instruction, origin)
+            origin = await self._probe_origin(name, index, layers) if name else None
+            return await copystep.predict_keys(layers, instruction, origin)
         state.config, _ = await self._job.tools.disk.run(evaluate, instruction, state)
         if instruction.name != "WORKDIR":
             return layers.files
-        return cachekey.workdir(
+        return cachekey.keys_after_workdir(
             layers.files, join("/", state.config["WorkingDir"]), str(state.config.get("User") or "")
         )
 
 
-async def _nowhere(_name: str) -> None:
+async def _skip_stage(_name: str) -> None:
     """No stage is built for this."""
     raise _Unforeseen

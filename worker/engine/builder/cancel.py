@@ -16,7 +16,7 @@ class RunningBuilds:
         self._tasks: dict[str, asyncio.Task[object]] = {}
 
     @contextlib.contextmanager
-    def named(self, name: str) -> Iterator[None]:
+    def register(self, name: str) -> Iterator[None]:
         """Register the present task's build for the time of a `with` block. A build without a name can't be cancelled.
 
         Raises: Conflict if another running build has this name, Cancelled after `cancel`.

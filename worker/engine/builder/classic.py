@@ -18,7 +18,7 @@ from api.types.build import CONTEXT, DOCKERFILE, BuildFailed, BuildRequest
 from base.ids import short_id
 from worker.engine.builder.context import DEFAULT_DOCKERFILE, Context, open_context
 from worker.engine.builder.contexts import Contexts
-from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic_arguments
 from worker.engine.builder.dockerfile.parser import parse
 from worker.engine.builder.dockerfile.stages import plan
 from worker.engine.builder.job import Job, Tools
@@ -30,7 +30,7 @@ from worker.engine.builder.textclient import TextClient
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.platforms import HOST, wanted_platform
-from worker.engine.images.progress import Message, Report, silent
+from worker.engine.images.progress import Message, Report, ignore_progress
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import is_deployment
 
@@ -55,7 +55,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
     Raises: InvalidArgument, NotFound, Upstream and others. Cancellation stops the running step; finished steps stay in
     the cache.
     """
-    tags = [_tag(text) for text in request.tags if text]
+    tags = [_parse_tag(text) for text in request.tags if text]
     wanted_platform(request.platform)  # an unknown platform is refused before the output begins
     shown: deque[Message] = deque(maxlen=_QUIET_KEPT)
     progress = shown.append if request.quiet else report
@@ -84,8 +84,10 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
 
 async def _build(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
     todo = await tools.disk.run(lambda: plan(parse(context.dockerfile), request.target, request.labels))
-    known = automatic(HOST, wanted_platform(request.platform) or HOST, request.target or todo.stages[-1].name)
-    requester = Requester({CONTEXT: context.files}, request.auths, silent)  # the classic builder has no warnings
+    known = automatic_arguments(HOST, wanted_platform(request.platform) or HOST, request.target or todo.stages[-1].name)
+    requester = Requester(
+        {CONTEXT: context.files}, request.auths, ignore_progress
+    )  # the classic builder has no warnings
     async with contextlib.AsyncExitStack() as stack:
         job = Job(
             tools=tools,
@@ -96,7 +98,7 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
             client=requester,
             runner=Runner(tools.containers, request),
             pins=pins,
-            sources=_sources(tools, request.cache_from),
+            sources=_find_cache_sources(tools, request.cache_from),
         )
         reporter = TextReporter(report, todo.total, aux=request.aux)
         try:
@@ -109,7 +111,7 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
     image = last.state.image
     if not image:
         raise InvalidArgument("No image was generated. Is your Dockerfile empty?")
-    unused = job.arguments.unused()
+    unused = job.arguments.unused_names()
     if unused:
         reporter.note(f"[Warning] One or more build-args [{' '.join(unused)}] were not consumed\n")
     reporter.note(f"Successfully built {short_id(image)}\n")
@@ -132,7 +134,7 @@ async def _solve(tools: Tools, request: BuildRequest, context: Context, pins: In
     return image
 
 
-def _sources(tools: Tools, named: Sequence[str]) -> list[str]:
+def _find_cache_sources(tools: Tools, named: Sequence[str]) -> list[str]:
     """Images to be used as cache; absent images are passed over."""
     index, found = tools.store.index, []
     for name in named:
@@ -143,7 +145,7 @@ def _sources(tools: Tools, named: Sequence[str]) -> list[str]:
     return found
 
 
-def _tag(text: str) -> Reference:
+def _parse_tag(text: str) -> Reference:
     reference = references.parse(text).tagged()
     if reference.digest:
         raise InvalidArgument("build tag cannot contain a digest")

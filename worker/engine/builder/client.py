@@ -16,7 +16,7 @@ from worker.engine.remotecache.manifest import InlineCache
 
 
 class Step(Protocol):
-    """A step under way. Each step ends once, by `cached`, `done` or `failed`."""
+    """A step under way. Each step ends once, by `mark_cached`, `mark_done` or `mark_failed`."""
 
     def output(self, data: bytes, *, stderr: bool = False) -> None:
         """Output of the step's command."""
@@ -26,11 +26,11 @@ class Step(Protocol):
         """The progress of a part, in bytes where a part has bytes: `transferring context:`."""
         ...
 
-    def cached(self) -> None: ...
+    def mark_cached(self) -> None: ...
 
-    def done(self) -> None: ...
+    def mark_done(self) -> None: ...
 
-    def failed(self, error: str) -> None: ...
+    def mark_failed(self, error: str) -> None: ...
 
 
 class ClientRequests(Protocol):

@@ -15,14 +15,14 @@ import msgspec
 
 from api.errors import InvalidArgument, Upstream
 from base.offload import Pool
-from base.text import decoded
+from base.text import decode_text_file
 from worker.engine.builder import git
 from worker.engine.builder.dockerfile.globs import Ignored
 from worker.engine.builder.downloads import download, is_web_address
 from worker.engine.files.compression import is_archive, unpack_archive
 from worker.engine.files.descriptors import closing_fd, directory_fd
 from worker.engine.files.openat2 import open_directory, open_file
-from worker.engine.files.threadpipe import incoming
+from worker.engine.files.threadpipe import open_blocking_stream
 
 DEFAULT_DOCKERFILE = "Dockerfile"
 IGNORE_FILE = ".dockerignore"
@@ -62,12 +62,12 @@ async def open_context(
         if git.is_git(remote):
             source = git.parse(remote)
             await git.fetch(source, files)
-            files = await disk.run(git.inside, files, source.directory)
+            files = await disk.run(git.resolve_subdirectory, files, source.directory)
         elif remote:
             await _fetch(remote, spool, disk)
             text = await disk.run(_unpack_or_read, spool, files, remote)
         else:
-            async with incoming(body, "build-context") as came:
+            async with open_blocking_stream(body, "build-context") as came:
                 await came.thread.run(unpack_archive, came.source, files)
         if text is None:
             text = await disk.run(take_dockerfile, files, dockerfile)
@@ -99,7 +99,7 @@ def _unpack_or_read(spool: Path, files: Path, remote: str) -> str | None:
     if unpack_download(spool, files):
         return None
     with open(spool, "rb") as file:
-        return _decoded(file.read(DOCKERFILE_BYTES_MAX + 1), remote)
+        return _decode_file(file.read(DOCKERFILE_BYTES_MAX + 1), remote)
 
 
 def take_dockerfile(files: Path, name: str) -> str:
@@ -140,16 +140,16 @@ def read_text_file(files: Path, path: str) -> str | None:
     with directory_fd(files) as root:
         try:
             with open_file(root, path) as file:
-                return _decoded(file.read(DOCKERFILE_BYTES_MAX + 1), path)
+                return _decode_file(file.read(DOCKERFILE_BYTES_MAX + 1), path)
         except (FileNotFoundError, NotADirectoryError):
             return None
 
 
-def _decoded(data: bytes, name: str) -> str:
+def _decode_file(data: bytes, name: str) -> str:
     if len(data) > DOCKERFILE_BYTES_MAX:
         raise InvalidArgument(f"{name} is larger than {DOCKERFILE_BYTES_MAX} bytes")
     try:
-        return decoded(data, comment=b"#")
+        return decode_text_file(data, comment=b"#")
     except ValueError as error:
         raise InvalidArgument(f"{name}: {error}") from None
 

@@ -83,7 +83,7 @@ class Contexts:
                 raise self._failed[key]
             if key not in self._open:
                 try:
-                    without = await self._ignored(name)
+                    without = await self._read_ignore_patterns(name)
                     directory = self._client.directory(name, only=only, without=without)
                     self._open[key] = await self._stack.enter_async_context(directory)
                 except ShoalError as error:
@@ -96,7 +96,7 @@ class Contexts:
         with contextlib.suppress(ShoalError):
             await self.get()
 
-    async def _ignored(self, name: str) -> list[str]:
+    async def _read_ignore_patterns(self, name: str) -> list[str]:
         text = self._ignore if name == CONTEXT else None
         if text is None:
             text = await ignore_file(self._client, self._disk, name)

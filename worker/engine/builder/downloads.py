@@ -14,11 +14,11 @@ from yarl import URL
 
 from api.errors import InvalidArgument, Upstream
 from base.http import proxies
-from base.http.urls import exact
+from base.http.urls import exact_url
 from base.offload import Pool
 from base.tlsclient import system_context
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.registry.responses import no_connection
+from worker.engine.registry.responses import describe_connection_error
 
 _CHUNK = 1 << 20
 _AS_IT_IS = {"Accept-Encoding": "identity"}
@@ -43,7 +43,7 @@ async def download(address: str, target: Path, disk: Pool, wait_s: float = 60) -
 
     Raises: InvalidArgument for an invalid address, Upstream for a failed download.
     """
-    async with requested(address, wait_s) as response:
+    async with open_url(address, wait_s) as response:
         if response.status >= 400:
             raise Upstream(f'Get "{address}": {response.status} {response.reason}')
         with open(target, "xb") as file:
@@ -55,37 +55,37 @@ async def download(address: str, target: Path, disk: Pool, wait_s: float = 60) -
 
             async for data in response.content.iter_chunked(_CHUNK):
                 await disk.run(append, data)
-        return Downloaded(_name(URL(address), response), _modified_ns(response))
+        return Downloaded(_choose_file_name(URL(address), response), _modified_ns(response))
 
 
 @contextlib.asynccontextmanager
-async def requested(address: str, wait_s: float = 60) -> AsyncIterator[aiohttp.ClientResponse]:
+async def open_url(address: str, wait_s: float = 60) -> AsyncIterator[aiohttp.ClientResponse]:
     """Send a GET request; yields the response, whatever its status, so that the block can read the body. Raises the
     errors of `download`."""
     try:
-        url = exact(address)
+        url = exact_url(address)
     except ValueError as error:
         raise InvalidArgument(f"{address}: {error}") from None
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=15, sock_read=wait_s)
     try:
         async with (
-            proxies.session(timeout=timeout, auto_decompress=False, cookies=True) as session,
+            proxies.make_session(timeout=timeout, auto_decompress=False, cookies=True) as session,
             session.get(url, ssl=system_context(), headers=_AS_IT_IS) as response,
         ):
             yield response
     except (aiohttp.InvalidURL, UnicodeError) as error:
         raise InvalidArgument(f"{address}: no host has this name") from error
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise Upstream(f'Get "{address}": {_reason(error)}') from error
+        raise Upstream(f'Get "{address}": {_describe_error(error)}') from error
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientConnectorError):
-        return no_connection(error)
+        return describe_connection_error(error)
     return str(error) or type(error).__name__
 
 
-def _name(requested: URL, response: aiohttp.ClientResponse) -> str:
+def _choose_file_name(requested: URL, response: aiohttp.ClientResponse) -> str:
     """The name in the requested address. Without one, the server's name, or that of the address after redirects."""
     disposition = response.content_disposition
     said = (disposition.filename or "") if disposition is not None else ""

@@ -109,7 +109,7 @@ async def _fetch(source: GitSource, target: Path, more: Mapping[str, str], *, ke
     return commit.strip()
 
 
-def inside(files: Path, directory: str) -> Path:
+def resolve_subdirectory(files: Path, directory: str) -> Path:
     """A directory of a repository, by a path without links. Raises InvalidArgument."""
     path = files
     for part in [part for part in directory.split("/") if part and part != "."]:
@@ -132,14 +132,14 @@ async def _run(git: str, directory: Path, *args: str, more: Mapping[str, str] | 
         "GIT_SSH_COMMAND": _SSH,
         **(more or {}),
     }
-    sandbox = _sandbox(directory, environment.get("SSH_AUTH_SOCK"))
+    sandbox = _make_sandbox(directory, environment.get("SSH_AUTH_SOCK"))
     if not await bubblewrap.can_confine(git, sandbox):
         return await _communicate([git, *args], directory, environment)
-    async with bubblewrap.command(git, args, sandbox) as command:
+    async with bubblewrap.sandbox_command(git, args, sandbox) as command:
         return await _communicate(command.argv, directory, environment, command.descriptors)
 
 
-def _sandbox(directory: Path, agent: str | None) -> bubblewrap.Sandbox:
+def _make_sandbox(directory: Path, agent: str | None) -> bubblewrap.Sandbox:
     """ssh gets the lists of known hosts, and none of the keys beside them."""
     home = pwd.getpwuid(os.getuid()).pw_dir
     known_hosts = [f"{path}{suffix}" for path in ("/etc/ssh/ssh_", f"{home}/.ssh/") for suffix in _KNOWN_HOSTS]

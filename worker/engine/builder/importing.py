@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Sequence
 from api.errors import InvalidArgument, Upstream
 from base.clock import rfc3339nano
 from worker.engine.builder.dockerfile.instructions import apply_changes
-from worker.engine.builder.downloads import is_web_address, requested
+from worker.engine.builder.downloads import is_web_address, open_url
 from worker.engine.files import limits
-from worker.engine.files.threadpipe import gathered
+from worker.engine.files.threadpipe import coalesce_chunks
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.model import minimal_config
@@ -50,9 +50,9 @@ class Importer:
         made_for = wanted_platform(platform) or HOST
         async with contextlib.AsyncExitStack() as stack:
             if source != "-":
-                body = await stack.enter_async_context(_downloaded(source, report))
+                body = await stack.enter_async_context(_open_download(source, report))
             ingestion = await stack.enter_async_context(self._store.ingest())
-            layer = await ingestion.add_layer(await self._blob(body, ingestion))
+            layer = await ingestion.add_layer(await self._store_blob(body, ingestion))
             created = rfc3339nano(self._store.now_ns())
             raw = minimal_config(config, [layer.diff_id], created, message or f"Imported from {source}", made_for)
             image = await ingestion.register(raw, [target] if target is not None else [])
@@ -62,11 +62,11 @@ class Importer:
         report({"status": image})
         return image
 
-    async def _blob(self, body: Body, ingestion: Ingestion) -> str:
+    async def _store_blob(self, body: Body, ingestion: Ingestion) -> str:
         """Store the archive without a change; returns the digest."""
         disk, writer = self._store.disk, self._store.blobs.writer()
         try:
-            async for data in gathered(body):
+            async for data in coalesce_chunks(body):
                 await disk.run(writer.write, data)
             if not writer.size:  # nothing is an image without files, as with dockerd
                 await disk.run(writer.write, tarfile.NUL * 2 * tarfile.BLOCKSIZE)
@@ -77,14 +77,14 @@ class Importer:
 
 
 @contextlib.asynccontextmanager
-async def _downloaded(source: str, report: Report) -> AsyncIterator[Body]:
+async def _open_download(source: str, report: Report) -> AsyncIterator[Body]:
     """The file at an address; `http://` may be missing."""
     address = source if "://" in source else f"http://{source}"
     if not is_web_address(address):
         raise InvalidArgument(f"fromSrc must be - or an http URL, not {source!r}")
     async with contextlib.AsyncExitStack() as stack:
         try:
-            response = await stack.enter_async_context(requested(address))
+            response = await stack.enter_async_context(open_url(address))
         except InvalidArgument as error:
             raise InvalidArgument(f"invalid address for fromSrc: {source!r}") from error
         if response.status >= 400:

@@ -24,8 +24,8 @@ from worker.engine.builder.steps.workspace import Workspace
 from worker.engine.containers.engine import Containers
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
-from worker.engine.images.model import no_such_image, platform_of
-from worker.engine.images.platforms import HOST, Platform, suited, wanted_platform
+from worker.engine.images.model import no_such_image_error, platform_of
+from worker.engine.images.platforms import HOST, Platform, choose_best, wanted_platform
 from worker.engine.images.progress import Report
 from worker.engine.images.reference import DEFAULT_DOMAIN
 from worker.engine.images.store import ImageStore
@@ -59,7 +59,7 @@ class Tools(msgspec.Struct, frozen=True):
         if earlier is not None and self._may_use(earlier, name):
             return await self.store.resolve(earlier)
         if self.limits is not None and not self.limits.may_use(view.id):
-            raise no_such_image(name)
+            raise no_such_image_error(name)
         return view
 
     def _find_displaced(self, name: str, platform: Platform) -> str | None:
@@ -70,7 +70,7 @@ class Tools(msgspec.Struct, frozen=True):
             return None
         images = index.displaced_images(str(references.parse(name).tagged()))
         by_platform = {str(platform_of(index.configs[image])): image for image in images}
-        return suited(by_platform, platform) or next(iter(images), None)
+        return choose_best(by_platform, platform) or next(iter(images), None)
 
     def _may_use(self, image: str, name: str) -> bool:
         """For an image that has lost its name, and with it the grant for that name."""
@@ -168,7 +168,7 @@ class Job(msgspec.Struct):
 def warn(client: ClientRequests, checks: Checks, findings: Iterable[Finding]) -> None:
     """Warn the author of the Dockerfile. Raises BuildFailed if the Dockerfile declares warnings to be errors."""
     for finding in findings:
-        if not checks.wants(finding.rule, finding.line):
+        if not checks.is_enabled(finding.rule, finding.line):
             continue
         client.warn(finding.short, line=finding.line, url=finding.url)
         if checks.fatal and finding.is_violation:

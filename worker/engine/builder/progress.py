@@ -20,15 +20,15 @@ _LAYER_IS_HERE = ("Pull complete", "Already exists")
 
 
 class Reporter(Protocol):
-    """Reports on one stage. A step ends with `done` or `failed`, or when the next step begins."""
+    """Reports on one stage. A step ends with `mark_done` or `mark_failed`, or when the next step begins."""
 
     def begin(self, instruction: Instruction, *, trigger: bool = False) -> None: ...
 
-    def taking(self, image: str) -> None:
+    def on_base_image(self, image: str) -> None:
         """The stage's base is this image, which may have to be pulled."""
         ...
 
-    def pulling(self, message: Message) -> None:
+    def on_pull_progress(self, message: Message) -> None:
         """A progress message of a pull."""
         ...
 
@@ -42,19 +42,19 @@ class Reporter(Protocol):
         """Wait for a slow client."""
         ...
 
-    def making(self) -> None:
+    def on_cache_miss(self) -> None:
         """The step was not made before, and begins to work."""
         ...
 
-    def cached(self) -> None: ...
+    def mark_cached(self) -> None: ...
 
-    def done(self, image: str) -> None:
+    def mark_done(self, image: str) -> None:
         """`image`: the step's image; "" if it is not to be shown."""
         ...
 
-    def failed(self, error: str) -> None: ...
+    def mark_failed(self, error: str) -> None: ...
 
-    def built(self, image: str) -> None:
+    def on_stage_built(self, image: str) -> None:
         """The stage is done, with this image."""
         ...
 
@@ -79,10 +79,10 @@ class TextReporter:
             self.note(f"Step {self._begun}/{self._total} : {instruction.text}")
             self.note("\n")
 
-    def taking(self, image: str) -> None:
+    def on_base_image(self, image: str) -> None:
         return
 
-    def pulling(self, message: Message) -> None:
+    def on_pull_progress(self, message: Message) -> None:
         self.report(message)
 
     def output(self, data: bytes, *, stderr: bool) -> None:
@@ -93,20 +93,20 @@ class TextReporter:
         if isinstance(self.report, Feed):
             await self.report.drain()
 
-    def making(self) -> None:
+    def on_cache_miss(self) -> None:
         return
 
-    def cached(self) -> None:
+    def mark_cached(self) -> None:
         self.note(" ---> Using cache\n")
 
-    def done(self, image: str) -> None:
+    def mark_done(self, image: str) -> None:
         if image:
             self.note(f" ---> {short_id(image)}\n")
 
-    def failed(self, error: str) -> None:
+    def mark_failed(self, error: str) -> None:
         return
 
-    def built(self, image: str) -> None:
+    def on_stage_built(self, image: str) -> None:
         if self._aux and image:
             self.report({"aux": {"ID": image}})
 
@@ -151,16 +151,16 @@ class StepReporter:
         self.last: Step | None = None
 
     def begin(self, instruction: Instruction, *, trigger: bool = False) -> None:
-        self.done("")
+        self.mark_done("")
         if self._position is not None and instruction.name == "ARG" and "TARGET" in instruction.text:
             self._where = f"{self._position.towards} "
         if instruction.name not in _SHOWN:
             return
         if trigger:
-            self._open("trigger", _title(instruction))
+            self._open("trigger", _format_title(instruction))
             return
         self._begun += 1
-        self._open(f"{self._begun}/{self._total}", _title(instruction))
+        self._open(f"{self._begun}/{self._total}", _format_title(instruction))
 
     def _open(self, number: str, text: str) -> None:
         title = f"[{self._where}{self._name}{number}] {text}"
@@ -175,12 +175,12 @@ class StepReporter:
         self._known = ""
         self._step = self.last = self._client.step(title, inputs=[self.last] if self.last is not None else [])
 
-    def taking(self, image: str) -> None:
+    def on_base_image(self, image: str) -> None:
         self._total += 1
         self._begun += 1
         self._open(f"{self._begun}/{self._total}", f"FROM {image}")
 
-    def pulling(self, message: Message) -> None:
+    def on_pull_progress(self, message: Message) -> None:
         layer, detail = message.get("id", ""), message.get("progressDetail")
         if self._step is not None and layer and detail is not None:
             over = message.get("status") in _LAYER_IS_HERE
@@ -196,33 +196,33 @@ class StepReporter:
     async def drain(self) -> None:
         return
 
-    def making(self) -> None:
+    def on_cache_miss(self) -> None:
         if self._known:
             self._show(self._known)
 
-    def cached(self) -> None:
+    def mark_cached(self) -> None:
         self._known = ""
         if self._step is not None:
-            self._step.cached()
+            self._step.mark_cached()
             self._step = None
 
-    def done(self, image: str) -> None:
+    def mark_done(self, image: str) -> None:
         self._known = ""
         if self._step is not None:
-            self._step.done()
+            self._step.mark_done()
             self._step = None
 
-    def failed(self, error: str) -> None:
-        self.making()
+    def mark_failed(self, error: str) -> None:
+        self.on_cache_miss()
         if self._step is not None:
-            self._step.failed(error)
+            self._step.mark_failed(error)
             self._step = None
 
-    def built(self, image: str) -> None:
+    def on_stage_built(self, image: str) -> None:
         return
 
 
-def _title(instruction: Instruction) -> str:
+def _format_title(instruction: Instruction) -> str:
     """The text of the instruction. A heredoc that is run is shown with its beginning."""
     if instruction.name != "RUN" or not instruction.documents:
         return instruction.text

@@ -23,7 +23,7 @@ from worker.engine.files.openat2 import open_file
 from worker.engine.files.root import Root
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import HOST
-from worker.engine.images.progress import silent
+from worker.engine.images.progress import ignore_progress
 from worker.engine.interfaces import ImageView
 
 _DOCUMENT = "https://spdx.dev/Document"
@@ -56,17 +56,17 @@ class _Listener:
 async def scan(job: Job, client: Client, images: Sequence[str]) -> dict[str, list[Attestation]]:
     """The statements about each image. Raises the errors of pulls, and InvalidArgument for a scanner that fails."""
     name = job.request.scanner
-    scanner = await _scanner(job, name)
+    scanner = await _get_scanner_image(job, name)
     return {image: await _scan(job, client, name, scanner, image) for image in dict.fromkeys(images)}
 
 
-async def _scanner(job: Job, name: str) -> ImageView:
+async def _get_scanner_image(job: Job, name: str) -> ImageView:
     """The scanner's image. It runs on this host, whatever the result is for."""
     store = job.tools.store
     try:
         view = await job.tools.local_image(name, HOST)
     except NotFound:
-        view = await store.resolve(await job.pull(name, None, silent))
+        view = await store.resolve(await job.pull(name, None, ignore_progress))
     job.keep(view.id)
     return view
 
@@ -89,19 +89,19 @@ async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: 
                 env=[f"BUILDKIT_SCAN_SOURCE={_SOURCE}", f"BUILDKIT_SCAN_DESTINATION={_TARGET}/"],
                 mounts=[
                     Mount(type="bind", source=str(root.merged), target=_SOURCE, read_only=True),
-                    Mount(type="bind", source=str(tools.remap.seen(target)), target=_TARGET),
+                    Mount(type="bind", source=str(tools.remap.remapped_path(target)), target=_TARGET),
                 ],
                 tmpfs={"/tmp": "exec"},
             )
             async with job.runner.run(scanner.id, command, _Listener(step)):
                 found = await tools.disk.run(_read, target, name)
     except CommandFailed as error:
-        step.failed(error.message)
+        step.mark_failed(error.message)
         raise InvalidArgument(f"scanner {name} ended with exit code {error.code}") from error
     except ShoalError as error:
-        step.failed(error.message)
+        step.mark_failed(error.message)
         raise
-    step.done()
+    step.mark_done()
     return found
 
 

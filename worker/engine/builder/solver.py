@@ -18,12 +18,12 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument, NotFound, ShoalError
 from api.types.build import DOCKERFILE, LAYOUT, BuildFailed, BuildRequest, Built
 from base.clock import NS, rfc3339nano
-from base.supervise import alongside
-from base.text import whole
+from base.supervise import run_alongside
+from base.text import parse_whole_number
 from worker.engine.builder.client import Client
 from worker.engine.builder.context import DEFAULT_DOCKERFILE, IGNORE_FILE, read_dockerfile, read_text_file
 from worker.engine.builder.contexts import Contexts, ignore_file, named_context
-from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic_arguments
 from worker.engine.builder.dockerfile.budget import Budget
 from worker.engine.builder.dockerfile.dependencies import context_paths, stages_for, takes_files
 from worker.engine.builder.dockerfile.lint import Checks, Finding, checks_of, invalid_defaults, lint
@@ -36,8 +36,8 @@ from worker.engine.builder.stage import StageBuild
 from worker.engine.builder.stagegraph import build, declare_arguments
 from worker.engine.builder.steps.runner import Runner
 from worker.engine.images import reference as references
-from worker.engine.images.platforms import HOST, Platform, for_host, parse_platform, wanted_platform
-from worker.engine.images.progress import Report, silent
+from worker.engine.images.platforms import HOST, Platform, choose_for_host, parse_platform, wanted_platform
+from worker.engine.images.progress import Report, ignore_progress
 from worker.engine.remotecache.importer import CacheImporter
 from worker.engine.remotecache.manifest import BuildCache, KnownSteps, steps_within
 
@@ -50,8 +50,8 @@ EPOCH_MAX = 253_402_300_799
 async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
     """Build an image, or one for each platform. Raises BuildFailed where lines of the Dockerfile are to blame;
     InvalidArgument, NotFound."""
-    _date(request.build_args.get(EPOCH))
-    text, ignore = await _texts(tools, request, client)
+    _parse_source_date(request.build_args.get(EPOCH))
+    text, ignore = await _read_build_files(tools, request, client)
     analysis = await tools.disk.run(_analyze, text, request, _each_platform(request, client))
     parts = analysis.parts
     warn(client, analysis.checks, analysis.findings)
@@ -74,7 +74,7 @@ async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
             layouts=partial(sources.layout, client),
         )
         stack.push_async_callback(sources.drop, job.stages)
-        async with alongside(job.contexts.ahead()) if analysis.takes_files else contextlib.nullcontext():
+        async with run_alongside(job.contexts.ahead()) if analysis.takes_files else contextlib.nullcontext():
             await sources.find(request, client)
             for image in sources.images:
                 pins.pin(image)
@@ -84,18 +84,20 @@ async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
     if request.scanner and any(name.startswith("BUILDKIT_SBOM_SCAN_") for name in (*declared, *request.build_args)):
         client.warn("BUILDKIT_SBOM_SCAN_STAGE and _CONTEXT are not offered: only the result was scanned")
     declared.add(EPOCH)
-    unused = [name for name in parts[0].arguments.unused() if name not in declared and not name.startswith("BUILDKIT_")]
+    unused = [
+        name for name in parts[0].arguments.unused_names() if name not in declared and not name.startswith("BUILDKIT_")
+    ]
     if unused:
         client.warn(f"One or more build-args [{' '.join(unused)}] were not consumed")
     built = Built(images[0])
     if request.platforms:
-        built = for_platforms({part.request.platform: image for part, image in zip(parts, images, strict=True)})
+        built = combine_platforms({part.request.platform: image for part, image in zip(parts, images, strict=True)})
     return replace(built, stages=job.stages, taken=job.taken, attestations=attestations)
 
 
-def for_platforms(images: Mapping[str, str]) -> Built:
+def combine_platforms(images: Mapping[str, str]) -> Built:
     """The result of a build for several platforms."""
-    return Built(for_host(images), images)
+    return Built(choose_for_host(images), images)
 
 
 class _Part(msgspec.Struct, frozen=True):
@@ -131,10 +133,10 @@ def _analyze(text: str, request: BuildRequest, each_platform: Sequence[BuildRequ
     except BadLine as error:
         raise BuildFailed(error.message, error.line, error.last) from error
     budget = Budget()
-    parts = [_part(todo, platform_request, budget) for platform_request in each_platform]
+    parts = [_analyze_part(todo, platform_request, budget) for platform_request in each_platform]
     indexes = {stage.index for part in parts for stage in part.stages}
     wanted = [stage for stage in todo.stages if stage.index in indexes]
-    findings = [*lint(parsed, wanted), *invalid_defaults(todo, _automatic(todo, parts[0].request), budget)]
+    findings = [*lint(parsed, wanted), *invalid_defaults(todo, _predefined_arguments(todo, parts[0].request), budget)]
     return _Analysis(
         plan=todo,
         parts=parts,
@@ -160,14 +162,14 @@ def _each_platform(request: BuildRequest, client: Client) -> list[BuildRequest]:
     return list(found.values())
 
 
-def _automatic(todo: Plan, request: BuildRequest) -> dict[str, str]:
+def _predefined_arguments(todo: Plan, request: BuildRequest) -> dict[str, str]:
     target = wanted_platform(request.platform) or HOST
-    return automatic(HOST, target.usual, request.target or todo.stages[-1].name)
+    return automatic_arguments(HOST, target.usual, request.target or todo.stages[-1].name)
 
 
-def _part(todo: Plan, request: BuildRequest, budget: Budget) -> _Part:
+def _analyze_part(todo: Plan, request: BuildRequest, budget: Budget) -> _Part:
     budget.spend(10 * todo.total)  # the request can name any number of platforms
-    arguments = BuildArguments(request.build_args, _automatic(todo, request), budget)
+    arguments = BuildArguments(request.build_args, _predefined_arguments(todo, request), budget)
     declare_arguments(arguments, todo.meta, todo.escape)
     stages = stages_for(
         todo, todo.stages[-1], arguments, lambda name: named_context(request.contexts, name) is not None
@@ -183,8 +185,8 @@ def _part(todo: Plan, request: BuildRequest, budget: Budget) -> _Part:
 async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
     """Build for all platforms at once; returns the images."""
     if len(parts) == 1 and not job.request.platforms:
-        last = await build(job, parts[0].stages, lambda stage: _reporter(client, job, stage, {}), at_once=True)
-        return [await _dated(job, last)]
+        last = await build(job, parts[0].stages, lambda stage: _make_reporter(client, job, stage, {}), at_once=True)
+        return [await _apply_source_date(job, last)]
     attestations: set[str] = set()
     made: dict[str, str] = {}
     quiet = replace(job.checks, skipped=frozenset({"all"}))
@@ -193,9 +195,12 @@ async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
         checks = quiet if number else job.checks  # the platforms share their warnings
         own = replace(job, request=part.request, arguments=part.arguments, made=made, checks=checks)
         last = await build(
-            own, part.stages, lambda stage: _reporter(client, own, stage, part.platforms, attestations), at_once=True
+            own,
+            part.stages,
+            lambda stage: _make_reporter(client, own, stage, part.platforms, attestations),
+            at_once=True,
         )
-        return await _dated(own, last)
+        return await _apply_source_date(own, last)
 
     try:
         async with asyncio.TaskGroup() as group:
@@ -208,37 +213,37 @@ async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
     return [task.result() for task in building]
 
 
-def _date(text: str | None) -> str:
+def _parse_source_date(text: str | None) -> str:
     """When the result shall have been made; empty for now. Raises InvalidArgument."""
     if not text:
         return ""
-    seconds = whole(text)
+    seconds = parse_whole_number(text)
     if seconds is None or seconds > EPOCH_MAX:
         raise InvalidArgument(f"invalid {EPOCH}: {text!r} is not a number of seconds")
     return rfc3339nano(seconds * NS)
 
 
-async def _dated(job: Job, last: StageBuild) -> str:
+async def _apply_source_date(job: Job, last: StageBuild) -> str:
     """The image of a stage, with the date that the user wants."""
     text = job.request.build_args.get(EPOCH)
     if text is None:
         default = job.arguments.meta_value(EPOCH) or ""
         # BuildKit also takes names of sources. Dockerfiles that use the name for milliseconds must keep building.
-        seconds = whole(default)
+        seconds = parse_whole_number(default)
         text = default if seconds is not None and seconds <= EPOCH_MAX else ""
-    moment = _date(text)
+    moment = _parse_source_date(text)
     if not moment:
         return last.state.image
-    image = await job.tools.committer.date(last.state.image, last.older, moment)
+    image = await job.tools.committer.backdate(last.state.image, last.older, moment)
     job.pins.pin(image)
     job.stages.append(image)
     return image
 
 
-async def _texts(tools: Tools, request: BuildRequest, client: Client) -> tuple[str, str | None]:
+async def _read_build_files(tools: Tools, request: BuildRequest, client: Client) -> tuple[str, str | None]:
     """The Dockerfile, and the patterns for the build context; None without a build context."""
-    async with alongside(ignore_file(client, tools.disk)) as common:
-        text, own = await _dockerfile(tools, request, client)
+    async with run_alongside(ignore_file(client, tools.disk)) as common:
+        text, own = await _read_dockerfile(tools, request, client)
         if own is not None:
             return text, own
         try:
@@ -247,7 +252,7 @@ async def _texts(tools: Tools, request: BuildRequest, client: Client) -> tuple[s
             return text, None
 
 
-async def _dockerfile(tools: Tools, request: BuildRequest, client: Client) -> tuple[str, str | None]:
+async def _read_dockerfile(tools: Tools, request: BuildRequest, client: Client) -> tuple[str, str | None]:
     """The Dockerfile, and the patterns of its own .dockerignore (`Dockerfile.dockerignore`); None without this file."""
     name = request.dockerfile or DEFAULT_DOCKERFILE
     wanted = [name, name + IGNORE_FILE, *([] if request.dockerfile else [name.lower()])]
@@ -256,7 +261,7 @@ async def _dockerfile(tools: Tools, request: BuildRequest, client: Client) -> tu
         return text, await tools.disk.run(read_text_file, files, path + IGNORE_FILE)
 
 
-def _reporter(
+def _make_reporter(
     client: Client, job: Job, stage: Stage, platforms: Mapping[int, Platform], attestations: set[str] | None = None
 ) -> StepReporter:
     """`platforms`: see `_Part`. `attestations`: see `StagePosition`; None for a build for one platform."""
@@ -318,8 +323,8 @@ class _Sources:
     async def _pull(self, name: str, client: Client) -> None:
         registries = self._tools.registries
         login = await client.login(references.parse(name).tagged().domain)
-        if not await self._take(CacheImporter(registries).from_registry(name, login, silent, self._stack)):
-            await self._use(await self._tools.pull(name, login, silent))
+        if not await self._take(CacheImporter(registries).from_registry(name, login, ignore_progress, self._stack)):
+            await self._use(await self._tools.pull(name, login, ignore_progress))
 
     async def _use(self, image: str) -> None:
         """Take the steps of an image."""

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from api.errors import InvalidArgument, ShoalError
 from api.types.build import BuildFailed
 from base.ids import short_id
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.builder import cachekey
 from worker.engine.builder.cachekey import Files
 from worker.engine.builder.cacheprobe import SCRATCH, CacheProbe
 from worker.engine.builder.dockerfile.dependencies import origins_of
 from worker.engine.builder.dockerfile.evaluate import NOP, State, evaluate, join
-from worker.engine.builder.dockerfile.lint import Finding, other_platform, undeclared
+from worker.engine.builder.dockerfile.lint import Finding, check_undeclared, other_platform
 from worker.engine.builder.dockerfile.parser import BadLine, Instruction, parse_triggers
 from worker.engine.builder.dockerfile.stages import Stage, own_platform
 from worker.engine.builder.dockerfile.validate import validate_stage
@@ -23,9 +23,9 @@ from worker.engine.builder.job import Job, warn
 from worker.engine.builder.progress import Reporter
 from worker.engine.builder.steps import copystep, runstep, sources
 from worker.engine.builder.steps.fileattrs import FileAttrs
-from worker.engine.builder.steps.layers import LayerBuilder, opened
+from worker.engine.builder.steps.layers import LayerBuilder, open_on_stack
 from worker.engine.builder.steps.runner import CommandFailed
-from worker.engine.images.config import defaults
+from worker.engine.images.config import default_settings
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import Platform, wanted_platform
 from worker.engine.interfaces import ImageView
@@ -48,7 +48,9 @@ class StageBuild:
         self._reporter = reporter
         self._built = built
         self._begin_stage = begin
-        self.state = State(defaults(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=not job.classic)
+        self.state = State(
+            default_settings(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=not job.classic
+        )
         cached = not job.request.no_cache and stage.name not in job.request.no_cache_stages
         self._layers = LayerBuilder(job, self.state, reporter, self._image_of, cached=cached)
         self.older = 0
@@ -63,41 +65,41 @@ class StageBuild:
 
     async def run(self) -> StageBuild:
         """Build the stage. Raises BuildFailed, whose cause is the error of the step."""
-        with self._blaming(self._stage.start):
+        with self._attribute_errors_to(self._stage.start):
             self._reporter.begin(self._stage.start)
             triggers = await self._begin()
         if not self._job.classic:
             await self._validate_stage([*triggers, *self._stage.steps])
         for instruction in triggers:
-            with self._blaming(self._stage.start):
+            with self._attribute_errors_to(self._stage.start):
                 self._reporter.begin(instruction, trigger=True)
                 self._layers.triggered = True
-                await self._step(instruction)
-                self._reporter.done("")
+                await self._run_step(instruction)
+                self._reporter.mark_done("")
         self._layers.triggered = False
         if self.state.image:
             self._reporter.note(f" ---> {short_id(self.state.image)}\n")
         origins = await self._job.tools.disk.run(self._find_origins)
         for number, instruction in enumerate(self._stage.steps):
-            with self._blaming(instruction):
-                if not await self._skipped(instruction):
+            with self._attribute_errors_to(instruction):
+                if not await self._try_cached_copy(instruction):
                     self._begin_origins(origins[number:])
                     for stage in origins[number]:  # a step starts after the stages that it copies from
                         await self._built(stage)
                     self._reporter.begin(instruction)
-                    await self._step(instruction)
-                self._reporter.done(self.state.image)
+                    await self._run_step(instruction)
+                self._reporter.mark_done(self.state.image)
         if not self._job.classic:  # with BuildKit, `FROM scratch` alone is an image
             await self._layers.make_empty_image()
-        self._reporter.built(self.state.image)
+        self._reporter.on_stage_built(self.state.image)
         return self
 
-    async def _skipped(self, instruction: Instruction) -> bool:
+    async def _try_cached_copy(self, instruction: Instruction) -> bool:
         """Take the files of a COPY from a cache, if that spares the build of another stage."""
         if self._cache_probe is None or self._layers.made or instruction.name != "COPY":
             return False
-        files = await self._cache_probe.after(self._layers, instruction, self._stage.index)
-        image = await self._layers.foreseen(files) if files.known else None
+        files = await self._cache_probe.keys_after_copy(self._layers, instruction, self._stage.index)
+        image = await self._layers.find_cached_image(files) if files.known else None
         if image is None:
             return False
         self._reporter.begin(instruction)
@@ -140,24 +142,24 @@ class StageBuild:
         warn(self._job.client, self._job.checks, self._job.checks.select(findings))
 
     @contextlib.contextmanager
-    def _blaming(self, instruction: Instruction) -> Iterator[None]:
+    def _attribute_errors_to(self, instruction: Instruction) -> Iterator[None]:
         """Report an error in the block, and blame the instruction's lines."""
         try:
             yield
         except BuildFailed:
-            self._reporter.failed("an earlier stage failed")
+            self._reporter.mark_failed("an earlier stage failed")
             raise
         except ShoalError as error:
             text = error.message
             if isinstance(error, CommandFailed):
                 text = f'process "{error.command}" did not complete successfully: exit code: {error.outcome}'
-            self._reporter.failed(text)
+            self._reporter.mark_failed(text)
             raise BuildFailed(text, instruction.line, instruction.last) from error
         except asyncio.CancelledError:
-            self._reporter.failed("context canceled")
+            self._reporter.mark_failed("context canceled")
             raise
         except Exception as error:
-            self._reporter.failed(str(error))
+            self._reporter.mark_failed(str(error))
             raise
 
     # --- FROM ---
@@ -166,7 +168,7 @@ class StageBuild:
         """Take the base that FROM names; returns the triggers of the base. Named contexts win over stages, stages over
         images."""
         job, name = self._job, await self._base_name()
-        self._layers.platform = await job.tools.disk.run(self._platform)
+        self._layers.platform = await job.tools.disk.run(self._resolve_platform)
         context = job.contexts.find(name, self._layers.platform)
         if context is not None:
             return await (self._from_image(name, context.image) if context.image else self._from_context(context.name))
@@ -182,12 +184,14 @@ class StageBuild:
         name = await job.tools.disk.run(job.arguments.expand_meta, start.args[0], job.plan.escape, missing)
         if missing:
             known = job.arguments.declared_meta()
-            self._warn(await job.tools.disk.run(undeclared, sorted(missing), start.line, known, job.arguments.budget))
+            self._warn(
+                await job.tools.disk.run(check_undeclared, sorted(missing), start.line, known, job.arguments.budget)
+            )
         if not name:
             raise InvalidArgument(f"base name ({start.args[0]}) should not be blank")
         return name
 
-    def _platform(self) -> Platform | None:
+    def _resolve_platform(self) -> Platform | None:
         """The platform of the stage: that of FROM, or else of the whole build."""
         found = wanted_platform(own_platform(self._stage, self._job.arguments) or self._job.request.platform)
         return found.usual if found is not None and not self._job.classic else found
@@ -211,9 +215,9 @@ class StageBuild:
 
     async def _from_image(self, name: str, reference: str) -> list[Instruction]:
         """`name`: as the Dockerfile calls the image."""
-        self._reporter.taking(name)
-        base = await self._layers.image(
-            reference, self._layers.platform, self._reporter.pulling, pull=self._job.request.pull
+        self._reporter.on_base_image(name)
+        base = await self._layers.ensure_image(
+            reference, self._layers.platform, self._reporter.on_pull_progress, pull=self._job.request.pull
         )
         config = self._job.tools.store.index.configs[base.id]
         self.older = len(config.history or [])
@@ -232,9 +236,9 @@ class StageBuild:
         files = await self._job.contexts.get(name)
         async with contextlib.AsyncExitStack() as stack:
             found = await disk.run(
-                sources.find_sources, opened(stack, files), ".", what="FROM", unpack=False, from_context=True
+                sources.find_sources, open_on_stack(stack, files), ".", what="FROM", unpack=False, from_context=True
             )
-            command = layers.nothing(f"{NOP}FROM {sources.combined_digest(found)}")
+            command = layers.nop_command(f"{NOP}FROM {sources.combined_digest(found)}")
             async with layers.turn(command) as done:
                 if not done:
                     async with layers.root() as root:
@@ -245,8 +249,8 @@ class StageBuild:
     async def _inherit(self, base: ImageView) -> list[Instruction]:
         """Stand on the base's layers and configuration; returns the base's triggers, which end with this stage."""
         self._layers.stand_on(base.id)
-        self.state.stand_on({**defaults(), **base.config, "OnBuild": None, "Image": base.id})
-        self._reporter.done("")
+        self.state.stand_on({**default_settings(), **base.config, "OnBuild": None, "Image": base.id})
+        self._reporter.mark_done("")
         texts = base.config.get("OnBuild")
         if not texts:
             return []
@@ -266,13 +270,13 @@ class StageBuild:
         if stage is not None:
             built = await self._built(stage)
             return built.state.image, built.files
-        if whole(name) is not None:
+        if parse_whole_number(name) is not None:
             raise InvalidArgument(f"invalid from flag value {name}: index out of bounds")
         return None
 
     # --- steps ---
 
-    async def _step(self, instruction: Instruction) -> None:
+    async def _run_step(self, instruction: Instruction) -> None:
         if instruction.name == "RUN":
             await runstep.run(self._layers, instruction)
         elif instruction.name in ("COPY", "ADD"):
@@ -287,12 +291,12 @@ class StageBuild:
             self._reporter.note(note)
         state.notes.clear()
         state.config = config
-        command = [*layers.nothing(comment[0]), *comment[1:]]
+        command = [*layers.nop_command(comment[0]), *comment[1:]]
         user = str(config.get("User") or "") if instruction.name == "WORKDIR" and not self._job.classic else ""
         if user:
             command[-1] += f" --chown={user}"
         path = join("/", config["WorkingDir"]) if instruction.name == "WORKDIR" else ""
-        files = cachekey.workdir(layers.files, path, user) if path else None
+        files = cachekey.keys_after_workdir(layers.files, path, user) if path else None
         async with layers.turn(command, files=files) as done:
             if done:
                 return

@@ -32,11 +32,11 @@ async def build(
 
     def begin(stage: Stage) -> asyncio.Task[StageBuild]:
         if stage.index not in running:
-            work = StageBuild(job, stage, reporter(stage), built, begin).run()
+            work = StageBuild(job, stage, reporter(stage), await_stage, begin).run()
             running[stage.index] = group.create_task(work, name=f"stage-{stage.index}")
         return running[stage.index]
 
-    async def built(stage: Stage) -> StageBuild:
+    async def await_stage(stage: Stage) -> StageBuild:
         return await begin(stage)
 
     try:

@@ -21,9 +21,9 @@ class _TextStep:
     def __init__(self, report: Report, number: int, name: str) -> None:
         self._report, self._number = report, number
         self._partial = b""
-        self._say(name)
+        self._write_line(name)
 
-    def _say(self, line: str) -> None:
+    def _write_line(self, line: str) -> None:
         self._report({"stream": f"#{self._number} {line}\n"})
 
     def output(self, data: bytes, *, stderr: bool = False) -> None:
@@ -31,25 +31,25 @@ class _TextStep:
         if len(self._partial) > 4096:  # a progress bar never ends its line
             lines, self._partial = [*lines, self._partial], b""
         if lines:
-            self._say(f"\n#{self._number} ".join(line.decode(errors="replace") for line in lines))
+            self._write_line(f"\n#{self._number} ".join(line.decode(errors="replace") for line in lines))
 
     def amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
         if done:
-            self._say(f"{what} done")
+            self._write_line(f"{what} done")
 
-    def cached(self) -> None:
+    def mark_cached(self) -> None:
         self._end("CACHED")
 
-    def done(self) -> None:
+    def mark_done(self) -> None:
         self._end("DONE")
 
-    def failed(self, error: str) -> None:
+    def mark_failed(self, error: str) -> None:
         self._end(f"ERROR: {error}")
 
     def _end(self, word: str) -> None:
         if self._partial:
             self.output(b"\n")
-        self._say(word)
+        self._write_line(word)
 
 
 class TextClient:

@@ -98,7 +98,7 @@ class Build:
         if not self._returned.done():
             self._returned.set_result(result)
 
-    async def returned(self) -> ReturnRequest:
+    async def wait_for_return(self) -> ReturnRequest:
         return await asyncio.shield(self._returned)
 
     def keep(self, image: str) -> None:
@@ -106,7 +106,7 @@ class Build:
         if self._pins is not None and not self.over:
             self._pins.pin(image)
 
-    def made(self, image: str, platform: str = "") -> str:
+    def register_image(self, image: str, platform: str = "") -> str:
         """Returns a ref for the image."""
         ref = hex_id()
         self.images[ref] = image, platform

@@ -75,7 +75,7 @@ class Contents:
             await call.send(ReadRequest(digest=digest, offset=offset), last=True)
             yield _Pieces(call), offset
 
-    async def retried(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
         return await work()
 
     # --- writing ---

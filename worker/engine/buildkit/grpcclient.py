@@ -40,7 +40,7 @@ class Connection:
     async def begin(self) -> None:
         """Raises Cancelled."""
         async with self._writing:
-            await self._write(self._frames.greeting())
+            await self._write(self._frames.connection_preface())
 
     async def run(self) -> None:
         """Read frames until the peer closes the connection or breaks the protocol. All calls end then."""
@@ -58,12 +58,12 @@ class Connection:
         with contextlib.suppress(Broken, ConnectionError, ShoalError):
             while data := await self._stream.read():
                 response, changed = self._frames.receive(data)
-                self._later(response)
+                self._send_later(response)
                 for exchange in changed:
                     if exchange in self._calls:
                         self._calls[exchange].news()
 
-    def _later(self, data: bytes) -> None:
+    def _send_later(self, data: bytes) -> None:
         if data:
             self._small += data
             self._flush.set()
@@ -114,7 +114,7 @@ class Connection:
             yield call
         finally:
             del self._calls[exchange]
-            self._later(self._frames.forget(exchange))
+            self._send_later(self._frames.forget(exchange))
 
     async def send(self, exchange: Exchange, body: memoryview, *, last: bool) -> int:
         """Send as much as the peer accepts now; returns the number of sent bytes. Raises Cancelled."""
@@ -125,13 +125,13 @@ class Connection:
                 if data:
                     await self._write(data)
             except asyncio.CancelledError:
-                self._frames.unsent(size)
+                self._frames.refund_window(size)
                 raise
         return size
 
     def read_all(self, exchange: Exchange) -> None:
         """The caller has read all data and waits for more."""
-        self._later(self._frames.read_all(exchange))
+        self._send_later(self._frames.read_all(exchange))
 
 
 class Call(Generic[Send, M]):
@@ -153,7 +153,7 @@ class Call(Generic[Send, M]):
         """Received messages, at least one; an empty list after the end of the call. Raises error kinds."""
         while True:
             self._came.clear()
-            if found := _messages(self._exchange.came):
+            if found := _take_messages(self._exchange.came):
                 await asyncio.sleep(0)
                 return [decode(self._kind, data) for data in found]
             if self._exchange.ended:
@@ -166,7 +166,7 @@ class Call(Generic[Send, M]):
     async def send(self, *messages: Send, last: bool = False) -> None:
         """`last`: nothing follows. Raises error kinds; Upstream when the other side has ended the call."""
         encoded = [encode(message) for message in messages]
-        body = memoryview(b"".join(part for each in encoded for part in (_prefix(each), each)))
+        body = memoryview(b"".join(part for each in encoded for part in (_length_prefix(each), each)))
         async with self._sending:
             while body or last:
                 if self._exchange.ended:
@@ -188,11 +188,11 @@ class Call(Generic[Send, M]):
             pass
 
 
-def _prefix(message: bytes) -> bytes:
+def _length_prefix(message: bytes) -> bytes:
     return b"\0" + len(message).to_bytes(4, "big")
 
 
-def _messages(came: bytearray) -> list[bytes]:
+def _take_messages(came: bytearray) -> list[bytes]:
     """Remove complete messages from the received bytes. Raises Upstream."""
     found: list[bytes] = []
     at = 0

@@ -60,11 +60,11 @@ class History:
     # --- builds ---
 
     @contextlib.contextmanager
-    def recorded(self, ref: str, exporters: Sequence[Exporter]) -> Iterator[None]:
+    def record_build(self, ref: str, exporters: Sequence[Exporter]) -> Iterator[None]:
         """Record a build, which is the `with` block."""
-        begun = HistoryRecord(ref=ref, exporters=list(exporters), created=self._time())
+        begun = HistoryRecord(ref=ref, exporters=list(exporters), created=self._current_timestamp())
         entry = self._entries[ref] = _Entry(begun)
-        while len(self._entries) > RECORDS_MAX and (old := self._oldest()):
+        while len(self._entries) > RECORDS_MAX and (old := self._find_oldest_removable()):
             self._remove(old)
         self._emit(_STARTED, entry)
         error: Status | None = Status(code=_CANCELLED_CODE, message=CANCELED)
@@ -79,7 +79,7 @@ class History:
             raise
         finally:
             entry.record.error = error
-            entry.record.completed = self._time()
+            entry.record.completed = self._current_timestamp()
             if self._entries.get(ref) is entry:
                 self._emit(_COMPLETE, entry)
 
@@ -145,7 +145,7 @@ class History:
             entry.record.pinned = request.pinned
         return Empty()
 
-    def _oldest(self) -> str:
+    def _find_oldest_removable(self) -> str:
         """The first record that may go; "" for none."""
         gone = (ref for ref, each in self._entries.items() if each.record.completed and not each.record.pinned)
         return next(gone, "")
@@ -157,5 +157,5 @@ class History:
         for queue in self._listeners:
             queue.put_nowait(HistoryEvent(type=kind, record=entry.record))
 
-    def _time(self) -> Timestamp:
+    def _current_timestamp(self) -> Timestamp:
         return Timestamp.of(self._clock.now_ns())

@@ -68,11 +68,15 @@ class Frames:
         self.leaving = False
         """The other side takes no new requests."""
 
-    def greeting(self) -> bytes:
+    def connection_preface(self) -> bytes:
         """The first bytes of a connection."""
         assignments = {_PUSH: 0, _INITIAL_WINDOW: EXCHANGE_WINDOW, _FRAME_SIZE: FRAME_MAX}
         settings = b"".join(key.to_bytes(2, "big") + value.to_bytes(4, "big") for key, value in assignments.items())
-        return _PREFACE + _frame(_SETTINGS, 0, 0, settings) + _credit(0, _CONNECTION_WINDOW - _WINDOW_AT_FIRST)
+        return (
+            _PREFACE
+            + _encode_frame(_SETTINGS, 0, 0, settings)
+            + _encode_window_update(0, _CONNECTION_WINDOW - _WINDOW_AT_FIRST)
+        )
 
     def open(self, headers: Sequence[tuple[str, str]]) -> tuple[Exchange, bytes]:
         """Begin a request; returns the exchange and the frames to send. Requests must be sent in the order of these
@@ -86,7 +90,7 @@ class Frames:
         out = bytearray()
         for index, part in enumerate(parts):
             last = _END_HEADERS if index == len(parts) - 1 else 0
-            out += _frame(_CONTINUATION if index else _HEADERS, last, exchange.number, part)
+            out += _encode_frame(_CONTINUATION if index else _HEADERS, last, exchange.number, part)
         return exchange, bytes(out)
 
     def data(self, exchange: Exchange, body: memoryview, *, last: bool) -> tuple[int, bytes]:
@@ -99,12 +103,12 @@ class Frames:
             parts = [body]
         ends = last and size == len(body)
         frames = [
-            _frame(_DATA, _END_STREAM if ends and index == len(parts) else 0, exchange.number, part)
+            _encode_frame(_DATA, _END_STREAM if ends and index == len(parts) else 0, exchange.number, part)
             for index, part in enumerate(parts, 1)
         ]
         return size, b"".join(frames)
 
-    def unsent(self, size: int) -> None:
+    def refund_window(self, size: int) -> None:
         """Give back the window of data that was not sent after all."""
         self._window += size
 
@@ -115,12 +119,12 @@ class Frames:
         if owed < EXCHANGE_WINDOW // 2 or exchange.ended:
             return b""
         exchange.credited += owed
-        return _credit(exchange.number, owed)
+        return _encode_window_update(exchange.number, owed)
 
     def forget(self, exchange: Exchange) -> bytes:
         """Drop an exchange. Returns a reset, unless the exchange has ended."""
         self._exchanges.pop(exchange.number, None)
-        return b"" if exchange.ended else _frame(_RESET, 0, exchange.number, _CANCEL.to_bytes(4, "big"))
+        return b"" if exchange.ended else _encode_frame(_RESET, 0, exchange.number, _CANCEL.to_bytes(4, "big"))
 
     def receive(self, data: bytes) -> tuple[bytes, set[Exchange]]:
         """Process received bytes. Returns frames to send at once, and the exchanges that have changed. A change of the
@@ -148,21 +152,21 @@ class Frames:
                         self._take_data(exchange, flags, whole[start:end], size)
                         changed.add(exchange)
                 else:
-                    out += self._control(kind, flags, number, bytes(whole[start:end]), changed)
+                    out += self._handle_control_frame(kind, flags, number, bytes(whole[start:end]), changed)
         del buffer[:at]
         if self._uncredited > _CONNECTION_WINDOW // 2:
-            out += _credit(0, self._uncredited)
+            out += _encode_window_update(0, self._uncredited)
             self._uncredited = 0
         return bytes(out), changed
 
     def _take_data(self, exchange: Exchange, flags: int, body: memoryview, size: int) -> None:
-        exchange.came += _unpadded(bytes(body)) if flags & _PADDED else body
+        exchange.came += _strip_padding(bytes(body)) if flags & _PADDED else body
         exchange.arrived += size
         if exchange.arrived - exchange.credited > EXCHANGE_WINDOW:
             raise Broken("the flow control window was exceeded")
         exchange.ended |= bool(flags & _END_STREAM)
 
-    def _control(self, kind: int, flags: int, number: int, body: bytes, changed: set[Exchange]) -> bytes:
+    def _handle_control_frame(self, kind: int, flags: int, number: int, body: bytes, changed: set[Exchange]) -> bytes:
         exchange = self._exchanges.get(number)
         if exchange is not None:
             changed.add(exchange)
@@ -180,11 +184,11 @@ class Frames:
         elif kind == _GOAWAY:
             self.leaving = True
         elif kind == _PING and not flags & _ACK:
-            return _frame(_PING, _ACK, 0, body)
+            return _encode_frame(_PING, _ACK, 0, body)
         elif kind == _SETTINGS and not flags & _ACK:
-            self._settings(body)
+            self._apply_settings(body)
             changed.update(self._exchanges.values())
-            return _frame(_SETTINGS, _ACK, 0, b"")
+            return _encode_frame(_SETTINGS, _ACK, 0, b"")
         return b""
 
     def _take_headers(self, kind: int, flags: int, number: int, body: bytes) -> None:
@@ -195,7 +199,7 @@ class Frames:
             block += body
         else:
             first = flags
-            body = _unpadded(body) if flags & _PADDED else body
+            body = _strip_padding(body) if flags & _PADDED else body
             block = bytearray(body[5:] if flags & _PRIORITY else body)
         if len(block) > _HEADERS_MAX:
             raise Broken("headers are too long")
@@ -212,7 +216,7 @@ class Frames:
             exchange.said |= found
             exchange.ended |= bool(first & _END_STREAM)
 
-    def _settings(self, body: bytes) -> None:
+    def _apply_settings(self, body: bytes) -> None:
         for at in range(0, len(body) - 5, 6):
             key, value = int.from_bytes(body[at : at + 2], "big"), int.from_bytes(body[at + 2 : at + 6], "big")
             if key == _TABLE_SIZE:
@@ -238,15 +242,15 @@ def request(path: str, metadata: Sequence[tuple[str, str]]) -> list[tuple[str, s
     ]
 
 
-def _frame(kind: int, flags: int, number: int, body: bytes | memoryview) -> bytes:
+def _encode_frame(kind: int, flags: int, number: int, body: bytes | memoryview) -> bytes:
     return b"".join((len(body).to_bytes(3, "big"), bytes((kind, flags)), number.to_bytes(4, "big"), body))
 
 
-def _credit(number: int, size: int) -> bytes:
-    return _frame(_WINDOW, 0, number, size.to_bytes(4, "big"))
+def _encode_window_update(number: int, size: int) -> bytes:
+    return _encode_frame(_WINDOW, 0, number, size.to_bytes(4, "big"))
 
 
-def _unpadded(body: bytes) -> bytes:
+def _strip_padding(body: bytes) -> bytes:
     if not body or body[0] >= len(body):
         raise Broken("padding is longer than its frame")
     return body[1 : len(body) - body[0]]

@@ -36,6 +36,6 @@ def kind_of(mode: int) -> int:
     return mode & _KIND_BITS
 
 
-def permissions(mode: int) -> int:
+def to_unix_permissions(mode: int) -> int:
     """The twelve permission bits for chmod(2), from Go's form."""
     return sum(unix for unix, go in _SPECIAL.items() if mode & go) | (mode & 0o777)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from api.errors import InvalidArgument, NotSupported
 from api.types.build import CONTEXT, DOCKERFILE, LAYOUT, SANDBOXES, BuildRequest
 from api.types.container import Ulimit
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.images import reference as references
 
 FRONTEND = "dockerfile.v0"
@@ -34,12 +34,12 @@ def read(
     steps the host's network. Raises: InvalidArgument, NotSupported.
     """
     _refuse(frontend, options)
-    contexts, paths = _named(options, inputs)
+    contexts, paths = _parse_named_contexts(options, inputs)
     context = options.get("context", "")
     paths[CONTEXT] = context or options.get("contextkey", CONTEXT)
     paths[DOCKERFILE] = options.get("dockerfilekey", "") or context or DOCKERFILE
-    caches = _caches(options)
-    platforms = _words(options.get("platform", ""))
+    caches = _parse_caches(options)
+    platforms = _split_words(options.get("platform", ""))
     no_cache, network = options.get("no-cache"), options.get("force-network-mode", "")
     request = BuildRequest(
         dockerfile=options.get("filename", ""),
@@ -51,18 +51,18 @@ def read(
         build_args=_with_prefix(options, "build-arg:"),
         labels=_with_prefix(options, "label:"),
         no_cache=no_cache == "",
-        no_cache_stages=_words((no_cache or "").lower()),
+        no_cache_stages=_split_words((no_cache or "").lower()),
         cache_from=caches.images,
         client_caches=caches.directories,
         service_caches=caches.services,
         unusable_caches=caches.others,
         pull=options.get("image-resolve-mode") == "pull",
         cgroup_parent=options.get("cgroup-parent", ""),
-        shm_size=_number("shm-size", options.get("shm-size", "")),
+        shm_size=_parse_number("shm-size", options.get("shm-size", "")),
         network_mode="" if network in SANDBOXES else network,
         host_network=host_network,
-        extra_hosts=[_host(each) for each in _words(options.get("add-hosts", ""))],
-        ulimits=[_ulimit(each) for each in _words(options.get("ulimit", ""))],
+        extra_hosts=[_parse_host(each) for each in _split_words(options.get("add-hosts", ""))],
+        ulimits=[_parse_ulimit(each) for each in _split_words(options.get("ulimit", ""))],
     )
     check(request)
     return request
@@ -71,7 +71,7 @@ def read(
 def check(request: BuildRequest) -> None:
     """Refuse options that only BuildKit can fulfil. Raises: InvalidArgument, NotSupported."""
     syntax = request.build_args.get("BUILDKIT_SYNTAX")
-    if syntax and not built_in(syntax):
+    if syntax and not is_built_in(syntax):
         raise _other_frontend(syntax)
     if "," in request.platform:
         raise NotSupported(f"several platforms in one build ({request.platform}) are offered to buildx alone")
@@ -86,7 +86,7 @@ def check(request: BuildRequest) -> None:
         raise InvalidArgument(f"invalid network mode {request.network_mode!r}")
 
 
-def built_in(syntax: str) -> bool:
+def is_built_in(syntax: str) -> bool:
     """Whether this engine has the frontend of an image. `syntax`: the image, as in a `# syntax=` line."""
     name = syntax.split()[0] if syntax.split() else ""
     for host in _HUB:
@@ -103,7 +103,7 @@ def is_address(path: str) -> bool:
 
 def _refuse(frontend: str, options: Mapping[str, str]) -> None:
     image = options.get("source", "") if frontend == GATEWAY else ""
-    if image and not built_in(image):
+    if image and not is_built_in(image):
         raise _other_frontend(image)
     if frontend != FRONTEND and not image:
         raise NotSupported(f"frontend {frontend or 'of the client'}: only {FRONTEND} is offered")
@@ -115,7 +115,9 @@ def _other_frontend(image: str) -> NotSupported:
     return NotSupported(f"frontend {image}: only docker/dockerfile is offered, which is built in")
 
 
-def _named(options: Mapping[str, str], inputs: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+def _parse_named_contexts(
+    options: Mapping[str, str], inputs: Mapping[str, str]
+) -> tuple[dict[str, str], dict[str, str]]:
     """`--build-context`: the `contexts` and `paths` of the request."""
     contexts: dict[str, str] = {}
     paths: dict[str, str] = {}
@@ -157,9 +159,9 @@ class _Caches(NamedTuple):
     """Kinds that are not offered."""
 
 
-def _caches(options: Mapping[str, str]) -> _Caches:
+def _parse_caches(options: Mapping[str, str]) -> _Caches:
     text = options.get("cache-imports", "")
-    found = _Caches(_words(options.get("cache-from", "")), {}, [], [])
+    found = _Caches(_split_words(options.get("cache-from", "")), {}, [], [])
     try:
         entries = json.loads(text) if text else []
         for entry in entries or []:
@@ -181,29 +183,29 @@ def _with_prefix(options: Mapping[str, str], prefix: str) -> dict[str, str]:
     return {key.removeprefix(prefix): value for key, value in options.items() if key.startswith(prefix)}
 
 
-def _words(text: str) -> list[str]:
+def _split_words(text: str) -> list[str]:
     return [word.strip() for word in text.split(",") if word.strip()]
 
 
-def _host(text: str) -> str:
+def _parse_host(text: str) -> str:
     name, equals, address = text.partition("=")
     if not equals:
         raise InvalidArgument(f"invalid host {text!r}")
     return f"{name}:{address}"
 
 
-def _ulimit(text: str) -> Ulimit:
+def _parse_ulimit(text: str) -> Ulimit:
     name, _, limits = text.partition("=")
     soft, _, hard = limits.partition(":")
-    return Ulimit(name=name, soft=_limit(text, soft), hard=_limit(text, hard or soft))
+    return Ulimit(name=name, soft=_parse_limit(text, soft), hard=_parse_limit(text, hard or soft))
 
 
-def _limit(text: str, value: str) -> int:
-    return -1 if value == "-1" else _number(f"ulimit {text}", value or "none")
+def _parse_limit(text: str, value: str) -> int:
+    return -1 if value == "-1" else _parse_number(f"ulimit {text}", value or "none")
 
 
-def _number(name: str, text: str) -> int:
-    found = whole(text) if text else 0
+def _parse_number(name: str, text: str) -> int:
+    found = parse_whole_number(text) if text else 0
     if found is None:
         raise InvalidArgument(f"invalid value for {name}: {text[:40]!r} is not a whole number")
     return found

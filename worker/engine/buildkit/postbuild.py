@@ -45,12 +45,12 @@ class ByRequest:
             raise NotSupported("a build context from stdin needs buildx, or DOCKER_BUILDKIT=0")
         name = request.build_id or hex_id()
         exporters = [
-            _exporter(output, request.tags)
+            _to_exporter(output, request.tags)
             for output in outputs or [BuildOutput(type=_STORE)]
             if output.type not in ("", "cacheonly")
         ]
-        with self._running.named(name):
-            made = await self._watched(name, session_id, request, exporters, report)
+        with self._running.register(name):
+            made = await self._solve_with_progress(name, session_id, request, exporters, report)
         image = made.get("containerimage.config.digest")
         if image and request.quiet:
             report({"stream": f"{image}\n"})
@@ -61,7 +61,7 @@ class ByRequest:
         """See `RunningBuilds.cancel`."""
         self._running.cancel(build_id)
 
-    async def _watched(
+    async def _solve_with_progress(
         self, name: str, session_id: str, request: BuildRequest, exporters: Sequence[Exporter], report: Report
     ) -> Mapping[str, str]:
         async def build() -> Mapping[str, str] | ShoalError:
@@ -82,7 +82,7 @@ class ByRequest:
         return result
 
 
-def _exporter(output: BuildOutput, tags: Sequence[str]) -> Exporter:
+def _to_exporter(output: BuildOutput, tags: Sequence[str]) -> Exporter:
     attributes = dict(output.attrs or {})
     if output.type == _STORE:
         attributes["name"] = ",".join(filter(None, tags))

@@ -97,7 +97,7 @@ class Progress:
         self._news.set()
 
     @contextlib.contextmanager
-    def watched(self) -> Iterator[None]:
+    def register_watcher(self) -> Iterator[None]:
         """Somebody fetches for the length of a block."""
         self._unwatched.clear()
         try:
@@ -177,13 +177,13 @@ class ProgressStep:
             )
         )
 
-    def cached(self) -> None:
+    def mark_cached(self) -> None:
         self._end(cached=True)
 
-    def done(self) -> None:
+    def mark_done(self) -> None:
         self._end()
 
-    def failed(self, error: str) -> None:
+    def mark_failed(self, error: str) -> None:
         self._end(error=error)
 
     def __enter__(self) -> ProgressStep:
@@ -192,9 +192,9 @@ class ProgressStep:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
         """End the step, with an error if the `with` block has failed."""
         if error is None:
-            self.done()
+            self.mark_done()
         else:
-            self.failed(error.message if isinstance(error, ShoalError) else CANCELED)
+            self.mark_failed(error.message if isinstance(error, ShoalError) else CANCELED)
 
     def _end(self, *, cached: bool = False, error: str = "") -> None:
         if self._vertex.completed is not None:

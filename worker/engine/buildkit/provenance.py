@@ -60,7 +60,7 @@ def parse_options(options: Mapping[str, str]) -> ProvenanceOptions:
     for key, text in options.items():
         if not key.startswith(_PREFIX):
             continue
-        kind, fields = key.removeprefix(_PREFIX), _fields(text)
+        kind, fields = key.removeprefix(_PREFIX), _parse_fields(text)
         if fields.get("disabled") == "true":
             continue
         if kind == "sbom":
@@ -68,11 +68,11 @@ def parse_options(options: Mapping[str, str]) -> ProvenanceOptions:
         elif kind != "provenance":
             raise InvalidArgument(f'unknown attestation type "{kind[:40]}"')
         elif fields.get("inline-only") != "true":
-            found = _provenance(found, fields)
+            found = _parse_provenance(found, fields)
     return found
 
 
-def _provenance(found: ProvenanceOptions, fields: Mapping[str, str]) -> ProvenanceOptions:
+def _parse_provenance(found: ProvenanceOptions, fields: Mapping[str, str]) -> ProvenanceOptions:
     mode, version = fields.get("mode") or "max", fields.get("version") or "v0.2"
     if mode not in ("min", "max"):
         raise InvalidArgument(f'invalid mode "{mode[:40]}"')
@@ -85,17 +85,17 @@ def _provenance(found: ProvenanceOptions, fields: Mapping[str, str]) -> Provenan
         version=version,
         builder=fields.get("builder-id", ""),
         reproducible=fields.get("reproducible") == "true",
-        file=_file(fields.get("filename") or found.file),
+        file=_check_file_name(fields.get("filename") or found.file),
     )
 
 
-def _file(name: str) -> str:
+def _check_file_name(name: str) -> str:
     if "/" in name or name in (".", ".."):
         raise InvalidArgument(f"invalid filename of a provenance: {name[:40]!r}")
     return name
 
 
-def _fields(text: str) -> dict[str, str]:
+def _parse_fields(text: str) -> dict[str, str]:
     try:
         words = next(csv.reader([text], strict=True), [])
     except csv.Error as error:
@@ -131,7 +131,7 @@ class BuildMetadata(msgspec.Struct, frozen=True):
     finished_ns: int
 
 
-def provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attestation:
+def build_provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attestation:
     """The statement for the images of a build."""
     taken = story.taken
     materials = [
@@ -147,7 +147,7 @@ def provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attestation:
     if options.whole and story.source is not None:
         data = base64.b64encode(story.source.data).decode()
         about["source"] = {"infos": [{"filename": story.source.filename, "language": "Dockerfile", "data": data}]}
-    parameters, nothing_left_out = _parameters(options, story, own)
+    parameters, nothing_left_out = _build_parameters(options, story, own)
     start = _start(story, materials)
     times = [rfc3339nano(each) for each in (story.started_ns, story.finished_ns)]
     described = [each.as_json() for each in materials]
@@ -196,7 +196,7 @@ def provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attestation:
     return Attestation(_KINDS[options.version], msgspec.json.encode(predicate), options.file)
 
 
-def _parameters(
+def _build_parameters(
     provenance_options: ProvenanceOptions, story: BuildMetadata, own: Sequence[str]
 ) -> tuple[dict[str, Any], bool]:
     """What the build was asked for, and whether that is all."""

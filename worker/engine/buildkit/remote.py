@@ -24,7 +24,7 @@ from worker.engine.files.compression import unpack_archive
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_directory
 from worker.engine.files.root import Root
-from worker.engine.files.threadpipe import incoming
+from worker.engine.files.threadpipe import open_blocking_stream
 
 PULL = "/moby.upload.v1.Upload/Pull"
 
@@ -41,12 +41,12 @@ async def fetch(address: str, session: Session, work: Path, disk: Pool) -> tuple
     if url.hostname != SESSION_HOST:
         check_download(session.limits, address)
     if url.hostname == SESSION_HOST:
-        async with incoming(_uploaded(session, url.path), "build-context") as came:
+        async with open_blocking_stream(_stream_upload(session, url.path), "build-context") as came:
             await came.thread.run(unpack_archive, came.source, files)
     elif git.is_git(address):
         source = git.parse(address)
         commit = await git.fetch(source, files, lambda name: serve_agent(session, name, work))
-        return await disk.run(git.inside, files, source.directory), commit
+        return await disk.run(git.resolve_subdirectory, files, source.directory), commit
     elif is_web_address(address):
         await download(address, spool, disk)
         await disk.run(_take, spool, files, address)
@@ -59,7 +59,7 @@ def leave_out(files: Path, ignore: Sequence[str]) -> None:
     """Remove the files that a .dockerignore excludes. For local directories, the client does this itself."""
     ignored = Ignored(ignore)
     excluded_directories = []
-    with Root(files).opened() as top:
+    with Root(files).open_top() as top:
         for directory, entry in Root(top).walk_entries():
             path = directory.path_of(entry.name)
             if not ignored(path):
@@ -82,7 +82,7 @@ def _remove_if_empty(parent: int, name: str) -> None:
             raise
 
 
-async def _uploaded(session: Session, path: str) -> AsyncIterator[bytes]:
+async def _stream_upload(session: Session, path: str) -> AsyncIterator[bytes]:
     async with session.call(PULL, BytesMessage, {"urlpath": [path], "urlhost": [SESSION_HOST]}) as call:
         while messages := await call.receive():
             yield b"".join(message.data for message in messages)

@@ -62,21 +62,21 @@ class Server:
         self._server: grpc.aio.Server | None = None
         history = service.history
         self._methods = {
-            f"{CONTROL}Solve": _unary(ControlSolve, lambda request, _: service.solve(request)),
-            f"{CONTROL}Status": _stream(StatusRequest, lambda request, _: service.status(request)),
-            f"{CONTROL}ListenBuildHistory": _stream(
+            f"{CONTROL}Solve": _unary_handler(ControlSolve, lambda request, _: service.solve(request)),
+            f"{CONTROL}Status": _stream_handler(StatusRequest, lambda request, _: service.status(request)),
+            f"{CONTROL}ListenBuildHistory": _stream_handler(
                 HistoryRequest, lambda request, _: history.listen(request), lambda: ((_NOW, history.now()),)
             ),
-            f"{CONTROL}UpdateBuildHistory": _unary(HistoryUpdate, lambda request, _: history.update(request)),
-            f"{CONTROL}ListWorkers": _unary(Empty, lambda *_: usage.workers()),
-            f"{CONTROL}Info": _unary(Empty, lambda *_: usage.info()),
-            f"{CONTROL}DiskUsage": _unary(UsageRequest, lambda request, _: usage.disk_usage(request)),
-            f"{CONTROL}Prune": _stream(PruneRequest, lambda request, _: usage.prune(request)),
-            f"{CONTROL}Session": grpc.stream_stream_rpc_method_handler(self._session),
-            f"{BRIDGE}Ping": _unary(Empty, lambda *_: service.ping()),
-            f"{BRIDGE}Solve": _unary(BridgeSolve, lambda request, ref: service.bridge_solve(ref, request)),
-            f"{BRIDGE}Return": _unary(ReturnRequest, lambda request, ref: service.give_back(ref, request)),
-            f"{BRIDGE}Evaluate": _unary(EvaluateRequest, lambda request, ref: service.evaluate(ref, request)),
+            f"{CONTROL}UpdateBuildHistory": _unary_handler(HistoryUpdate, lambda request, _: history.update(request)),
+            f"{CONTROL}ListWorkers": _unary_handler(Empty, lambda *_: usage.workers()),
+            f"{CONTROL}Info": _unary_handler(Empty, lambda *_: usage.info()),
+            f"{CONTROL}DiskUsage": _unary_handler(UsageRequest, lambda request, _: usage.disk_usage(request)),
+            f"{CONTROL}Prune": _stream_handler(PruneRequest, lambda request, _: usage.prune(request)),
+            f"{CONTROL}Session": grpc.stream_stream_rpc_method_handler(self._serve_session),
+            f"{BRIDGE}Ping": _unary_handler(Empty, lambda *_: service.ping()),
+            f"{BRIDGE}Solve": _unary_handler(BridgeSolve, lambda request, ref: service.bridge_solve(ref, request)),
+            f"{BRIDGE}Return": _unary_handler(ReturnRequest, lambda request, ref: service.give_back(ref, request)),
+            f"{BRIDGE}Evaluate": _unary_handler(EvaluateRequest, lambda request, ref: service.evaluate(ref, request)),
         }
 
     async def start_up(self) -> None:
@@ -97,7 +97,7 @@ class Server:
         reader, writer = await asyncio.open_unix_connection(self._path)
         await relay(stream, reader, writer)
 
-    async def _session(self, requests: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> None:
+    async def _serve_session(self, requests: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> None:
         """A session inside a call, instead of a connection of its own."""
         said = dict(context.invocation_metadata())
         names = (said.get(f"x-docker-expose-session-{name}", "") for name in ("uuid", "sharedkey"))
@@ -150,7 +150,7 @@ def _build_of(context: grpc.aio.ServicerContext) -> str:
     return next((str(value) for key, value in context.invocation_metadata() if key == BUILD_ID), "")
 
 
-def _unary(kind: type[Message], act: Callable[[Any, str], Awaitable[Message]]) -> grpc.RpcMethodHandler:
+def _unary_handler(kind: type[Message], act: Callable[[Any, str], Awaitable[Message]]) -> grpc.RpcMethodHandler:
     async def respond(data: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:
             return encode(await act(decode(kind, data), _build_of(context)))
@@ -161,7 +161,7 @@ def _unary(kind: type[Message], act: Callable[[Any, str], Awaitable[Message]]) -
     return grpc.unary_unary_rpc_method_handler(respond)
 
 
-def _stream(
+def _stream_handler(
     kind: type[Message],
     act: Callable[[Any, str], AsyncIterator[Message]],
     head: Callable[[], Sequence[tuple[str, str]]] | None = None,

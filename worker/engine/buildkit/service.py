@@ -14,10 +14,10 @@ from api.types.build import DOCKERFILE, BuildFailed, BuildRequest, Built
 from base.clock import Clock
 from worker.engine.builder.client import Client
 from worker.engine.builder.context import DEFAULT_DOCKERFILE
-from worker.engine.builder.solver import for_platforms
+from worker.engine.builder.solver import combine_platforms
 from worker.engine.buildkit.builds import Build, Builds, Owner
 from worker.engine.buildkit.errors import Failed, to_status
-from worker.engine.buildkit.exporter.attestation import AttestationRequest, attested
+from worker.engine.buildkit.exporter.attestation import AttestationRequest, add_attestations
 from worker.engine.buildkit.exporter.export import INLINE, BuildExporter, check_exporters, check_index, check_names
 from worker.engine.buildkit.history import History
 from worker.engine.buildkit.llb import definition_of, image_of
@@ -47,7 +47,7 @@ from worker.engine.buildkit.provenance import ProvenanceOptions, parse_options
 from worker.engine.buildkit.session import Sessions
 from worker.engine.buildkit.sessionclient import ClientDirectories, SessionClient
 from worker.engine.buildkit.subrequests import lint, outline
-from worker.engine.images.manifest import described
+from worker.engine.images.manifest import platform_to_json
 from worker.engine.images.platforms import parse_platform
 from worker.engine.images.service import ImageService
 from worker.engine.registry.registries import Registries
@@ -64,8 +64,8 @@ CONFIG: Final = "containerimage.config"
 Subrequest = Callable[[SourceInfo, BuildRequest], dict[str, bytes]]
 _SUBREQUESTS: Final[Mapping[str, Subrequest]] = {
     "frontend.lint": lint.check,
-    "frontend.outline": outline.outline,
-    "frontend.targets": outline.targets,
+    "frontend.outline": outline.build_outline,
+    "frontend.targets": outline.list_targets,
 }
 """Questions of `--check` and `--call`."""
 _HOST_NETWORK: Final = "network.host"
@@ -115,7 +115,7 @@ class Service:
             exporters = [Exporter(type=request.exporter, attributes=request.exporter_attributes)]
         caches = request.cache.exports if request.cache is not None else []
         noted = InlineCache(any(entry.attributes.get("mode") == "max" for entry in caches)) if caches else None
-        async with self._whole(request.ref, owner, exporters, noted, internal=request.internal) as build:
+        async with self._open_build(request.ref, owner, exporters, noted, internal=request.internal) as build:
             _refuse_graph(request.definition)
             _refuse_policy(request)
             check_exporters(exporters, request.cache)
@@ -124,7 +124,7 @@ class Service:
             if request.frontend:
                 built = await self._build(build, owner, _read(request, owner), request)
             else:
-                built = _given_back(build, await build.returned())
+                built = _given_back(build, await build.wait_for_return())
             response = await self._export(build, owner, built, caches)
             self.history.record_response(request.ref, response)
             return ControlSolved(response=response)
@@ -134,7 +134,7 @@ class Service:
     ) -> Mapping[str, str]:
         """The whole of a build by `POST /build`; returns names and digests of the image."""
         owner = Owner(session)
-        async with self._whole(ref, owner, exporters) as build:
+        async with self._open_build(ref, owner, exporters) as build:
             check_exporters(exporters, None)
             check(request)
             self.history.record_request(ref, FRONTEND, {"filename": request.dockerfile, "target": request.target})
@@ -143,7 +143,7 @@ class Service:
             return response
 
     @contextlib.asynccontextmanager
-    async def _whole(
+    async def _open_build(
         self,
         ref: str,
         owner: Owner,
@@ -157,7 +157,7 @@ class Service:
         with self._builds.part_of(ref) as build:
             async with self._images.store.ingest() as pins:
                 build.begin(owner, pins, exporters, noted)
-                with contextlib.nullcontext() if internal else self.history.recorded(ref, exporters):
+                with contextlib.nullcontext() if internal else self.history.record_build(ref, exporters):
                     try:
                         yield build
                     finally:
@@ -192,7 +192,7 @@ class Service:
             if build.too_late:
                 return
             await build.owner()
-            with build.progress.watched():
+            with build.progress.register_watcher():
                 while (latest := await build.progress.fetch()) is not None:
                     self.history.record_progress(request.ref, latest)
                     yield latest
@@ -216,19 +216,19 @@ class Service:
             owner = await build.owner()
             self.history.record_request(ref, request.frontend, request.options)
             return BridgeSolved(
-                result=await self._result(build, await self._build(build, owner, _read(request, owner), request))
+                result=await self._make_result(build, await self._build(build, owner, _read(request, owner), request))
             )
 
-    async def _result(self, build: Build, built: Built) -> Result:
+    async def _make_result(self, build: Build, built: Built) -> Result:
         """The response for the client, who gives it back as a whole."""
         config = self._images.store.config_bytes
         if not built.platforms:
-            made = Ref(id=build.made(built.image), definition=definition_of(built.image))
+            made = Ref(id=build.register_image(built.image), definition=definition_of(built.image))
             return Result(ref=made, metadata={CONFIG: await config(built.image)})
-        refs = {name: Ref(id=build.made(image, name), definition=definition_of(image))
+        refs = {name: Ref(id=build.register_image(image, name), definition=definition_of(image))
                 for name, image in built.platforms.items()}  # fmt: skip
         metadata = {f"{CONFIG}/{name}": await config(image) for name, image in built.platforms.items()}
-        listed = [{"ID": name, "Platform": described(parse_platform(name))} for name in refs]
+        listed = [{"ID": name, "Platform": platform_to_json(parse_platform(name))} for name in refs]
         return Result(
             refs=Refs(refs=refs), metadata={**metadata, "refs.platforms": msgspec.json.encode({"Platforms": listed})}
         )
@@ -303,7 +303,7 @@ class Service:
                 return built
             built.taken.repositories |= client.commits
             times_ns = started_ns, self._clock.now_ns()
-            return await attested(
+            return await add_attestations(
                 self._images.store, options, build.ref, parsed, request, client.source, built, times_ns
             )
 
@@ -346,6 +346,6 @@ def _given_back(build: Build, returned: ReturnRequest) -> Built | None:
         raise InvalidArgument("the client gives back several images, but not for several platforms")
     if not images:
         return None
-    built = for_platforms(platforms) if platforms else Built(images[0][0])
+    built = combine_platforms(platforms) if platforms else Built(images[0][0])
     attestations = {image: build.attestations[image] for image, _ in images if image in build.attestations}
     return replace(built, attestations=attestations)

@@ -60,7 +60,7 @@ class Session:
         self, method: str, kind: type[M], options: Mapping[str, Sequence[str]]
     ) -> contextlib.AbstractAsyncContextManager[Call[Any, M]]:
         """A stream for the length of a block. `options` become metadata."""
-        return self._connection.call(method, kind, _metadata(options))
+        return self._connection.call(method, kind, _to_metadata(options))
 
 
 class Sessions:
@@ -88,13 +88,13 @@ class Sessions:
         connection = Connection(stream)
         try:
             await connection.begin()
-            async with self._known(session_id, Session(connection, shared_key, self.limits)):
+            async with self._register(session_id, Session(connection, shared_key, self.limits)):
                 await connection.run()
         finally:
             await stream.close()
 
     @contextlib.asynccontextmanager
-    async def _known(self, session_id: str, session: Session) -> AsyncIterator[None]:
+    async def _register(self, session_id: str, session: Session) -> AsyncIterator[None]:
         async with self._arrived:
             self._open[session_id] = session
             self._arrived.notify_all()
@@ -104,17 +104,17 @@ class Sessions:
             del self._open[session_id]
 
 
-def _metadata(options: Mapping[str, Sequence[str]]) -> list[tuple[str, str]]:
+def _to_metadata(options: Mapping[str, Sequence[str]]) -> list[tuple[str, str]]:
     """Options as gRPC headers. Headers allow printable ASCII only, so if one value of a key has other characters, all
     values of the key are escaped."""
     found: list[tuple[str, str]] = []
     for key, values in options.items():
         plain = all(value.isascii() and value.isprintable() for value in values)
-        found += [(key, value if plain else urllib.parse.quote_plus(_raw(value))) for value in values]
+        found += [(key, value if plain else urllib.parse.quote_plus(_to_bytes(value))) for value in values]
         if not plain:
             found.append((f"{key}-encoded", "1"))
     return found
 
 
-def _raw(text: str) -> bytes:
+def _to_bytes(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")

@@ -15,7 +15,7 @@ from api.errors import NotFound, NotSupported
 from api.types.auth import AuthConfig
 from api.types.build import CONTEXT, DOCKERFILE, BuildFailed, BuildRequest
 from base.offload import Pool
-from base.text import decoded
+from base.text import decode_text_file
 from worker.engine.builder.client import Step
 from worker.engine.builder.context import DEFAULT_DOCKERFILE, DOCKERFILE_BYTES_MAX, IGNORE_FILE
 from worker.engine.builder.steps.workspace import Workspace
@@ -24,7 +24,7 @@ from worker.engine.buildkit.filesync.receive import Receiver
 from worker.engine.buildkit.filesync.transfer import receive_directory
 from worker.engine.buildkit.filesync.trees import Trees
 from worker.engine.buildkit.messages import SourceInfo
-from worker.engine.buildkit.options import built_in, is_address
+from worker.engine.buildkit.options import is_address, is_built_in
 from worker.engine.buildkit.progress import Progress
 from worker.engine.buildkit.remote import fetch, leave_out
 from worker.engine.buildkit.session import Session
@@ -100,7 +100,7 @@ class SessionClient:
         if source is None:
             raise NotFound(f"the client has no directory {name}")
         if is_address(source):
-            files = await self._remote(source)
+            files = await self._fetch_remote(source)
             if without:
                 await self._directories.disk.run(leave_out, files, without)
             await self._look_at(name, files)
@@ -112,7 +112,7 @@ class SessionClient:
         what = "dockerfile" if name == DOCKERFILE else CONTEXT
 
         async def receive(receiver: Receiver) -> None:
-            with self._progress.begin(self._title(name, small)) as step:
+            with self._progress.begin(self._format_title(name, small)) as step:
                 async with self._session.call(FILES, Packet, options) as stream:
                     await receive_directory(
                         stream,
@@ -122,18 +122,18 @@ class SessionClient:
                     )
                 step.amount(f"transferring {what}:", receiver.received, done=True)
 
-        async with self._directories.trees.received(key, receive) as files:
+        async with self._directories.trees.receive_tree(key, receive) as files:
             await self._look_at(name, files)
             yield files
 
-    def _title(self, name: str, small: bool) -> str:
+    def _format_title(self, name: str, small: bool) -> str:
         if name == DOCKERFILE:
             return f"[internal] load build definition from {self._request.dockerfile or DEFAULT_DOCKERFILE}"
         if name == CONTEXT:
             return f"[internal] load {IGNORE_FILE if small else 'build context'}"
         return f"[context {name}] load {IGNORE_FILE if small else 'from client'}"
 
-    async def _remote(self, address: str) -> Path:
+    async def _fetch_remote(self, address: str) -> Path:
         async with self._fetching:
             if address not in self._fetched:
                 with self._progress.begin("[internal] load remote build context"):
@@ -204,12 +204,12 @@ def _read(files: Path, path: str) -> bytes | None:
 def _check_syntax(dockerfile: bytes) -> None:
     """The line may only stand among the directives at the top."""
     try:
-        text = decoded(dockerfile, comment=b"#")
+        text = decode_text_file(dockerfile, comment=b"#")
     except ValueError:
         return  # the builder will report the error in the Dockerfile
     for number, line in enumerate(text.splitlines(), 1):
         found = _SYNTAX.fullmatch(line)
-        if found is not None and not built_in(found[1]):
+        if found is not None and not is_built_in(found[1]):
             raise BuildFailed(f"syntax={found[1]}: only docker/dockerfile is offered, which is built in", number)
         if found is not None or not re.match(r"\s*#\s*\w+\s*=", line):
             return

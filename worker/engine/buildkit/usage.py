@@ -9,7 +9,7 @@ from api.errors import InvalidArgument
 from api.types.build import BuildPruneReport, CacheLimits
 from api.types.disk import CacheRecord
 from base.clock import parse_time
-from worker.engine.builder.cache import chosen
+from worker.engine.builder.cache import matches_filters
 from worker.engine.buildkit.messages import (
     BuildkitVersion,
     Info,
@@ -48,23 +48,25 @@ class Usage:
 
     async def disk_usage(self, request: UsageRequest) -> UsageResponse:
         """Raises InvalidArgument."""
-        filters = _filters(request.filter)
+        filters = _parse_filters(request.filter)
         return UsageResponse(
-            record=[_shown(record) for record in await self._cache.records() if chosen(record, filters)]
+            record=[
+                _to_usage_record(record) for record in await self._cache.records() if matches_filters(record, filters)
+            ]
         )
 
     async def prune(self, request: PruneRequest) -> AsyncIterator[UsageRecord]:
         """Remove cache records, and report each removed record. Raises InvalidArgument."""
-        filters, records = _filters(request.filter), {record.id: record for record in await self._cache.records()}
+        filters, records = _parse_filters(request.filter), {record.id: record for record in await self._cache.records()}
         until = {"until": [f"{request.keep_ns}ns"]} if request.keep_ns else {}
         limits = CacheLimits(reserved=request.reserved_bytes, most=request.most_bytes, free=request.free_bytes)
         report = await self._cache.prune({**filters, **until}, every=request.all, limits=limits)
         for each in report.caches_deleted or ():
             if each in records:
-                yield _shown(records[each])
+                yield _to_usage_record(records[each])
 
 
-def _shown(record: CacheRecord) -> UsageRecord:
+def _to_usage_record(record: CacheRecord) -> UsageRecord:
     return UsageRecord(
         id=record.id,
         in_use=record.in_use,
@@ -78,7 +80,7 @@ def _shown(record: CacheRecord) -> UsageRecord:
     )
 
 
-def _filters(texts: Sequence[str]) -> dict[str, list[str]]:
+def _parse_filters(texts: Sequence[str]) -> dict[str, list[str]]:
     """Parse filters such as `type==regular,id~=abc,shared`. buildx writes a user's `type=regular` in this form."""
     found: dict[str, list[str]] = {}
     for text in ",".join(texts).split(","):

@@ -89,13 +89,13 @@ class Layout(msgspec.Struct, frozen=True):
     def work(self, container_id: str) -> Path:
         return self.directory(container_id) / "work"
 
-    def merged(self, container_id: str) -> Root:
+    def merged_root(self, container_id: str) -> Root:
         return Root(self.directory(container_id) / "merged")
 
     def log(self, container_id: str) -> Path:
         return self.directory(container_id) / f"{container_id}-json.log"
 
-    def sent(self, container_id: str) -> Path:
+    def log_position_file(self, container_id: str) -> Path:
         """How far the log has been sent by a remote log driver."""
         return self.directory(container_id) / "sent.json"
 

@@ -40,29 +40,29 @@ class DockerPaths:
         """Whether the source of a bind may stand for a socket of this daemon."""
         return source in SOCKETS or _below_run(source) in self._own_sockets
 
-    def known(self, source: str) -> bool:
+    def is_engine_path(self, source: str) -> bool:
         """Whether the source of a bind means something of this engine. Blocking."""
         if source in SOCKETS:
-            return not _answers(Path(source)) and _free(Path(source))
+            return not _accepts_connections(Path(source)) and _is_free(Path(source))
         if source == VOLUMES:
-            return _free(Path(source))
-        return has_no_files(Path(DATA)) and self._own(source).exists()
+            return _is_free(Path(source))
+        return has_no_files(Path(DATA)) and self._to_engine_path(source).exists()
 
-    def _own(self, source: str) -> Path:
+    def _to_engine_path(self, source: str) -> Path:
         return self._data / Path(source).relative_to(DATA)
 
     async def of(self, source: str) -> Path | None:
         """What to mount for the source of a bind; None for a source that means itself. Raises InvalidArgument."""
         source = os.path.normpath(source)
         if source not in SOCKETS and (own := self._own_sockets.get(_below_run(source))) is not None:
-            return await _opened(own)
-        if not of_dockerd(source) or not await pathcalls.run(source, lambda: self.known(source)):
+            return await _wait_for_api(own)
+        if not is_dockerd_path(source) or not await pathcalls.run(source, lambda: self.is_engine_path(source)):
             return None
         if source not in SOCKETS:
-            return self._own(source)
+            return self._to_engine_path(source)
         if self._socket is None:
             raise InvalidArgument(f"bind of {source}: no engine listens there, and this one has no unix socket")
-        return await _opened(self._socket)
+        return await _wait_for_api(self._socket)
 
 
 def _below_run(path: str) -> str:
@@ -71,17 +71,17 @@ def _below_run(path: str) -> str:
     return path.removeprefix("/var") if path.startswith("/var/run/") else path
 
 
-async def _opened(path: Path) -> Path:
+async def _wait_for_api(path: Path) -> Path:
     """Wait until the API answers there. Raises InvalidArgument."""
     with suppress(TimeoutError):
         async with asyncio.timeout(OPENS_S):
-            while not _answers(path):
+            while not _accepts_connections(path):
                 await asyncio.sleep(0.1)
             return path
     raise InvalidArgument(f"the API does not respond on {path}, which the container has to get")
 
 
-def of_dockerd(source: str) -> bool:
+def is_dockerd_path(source: str) -> bool:
     """Whether the source of a bind is one of dockerd's own paths."""
     source = os.path.normpath(source)
     return source in (*SOCKETS, DATA) or f"{source}/".startswith((f"{VOLUMES}/", f"{DATA}/containers/"))
@@ -103,13 +103,13 @@ def has_no_files(directory: Path) -> bool:
         return False
 
 
-def _answers(path: Path) -> bool:
+def _accepts_connections(path: Path) -> bool:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.setblocking(False)
         return probe.connect_ex(os.fsencode(path)) in (0, errno.EAGAIN)  # its queue is full
 
 
-def _free(path: Path) -> bool:
+def _is_free(path: Path) -> bool:
     """Nothing is there but remains: a dead socket, the empty directory that a bind once made, or the empty file that is
     made for the socket in a container with the host's /var/run."""
     try:

@@ -18,7 +18,7 @@ def seen_networks(record: ContainerRecord, sandbox: Sandbox | None, networks: Ne
     if sandbox is not None:
         return found
     names = [record.name, short_id(record.id), record.config.hostname]
-    return networks.at_rest(found, names, ran=record.started_ns > 0)
+    return networks.stopped_endpoints(found, names, ran=record.started_ns > 0)
 
 
 def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, EndpointSettings]:

@@ -79,7 +79,7 @@ class Containers:
         self.host_kills = runs.host_kills
         lifecycle = Lifecycle(deps, runs)
         remover = Remover(deps, rootfs, lifecycle, self.execs, log_shipper, populator)
-        runs.over = remover.after_end
+        runs.over = remover.remove_after_end
         attachments = Attachments(deps)
         self.unknown = Orphans(deps, rootfs)
         self._restorer = Restorer(
@@ -87,12 +87,12 @@ class Containers:
         )
         self._archiver = archiver = Archiver(deps, rootfs, populator)
 
-        self.returned = self._restorer.returned
+        self.returned = self._restorer.wait_for_restarts
         self.create = Creator(deps, rootfs).create
         self.start, self.stop, self.restart = lifecycle.start, lifecycle.stop, lifecycle.restart
         self.kill, self.end_all = lifecycle.kill, lifecycle.end_all
         self.pause, self.unpause = lifecycle.pause, lifecycle.unpause
-        self.wait, self.waiter = lifecycle.wait, lifecycle.waiter
+        self.wait, self.waiter = lifecycle.wait, lifecycle.register_waiter
         self.rename, self.resize = lifecycle.rename, lifecycle.resize
         self.update = Updater(deps).update
         self.remove = remover.remove
@@ -105,7 +105,7 @@ class Containers:
         self.inspect = Inspector(deps, sizes).inspect
         self.top = Top(deps).top
         changes = Changes(deps, rootfs)
-        self.changes, self.written = changes.changes, changes.written
+        self.changes, self.written = changes.changes, changes.writable_layer
         stats = Stats(deps)
         self.stats = stats.read
         self.counters = stats.counters
@@ -138,7 +138,7 @@ class Containers:
         await self._rootfs.close()
         self._deps.disk.close()
 
-    def logged_by(self, driver: str) -> list[str]:
+    def users_of_log_driver(self, driver: str) -> list[str]:
         """The names of running containers whose log driver is this plugin."""
         deps = self._deps
         return [

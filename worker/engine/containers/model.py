@@ -54,7 +54,7 @@ class MountRecord(Record, frozen=True, kw_only=True):
     """For a read-only bind: `wanted` makes the mounts below read-only where the kernel can, `needed` fails
     elsewhere."""
 
-    def filled(self) -> MountRecord:
+    def as_filled(self) -> MountRecord:
         """The record after the volume was filled."""
         return msgspec.structs.replace(self, copy_up=False)
 
@@ -128,7 +128,7 @@ def stand_in(container_id: str, damaged: Damaged, taken: Collection[str]) -> Con
     """A dead container in place of an unreadable record: listed with the reason, and removable with all its files.
     `taken` are the names of other containers."""
     fields = damaged.fields
-    name, image, created_ns = (_typed(fields.get(key), kind) for key, kind in _EVENT_KEYS)
+    name, image, created_ns = (_convert_or_none(fields.get(key), kind) for key, kind in _EVENT_KEYS)
     return ContainerRecord(
         id=container_id,
         name=name if name and name not in taken else container_id,
@@ -137,7 +137,7 @@ def stand_in(container_id: str, damaged: Damaged, taken: Collection[str]) -> Con
         config=ContainerConfig(image=image or ""),
         host_config=HostConfig(),
         path="",
-        mounts=_typed(fields.get("mounts"), list[MountRecord]) or [],
+        mounts=_convert_or_none(fields.get("mounts"), list[MountRecord]) or [],
         status=Status.DEAD,
         error=f"its record can't be read: {damaged.reason}",
     )
@@ -146,7 +146,7 @@ def stand_in(container_id: str, damaged: Damaged, taken: Collection[str]) -> Con
 _EVENT_KEYS: tuple[tuple[str, Any], ...] = (("name", str), ("image_id", str), ("created_ns", int))
 
 
-def _typed(value: Any, kind: Any) -> Any:
+def _convert_or_none(value: Any, kind: Any) -> Any:
     """The value, or None for a value of another type."""
     try:
         return msgspec.convert(value, kind)

@@ -75,7 +75,7 @@ async def _is_empty(path: Path, subpath: str, *, on_error: bool, ignored: tuple[
 def _has_no_data(path: Path, subpath: str, ignored: tuple[str, ...]) -> bool:
     """A new file system has `lost+found`, a directory from a repository has a file such as `.gitkeep`, and an
     administrator may have prepared empty directories, such as PostgreSQL's `PGDATA`."""
-    with Root(path).opened() as whole, closing_fd(open_beneath(whole, subpath, os.O_PATH | os.O_DIRECTORY)) as part:
+    with Root(path).open_top() as whole, closing_fd(open_beneath(whole, subpath, os.O_PATH | os.O_DIRECTORY)) as part:
         return _has_only_placeholders(Root(part), ignored)
 
 

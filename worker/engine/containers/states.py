@@ -39,7 +39,7 @@ def may_follow(before: Status, after: Status) -> bool:
     return before == after or after in TRANSITIONS[before]
 
 
-def not_running(container_id: str) -> Conflict:
+def not_running_error(container_id: str) -> Conflict:
     return Conflict(
         f"container {container_id} is not running", legacy_message=f"Container {container_id} is not running"
     )

@@ -140,7 +140,7 @@ class ContainerStore:
 
     async def load(self) -> None:
         """Read the table once, at start."""
-        good, bad = await self._records.sorted_out(TABLE, ContainerRecord)
+        good, bad = await self._records.partition_readable(TABLE, ContainerRecord)
         for record in good.values():
             self._containers[record.id] = Container(record)
             self._names[record.name] = record.id
@@ -168,7 +168,7 @@ class ContainerStore:
     def get(self, ref: str) -> Container:
         """By id, name, `container/alias` of a link, or unique prefix of an id. Raises NotFound; InvalidArgument for an
         ambiguous prefix."""
-        found = self._called(ref) or self._linked(ref)
+        found = self._find_by_id_or_name(ref) or self._find_link_target(ref)
         if found is not None:
             return found
         matches = with_prefix(ref, self._containers)
@@ -188,16 +188,16 @@ class ContainerStore:
             found = self.get(mode.removeprefix("container:"))
         return found
 
-    def _called(self, ref: str) -> Container | None:
+    def _find_by_id_or_name(self, ref: str) -> Container | None:
         return self._containers.get(ref) or self._containers.get(self._names.get(ref.removeprefix("/"), ""))
 
-    def _linked(self, ref: str) -> Container | None:
+    def _find_link_target(self, ref: str) -> Container | None:
         """The target of a link on the default bridge."""
         parent, _, alias = ref.removeprefix("/").partition("/")
-        holder = self._called(parent) if alias else None
+        holder = self._find_by_id_or_name(parent) if alias else None
         host = holder.record.host_config if holder is not None else HostConfig()
         links = map(parse_link, (host.links or ()) if on_default_bridge(host) else ())
-        return next((self._called(name) for name, known in links if known == alias), None)
+        return next((self._find_by_id_or_name(name) for name, known in links if known == alias), None)
 
     def find(self, ref: str) -> Container | None:
         """Like `get`, None instead of NotFound."""

@@ -38,7 +38,7 @@ class Subpaths:
         self._disk = disk
 
     @contextlib.asynccontextmanager
-    async def mounted(self, whole: Path, subpath: str) -> AsyncIterator[Path]:
+    async def mount_subpath(self, whole: Path, subpath: str) -> AsyncIterator[Path]:
         """The part of `whole`, for the length of a block; without a subpath, `whole` itself. Containers keep what they
         have mounted. Raises NotFound for a missing part, and InvalidArgument for a path that leads out."""
         if not subpath:
@@ -52,7 +52,7 @@ class Subpaths:
             await to_its_end(self._disk.run(take_away, path))
 
     @contextlib.asynccontextmanager
-    async def image(self, layers: Sequence[Path], remap: Remap) -> AsyncIterator[Path]:
+    async def mount_image(self, layers: Sequence[Path], remap: Remap) -> AsyncIterator[Path]:
         """An image's files, read-only, for the length of a block. Containers keep what they have mounted."""
         path = self._directory / hex_id()
         try:

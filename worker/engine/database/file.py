@@ -44,7 +44,7 @@ def connect(path: Path) -> sqlite3.Connection:
     return db
 
 
-def in_memory(path: Path, spare: Path) -> sqlite3.Connection:
+def copy_to_memory(path: Path, spare: Path) -> sqlite3.Connection:
     """A copy of a database on a disk that can't be written, where SQLite opens no file. `spare`: a directory on another
     disk. Raises sqlite3.Error, OSError."""
     spare.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -63,13 +63,13 @@ def is_damage(error: sqlite3.Error) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in _DAMAGE
 
 
-def fault(db: sqlite3.Connection) -> str:
+def check_integrity(db: sqlite3.Connection) -> str:
     """The fault in the file's structure; empty: none. Raises sqlite3.Error."""
     [(found,)] = db.execute("PRAGMA quick_check(1)").fetchall()
     return "" if found == "ok" else str(found)
 
 
-def sequence(db: sqlite3.Connection) -> int:
+def read_sequence(db: sqlite3.Connection) -> int:
     """The number of the last lasting write; 0 for a file of an earlier release."""
     found = db.execute("SELECT value FROM record WHERE kind=? AND key=?", (_OWN, _SEQUENCE)).fetchone()
     return int(found[0]) if found is not None else 0
@@ -94,23 +94,23 @@ def write(db: sqlite3.Connection, changes: Iterable[Change], number: int, *, syn
         raise
 
 
-def rows(db: sqlite3.Connection, table: str) -> list[tuple[str, bytes]]:
+def read_rows(db: sqlite3.Connection, table: str) -> list[tuple[str, bytes]]:
     """Key and value of every record of a table."""
     return db.execute("SELECT key, value FROM record WHERE kind=? ORDER BY key", (table,)).fetchall()
 
 
-def keys(db: sqlite3.Connection, table: str) -> set[str]:
+def read_keys(db: sqlite3.Connection, table: str) -> set[str]:
     return {key for (key,) in db.execute("SELECT key FROM record WHERE kind=?", (table,))}
 
 
-def some(db: sqlite3.Connection, table: str, after: str, most: int) -> list[tuple[str, bytes]]:
+def read_page(db: sqlite3.Connection, table: str, after: str, most: int) -> list[tuple[str, bytes]]:
     """The next records of a table after a key, in order."""
     return db.execute(
         "SELECT key, value FROM record WHERE kind=? AND key>? ORDER BY key LIMIT ?", (table, after, most)
     ).fetchall()
 
 
-def tables(db: sqlite3.Connection) -> set[str]:
+def list_tables(db: sqlite3.Connection) -> set[str]:
     """Every table with a record."""
     return {kind for (kind,) in db.execute("SELECT DISTINCT kind FROM record WHERE kind<>?", (_OWN,))}
 

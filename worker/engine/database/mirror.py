@@ -89,7 +89,7 @@ class Mirror:
         table_files = self.files_of(table)
         if table_files is None:
             return
-        path, document = _path(table_files, key), _document(table, key, value)
+        path, document = _path_of(table_files, key), _encode_document(table, key, value)
         if table_files.inside:
             with suppress(FileNotFoundError):
                 if is_abandoned(path.parent):
@@ -112,9 +112,9 @@ class Mirror:
         if table_files.inside:
             abandon(table_files.root / key)
         else:
-            _path(table_files, key).unlink(missing_ok=True)
+            _path_of(table_files, key).unlink(missing_ok=True)
 
-    def same(self, table: str, key: str, value: bytes) -> bool:
+    def is_up_to_date(self, table: str, key: str, value: bytes) -> bool:
         """Whether the record's file is up to date; True for a record without a file."""
         table_files = self.files_of(table)
         if table_files is None or (table_files.inside and not (table_files.root / key).is_dir()):
@@ -122,14 +122,14 @@ class Mirror:
         if table_files.inside and is_abandoned(table_files.root / key):
             return False
         try:
-            return _path(table_files, key).read_bytes() == _document(table, key, value)
+            return _path_of(table_files, key).read_bytes() == _encode_document(table, key, value)
         except OSError:
             return False
 
     def get(self, table: str, key: str) -> bytes | None:
         """The record in its file; None if the file can't be read."""
         table_files = self.files_of(table)
-        found = None if table_files is None else read(_path(table_files, key))
+        found = None if table_files is None else read(_path_of(table_files, key))
         return found.value if found is not None and (found.table, found.key) == (table, key) else None
 
     def tables(self) -> list[str]:
@@ -144,11 +144,11 @@ class Mirror:
 
     def of(self, table: str) -> Iterator[Copy | Path]:
         """The records of a table with a file; the path of an unreadable file."""
-        for path in self._files(table):
+        for path in self._list_files(table):
             found = read(path)
             yield path if found is None or found.table != table else found
 
-    def _files(self, table: str) -> list[Path]:
+    def _list_files(self, table: str) -> list[Path]:
         table_files = self.files_of(table)
         if table_files is None or not table_files.root.is_dir():
             return []
@@ -157,20 +157,20 @@ class Mirror:
         files = [entry / table_files.inside for entry in table_files.root.iterdir() if not is_abandoned(entry)]
         return sorted(path for path in files if path.is_file())
 
-    def tidy(self, table: str, keys: set[str]) -> None:
+    def remove_stale_files(self, table: str, keys: set[str]) -> None:
         """Remove the files of records that are gone. Files inside directories of records stay."""
         table_files = self.files_of(table)
         if table_files is not None and not table_files.inside:
-            known = {_path(table_files, key) for key in keys}
-            for path in self._files(table):
+            known = {_path_of(table_files, key) for key in keys}
+            for path in self._list_files(table):
                 if path not in known:
                     path.unlink(missing_ok=True)
 
-    def any(self) -> bool:
+    def has_files(self) -> bool:
         """Whether there is a file of any record."""
         return next(self.every(), None) is not None
 
-    def lasting(self, table: str) -> bool:
+    def is_persistent(self, table: str) -> bool:
         """Whether the table's records have files, and mean something after a restart of the machine."""
         table_files = self.files_of(table)
         return table_files is not None and not table_files.fleeting
@@ -199,7 +199,7 @@ class MirrorFile(msgspec.Struct, frozen=True):
     def write(self, line: bytes) -> None:
         """Raises OSError."""
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _write(self.path, _sealed(line))
+        _write(self.path, _append_checksum(line))
 
 
 def read(path: Path) -> Copy | None:
@@ -234,7 +234,7 @@ def is_abandoned(directory: Path) -> bool:
         return False
 
 
-def _path(table_files: TableFiles, key: str) -> Path:
+def _path_of(table_files: TableFiles, key: str) -> Path:
     if table_files.inside:
         return table_files.root / key / table_files.inside
     name = key.removeprefix("sha256:")
@@ -243,16 +243,16 @@ def _path(table_files: TableFiles, key: str) -> Path:
     return table_files.root / f"{name}{_SUFFIX}"
 
 
-def _document(table: str, key: str, value: bytes) -> bytes:
+def _encode_document(table: str, key: str, value: bytes) -> bytes:
     plain = msgspec.msgpack.decode(value)
     file = _File(table=table, key=key, value=plain)
     line = msgspec.json.encode(file)
     if msgspec.json.decode(line, type=_File).value != plain:  # the record has bytes, or keys of another type
         line = msgspec.json.encode(_File(table=table, key=key, packed=b64encode(value).decode()))
-    return _sealed(line)
+    return _append_checksum(line)
 
 
-def _sealed(line: bytes) -> bytes:
+def _append_checksum(line: bytes) -> bytes:
     """Two lines: a JSON document and its checksum, in JSON too."""
     return b"%s\n%d\n" % (line, zlib.crc32(line))
 

@@ -38,7 +38,7 @@ class MirrorSync:
         self._failing = False
         self._mark_fails = False
 
-    def written(self, changes: Iterable[Change], *, fleeting: bool) -> None:
+    def queue_changes(self, changes: Iterable[Change], *, fleeting: bool) -> None:
         """The database has these changes; `flush` writes their files."""
         for table, key, value in changes:
             table_files = self._copies.files_of(table)
@@ -49,12 +49,12 @@ class MirrorSync:
         """Write all due files. `sequence`: of the database."""
         due, self._due = self._due, {}
         for (table, key), value in due.items():
-            self._file(table, key, value)
+            self._write_file(table, key, value)
         if due and self._complete:
             self._mark(sequence)
         self._failing = bool(self._due)
 
-    def _file(self, table: str, key: str, value: bytes | None) -> None:
+    def _write_file(self, table: str, key: str, value: bytes | None) -> None:
         try:
             if value is None:
                 self._copies.drop(table, key)
@@ -67,7 +67,7 @@ class MirrorSync:
         self._count(table, key, there=value is not None)
 
     def _count(self, table: str, key: str, *, there: bool) -> None:
-        if self._copies.lasting(table):
+        if self._copies.is_persistent(table):
             (self._filed.add if there else self._filed.discard)((table, key))
 
     def _mark(self, sequence: int) -> None:
@@ -86,22 +86,22 @@ class MirrorSync:
 
         Returns the last key of this step; an empty string at the end of the table.
         """
-        rows = database.some(db, table, after, FILED_AT_ONCE)
+        rows = database.read_page(db, table, after, FILED_AT_ONCE)
         for key, value in rows:
-            if key not in damaged and not self._copies.same(table, key, value):
-                self._file(table, key, value)
+            if key not in damaged and not self._copies.is_up_to_date(table, key, value):
+                self._write_file(table, key, value)
             self._count(table, key, there=True)
         if rows:
             return rows[-1][0]
-        self._done(db, table)
+        self._finish_table(db, table)
         return ""
 
-    def _done(self, db: sqlite3.Connection, table: str) -> None:
+    def _finish_table(self, db: sqlite3.Connection, table: str) -> None:
         try:
-            self._copies.tidy(table, database.keys(db, table))
+            self._copies.remove_stale_files(table, database.read_keys(db, table))
         except OSError as error:
             log.warning("second copies of removed records stay table=%s reason=%s", table, error)
         self._tables.add(table)
-        self._complete = database.tables(db) <= self._tables
+        self._complete = database.list_tables(db) <= self._tables
         if self._complete:
-            self._mark(database.sequence(db))
+            self._mark(database.read_sequence(db))

@@ -39,7 +39,7 @@ _UNREADABLE = (msgspec.MsgspecError, ValueError, TypeError, OverflowError, Recur
 
 
 @cache
-def _decoder(kind: type[T]) -> msgspec.msgpack.Decoder[T]:
+def _decoder_for(kind: type[T]) -> msgspec.msgpack.Decoder[T]:
     return msgspec.msgpack.Decoder(kind)
 
 
@@ -120,7 +120,8 @@ class Records:
         changed then.
         """
         encoded = [
-            (change.table, change.key, _checked(change) if isinstance(change, Put) else None) for change in changes
+            (change.table, change.key, _encode_and_verify(change) if isinstance(change, Put) else None)
+            for change in changes
         ]
         late = happened or fleeting or all(isinstance(change, Delete) for change in changes)
         try:
@@ -147,12 +148,12 @@ class Records:
 
     async def all(self, table: str, kind: type[T]) -> dict[str, T]:
         """Every readable record of a table, by key. Packages read once at start and keep their own view."""
-        return (await self.sorted_out(table, kind))[0]
+        return (await self.partition_readable(table, kind))[0]
 
-    async def sorted_out(self, table: str, kind: type[T]) -> tuple[dict[str, T], dict[str, Damaged]]:
+    async def partition_readable(self, table: str, kind: type[T]) -> tuple[dict[str, T], dict[str, Damaged]]:
         """The readable records of a table, and the unreadable ones, by key. A record is unreadable only together with
         its mirror copy. Unreadable records stay in the file until their key is written or removed."""
-        decode = _decoder(kind).decode
+        decode = _decoder_for(kind).decode
         good: dict[str, T] = {}
         bad: dict[str, Damaged] = {}
         for key, value in await self._pool.run(self._writer.rows, table):
@@ -164,7 +165,7 @@ class Records:
                     good[key] = decode(copy or b"")
                 except _UNREADABLE:
                     log.error("record can't be read and is set aside table=%s key=%r reason=%s", table, key, error)
-                    bad[key] = Damaged(str(error), _fields(value))
+                    bad[key] = Damaged(str(error), _fields_of(value))
                 else:
                     log.warning("record was damaged, its second copy is used table=%s key=%r", table, key)
                     with contextlib.suppress(Internal):  # the disk may be full; the next start tries again
@@ -186,7 +187,7 @@ class Records:
         found: dict[str, T] = {}
         for copy in await self._pool.run(self._writer.strays, table):
             with contextlib.suppress(*_UNREADABLE):
-                found[copy.key] = _decoder(kind).decode(copy.value)
+                found[copy.key] = _decoder_for(kind).decode(copy.value)
         return found
 
     async def close(self) -> None:
@@ -197,18 +198,18 @@ class Records:
         self._pool.close()
 
 
-def _checked(change: Put) -> bytes:
+def _encode_and_verify(change: Put) -> bytes:
     """The record's bytes, read back as a test: a value of a wrong type would otherwise be noticed only at the next
     start."""
     try:
         encoded = _encode(change.value)
-        _decoder(type(change.value)).decode(encoded)
+        _decoder_for(type(change.value)).decode(encoded)
     except _UNREADABLE as error:
         raise Internal(f"{change.table} {change.key!r} can't be written down: {error}") from error
     return encoded
 
 
-def _fields(value: bytes) -> Mapping[str, Any]:
+def _fields_of(value: bytes) -> Mapping[str, Any]:
     try:
         plain = msgspec.msgpack.decode(value)
     except _UNREADABLE:

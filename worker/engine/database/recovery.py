@@ -56,8 +56,13 @@ def open_or_rebuild(
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     position = copies.mark()
-    reason, detail = _judged(path, position)
-    if reason in (MISSING, EMPTY) and position is None and not any(map(_filled, traces)) and not copies.any():
+    reason, detail = _diagnose(path, position)
+    if (
+        reason in (MISSING, EMPTY)
+        and position is None
+        and not any(map(_has_entries, traces))
+        and not copies.has_files()
+    ):
         reason = ""  # the first start ever
     if reason:
         recovery = _rebuild(path, copies, position, reason, detail)
@@ -78,11 +83,11 @@ def settle(copies: Mirror, recovery: Recovery) -> Recovery:
     return settled
 
 
-def _filled(directory: Path) -> bool:
+def _has_entries(directory: Path) -> bool:
     return directory.is_dir() and any(directory.iterdir())
 
 
-def _judged(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
+def _diagnose(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
     """The reason to rebuild the file, with SQLite's words for damage; empty for a good file."""
     if not path.exists():
         return MISSING, ""
@@ -90,9 +95,9 @@ def _judged(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
         return EMPTY, ""
     try:
         with closing(database.connect(path)) as db:
-            if fault := database.fault(db):
+            if fault := database.check_integrity(db):
                 return DAMAGED, fault
-            behind = position is not None and database.sequence(db) < position.sequence
+            behind = position is not None and database.read_sequence(db) < position.sequence
     except sqlite3.Error as error:
         if not database.is_damage(error):
             raise
@@ -110,7 +115,7 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
             rows[each.table, each.key] = each.value
         else:
             unreadable.append(str(each))
-    lasting = sum(1 for table, _ in rows if copies.lasting(table))
+    lasting = sum(1 for table, _ in rows if copies.is_persistent(table))
     whole = position is not None and position.complete and lasting == position.count and not unreadable
     whole = whole and (before is None or before.whole)  # records lost earlier are still missing
     if not whole and kept:

@@ -80,7 +80,7 @@ class Spool:
         found |= {key: value for (kind, key, value), _ in self._waiting.values() if kind == table}
         return [(key, value) for key, value in sorted(found.items()) if value is not None]
 
-    def written(self) -> None:
+    def mark_written(self) -> None:
         """The database has all changes."""
         self._waiting.clear()
         if self._path is not None:

@@ -53,21 +53,21 @@ class Writer:
         try:
             self._db, self.recovery = open_or_rebuild(self._path, self._copies, self._traces)
         except (sqlite3.Error, OSError) as error:
-            words = diskerrors.describe(error) if diskerrors.fails(error) else f"{self._path}: {error}"
-            if not diskerrors.fails(error) or self._spare is None or not self._path.exists():
+            words = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
+            if not diskerrors.is_disk_failure(error) or self._spare is None or not self._path.exists():
                 raise Internal(words) from error
             log.error("records are read, and written later path=%s reason=%s", self._path, words)
-            self._db, self._aside = self._copied(self._spare), True
+            self._db, self._aside = self._open_memory_copy(self._spare), True
             self.recovery = last_recovery(self._copies)
-        self._sequence = database.sequence(self._db)
+        self._sequence = database.read_sequence(self._db)
 
-    def _copied(self, spare: Path) -> sqlite3.Connection:
+    def _open_memory_copy(self, spare: Path) -> sqlite3.Connection:
         try:
-            return database.in_memory(self._path, spare)
+            return database.copy_to_memory(self._path, spare)
         except (sqlite3.Error, OSError) as error:
             raise Internal(f"{self._path}: {error}") from error
 
-    def _return(self) -> None:
+    def _return_to_file(self) -> None:
         """Use the file again. Raises sqlite3.Error."""
         file = database.connect(self._path)
         self.db.close()
@@ -97,8 +97,8 @@ class Writer:
             synced = not fleeting or not all(each.fleeting for each in waiting)
             self._commit([*(each.change for each in waiting), *changes], synced=synced)
         except sqlite3.Error as error:
-            if not late or not diskerrors.fails(error):
-                words = diskerrors.describe(error) if diskerrors.fails(error) else f"{self._path}: {error}"
+            if not late or not diskerrors.is_disk_failure(error):
+                words = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
                 raise Internal(words) from error
             if not waiting and not self._aside:
                 log.error("records are written later, for the disk refuses them reason=%s", diskerrors.describe(error))
@@ -106,10 +106,10 @@ class Writer:
             return False
         faultpoint.reach_records(tables, "after")
         for each in waiting:
-            self._filing.written([each.change], fleeting=each.fleeting)
-        self._filing.written(changes, fleeting=fleeting)
+            self._filing.queue_changes([each.change], fleeting=each.fleeting)
+        self._filing.queue_changes(changes, fleeting=fleeting)
         if waiting:
-            self._late.written()
+            self._late.mark_written()
             log.info("all records are written again path=%s", self._path)
         return True
 
@@ -120,7 +120,7 @@ class Writer:
     def _commit(self, changes: Sequence[database.Change], *, synced: bool) -> None:
         """Write the changes. A damaged file is rebuilt first."""
         if self._aside:
-            self._return()
+            self._return_to_file()
         try:
             database.write(self.db, changes, self._sequence + 1, synced=synced)
         except sqlite3.Error as error:
@@ -146,7 +146,7 @@ class Writer:
 
     def rows(self, table: str) -> list[tuple[str, bytes]]:
         """Key and value of each record of a table."""
-        return self._late.over(table, database.rows(self.db, table))
+        return self._late.over(table, database.read_rows(self.db, table))
 
     def strays(self, table: str) -> list[Copy]:
         """Mirror copies without a record."""

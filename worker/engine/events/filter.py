@@ -18,10 +18,10 @@ def matches(message: EventMessage, filters: Mapping[str, Sequence[str]], *, whol
 
     `whole_names`: a prefix does not stand for a name.
     """
-    return all(_agrees(name, values, message, whole_names) for name, values in filters.items() if values)
+    return all(_matches_filter(name, values, message, whole_names) for name, values in filters.items() if values)
 
 
-def _agrees(name: str, values: Sequence[str], message: EventMessage, whole_names: bool) -> bool:
+def _matches_filter(name: str, values: Sequence[str], message: EventMessage, whole_names: bool) -> bool:
     if name == "type":
         return message.type in values
     if name == "event":
@@ -50,9 +50,9 @@ def _is_image(message: EventMessage, values: Sequence[str]) -> bool:
         candidates = [message.origin]
     else:
         return False
-    return any(value in (candidate, _untagged(candidate)) for value in values for candidate in candidates if candidate)
+    return any(value in (candidate, _strip_tag(candidate)) for value in values for candidate in candidates if candidate)
 
 
-def _untagged(reference: str) -> str:
+def _strip_tag(reference: str) -> str:
     head, slash, tail = reference.rpartition("/")
     return head + slash + tail.partition("@")[0].partition(":")[0]

@@ -86,11 +86,11 @@ def compress(source: Path, target: Writable) -> None:
 def read_plain(file: BufferedReader) -> Iterator[bytes]:
     """The uncompressed content in chunks. Raises InvalidArgument for damaged content."""
     plain = open_plain(file)
-    while data := _chunk(plain):
+    while data := _read_chunk(plain):
         yield data
 
 
-def _chunk(plain: Readable) -> bytes:
+def _read_chunk(plain: Readable) -> bytes:
     try:
         return plain.read(limits.CHUNK)
     except _ERRORS as error:
@@ -124,7 +124,7 @@ class LayerReader:
     def _fill(self) -> None:
         if self._stop is not None and self._stop.is_set():
             raise Cancelled("context canceled")
-        data = _chunk(self._plain)
+        data = _read_chunk(self._plain)
         if self._hash is not None:
             self._hash.update(data)
         self.size += len(data)

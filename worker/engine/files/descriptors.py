@@ -16,11 +16,11 @@ def closing_fd(descriptor: int) -> Iterator[int]:
         os.close(descriptor)
 
 
-def opened(path: str | Path, flags: int = os.O_RDONLY) -> AbstractContextManager[int]:
+def open_descriptor(path: str | Path, flags: int = os.O_RDONLY) -> AbstractContextManager[int]:
     """Raises OSError."""
     return closing_fd(os.open(path, flags | os.O_CLOEXEC))
 
 
 def directory_fd(path: Path) -> AbstractContextManager[int]:
     """Links are followed, so `path` must be the engine's own directory."""
-    return opened(path, os.O_RDONLY | os.O_DIRECTORY)
+    return open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY)

@@ -44,8 +44,8 @@ def write_layer(
 
     Raises OSError, and InvalidArgument for a path that is too long.
     """
-    with as_root(upper).opened() as root:
-        changes = _Changes(_bare(root, without))
+    with as_root(upper).open_top() as root:
+        changes = _Changes(_find_empty_paths(root, without))
         for piece in TarWriter(root, changes).pieces():
             target.write(piece)
             if stopped():
@@ -81,14 +81,14 @@ class _Changes:
         layer.entries += 1
         if item.type == tarfile.CHRTYPE and info.st_rdev == 0:
             return tarfile.TarInfo(f"{above}{slash}{_MARK}{base}")
-        item.pax_headers = self._xattrs(at)
+        item.pax_headers = self._read_xattrs(at)
         if item.size:
             layer.size += item.size
         elif item.type == tarfile.SYMTYPE:
             layer.size += len(os.fsencode(item.linkname))
         return item
 
-    def _xattrs(self, of: int | str) -> dict[str, str]:
+    def _read_xattrs(self, of: int | str) -> dict[str, str]:
         found: dict[str, str] = {}
         followed = isinstance(of, int)
         try:
@@ -107,7 +107,7 @@ class _Changes:
         return found
 
 
-def _bare(root: int, paths: Sequence[str]) -> set[str]:
+def _find_empty_paths(root: int, paths: Sequence[str]) -> set[str]:
     """The paths of empty files, and of directories with bare paths alone. `paths`: deepest first."""
     found: set[str] = set()
     for path in paths:

@@ -116,12 +116,12 @@ class _Extraction:
         try:
             for member in reader:
                 try:
-                    self._member(member, reader)
+                    self._extract_member(member, reader)
                 except OSError as error:
                     if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
                         raise
                     reason = error.strerror or str(error)
-                    if error.errno == errno.EINVAL and (unmapped := unmapped_ids(*self._owner(member))):
+                    if error.errno == errno.EINVAL and (unmapped := unmapped_ids(*self._owner_of(member))):
                         reason = unmapped
                     raise InvalidArgument(f"failed to extract {member.name!r}: {reason}") from error
             self._set_directory_times()
@@ -158,12 +158,14 @@ class _Extraction:
                 os.mkdir(name, 0o755, dir_fd=fd)
                 chmod_at(fd, name, 0o755)
                 if self._options.owner:
-                    os.chown(name, *self._options.ids.outside(*self._options.owner), dir_fd=fd, follow_symlinks=False)
+                    os.chown(
+                        name, *self._options.ids.to_host_ids(*self._options.owner), dir_fd=fd, follow_symlinks=False
+                    )
         return open_directory(self._root, path)
 
     # --- kinds of entries ---
 
-    def _member(self, member: Member, reader: TarReader) -> None:
+    def _extract_member(self, member: Member, reader: TarReader) -> None:
         path = clean_path(member.name, member.name)
         if not path:
             if member.kind == tarstream.DIRECTORY and self._options.whiteouts:
@@ -171,24 +173,24 @@ class _Extraction:
             return
         if self._free_space is not None:
             self._free_space.take(member.size)
-        path = self._placed(path)
+        path = self._destination_of(path)
         above, _, name = path.rpartition("/")
         if self._options.whiteouts and name.startswith(_WHITEOUT):
-            self._whiteout(above, name)
+            self._apply_whiteout(above, name)
             return
         if self._options.whiteouts and any(part.startswith(_WHITEOUT_META) for part in path.split("/")):
             return  # AUFS's own bookkeeping, not content
         parent = self._enter(above)
         if member.kind == tarstream.FILE:
             with contextlib.suppress(FileExistsError):  # as a rule nothing is in the way: not to look saves time
-                self._file(parent, name, member, reader)
+                self._write_file(parent, name, member, reader)
                 return
         there = self._stat(parent, name)
         if there is not None and not self._clear_path(parent, name, member, there):
-            self._attributes(parent, name, member, path)
+            self._set_attributes(parent, name, member, path)
             return
         if member.kind == tarstream.FILE:
-            self._file(parent, name, member, reader)
+            self._write_file(parent, name, member, reader)
             return
         if member.kind == tarstream.HARD_LINK:
             self._hard_link(parent, name, member)
@@ -205,9 +207,9 @@ class _Extraction:
         elif not make_node(parent, name, _TYPES[member.kind], os.makedev(member.major, member.minor)):
             self._skipped.add(path)
             return
-        self._attributes(parent, name, member, path)
+        self._set_attributes(parent, name, member, path)
 
-    def _placed(self, path: str) -> str:
+    def _destination_of(self, path: str) -> str:
         """A member's path, from the root."""
         return f"{self._options.below}/{path}" if self._options.below else path
 
@@ -227,7 +229,7 @@ class _Extraction:
             kinds = ("directory", "non-directory") if was_directory else ("non-directory", "directory")
             raise InvalidArgument(f"cannot overwrite {kinds[0]} {member.name.rstrip('/')!r} with {kinds[1]}")
         if (there.st_dev, there.st_ino) in self._options.busy:
-            raise InvalidArgument(f"unlinkat /{self._placed(member.name)}: device or resource busy")
+            raise InvalidArgument(f"unlinkat /{self._destination_of(member.name)}: device or resource busy")
         if member.kind == tarstream.HARD_LINK and self._is_same_file(member, there):
             return True
         remove_at(parent, name)
@@ -235,7 +237,7 @@ class _Extraction:
 
     def _is_same_file(self, member: Member, there: os.stat_result) -> bool:
         """A hard link to itself: removing the entry first would remove the link's target."""
-        above, _, name = self._placed(clean_path(member.link, member.name)).rpartition("/")
+        above, _, name = self._destination_of(clean_path(member.link, member.name)).rpartition("/")
         try:
             with closing_fd(open_directory(self._root, above)) as fd:
                 target = os.stat(name or ".", dir_fd=fd, follow_symlinks=False)
@@ -243,7 +245,7 @@ class _Extraction:
             return False
         return (target.st_dev, target.st_ino) == (there.st_dev, there.st_ino)
 
-    def _file(self, parent: int, name: str, member: Member, reader: TarReader) -> None:
+    def _write_file(self, parent: int, name: str, member: Member, reader: TarReader) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         fd = os.open(name, flags, 0o600, dir_fd=parent)
         try:
@@ -252,10 +254,10 @@ class _Extraction:
                 self._done.bytes += len(data)
             if self._options.whiteouts and member.size >= LONG:  # a layer's files are synced before the layer is used
                 begin_writeback(fd)
-            os.fchown(fd, *self._owner(member))
+            os.fchown(fd, *self._owner_of(member))
             os.fchmod(fd, member.mode)
             if member.xattrs:
-                self._xattrs(f"/proc/self/fd/{parent}/{name}", member)
+                self._set_xattrs(f"/proc/self/fd/{parent}/{name}", member)
             os.utime(fd, ns=(member.mtime_ns, member.mtime_ns))
         finally:
             os.close(fd)
@@ -264,12 +266,12 @@ class _Extraction:
         target = clean_path(member.link, member.name)
         if not target:
             raise InvalidArgument(f"invalid archive: hard link {member.name!r} has no target")
-        if self._placed(target) in self._skipped:
+        if self._destination_of(target) in self._skipped:
             return
         with contextlib.suppress(FileExistsError):  # a link to itself
-            link_in_root(self._root, self._placed(target), parent, name)
+            link_in_root(self._root, self._destination_of(target), parent, name)
 
-    def _whiteout(self, above: str, name: str) -> None:
+    def _apply_whiteout(self, above: str, name: str) -> None:
         parent = self._enter(above)
         if name == _OPAQUE:
             os.setxattr(parent, overlayxattrs.OPAQUE, b"y")
@@ -293,15 +295,15 @@ class _Extraction:
 
     # --- attributes ---
 
-    def _owner(self, member: Member) -> tuple[int, int]:
-        return self._options.ids.outside(*(self._options.owner or (member.uid, member.gid)))
+    def _owner_of(self, member: Member) -> tuple[int, int]:
+        return self._options.ids.to_host_ids(*(self._options.owner or (member.uid, member.gid)))
 
-    def _attributes(self, parent: int, name: str, member: Member, path: str) -> None:
-        os.chown(name, *self._owner(member), dir_fd=parent, follow_symlinks=False)
+    def _set_attributes(self, parent: int, name: str, member: Member, path: str) -> None:
+        os.chown(name, *self._owner_of(member), dir_fd=parent, follow_symlinks=False)
         if member.kind != tarstream.SYMLINK:
             chmod_at(parent, name, member.mode)
         if member.xattrs:
-            self._xattrs(f"/proc/self/fd/{parent}/{name}", member)
+            self._set_xattrs(f"/proc/self/fd/{parent}/{name}", member)
         if member.kind == tarstream.DIRECTORY:
             self._directory_names += len(path)
             if self._directory_names > limits.DIRECTORY_NAMES_MAX:
@@ -311,13 +313,13 @@ class _Extraction:
             os.utime(name, ns=(member.mtime_ns, member.mtime_ns), dir_fd=parent, follow_symlinks=False)
 
     def _attributes_of_root(self, member: Member) -> None:
-        os.fchown(self._root, *self._owner(member))
+        os.fchown(self._root, *self._owner_of(member))
         os.fchmod(self._root, member.mode)
         if member.xattrs:
-            self._xattrs(f"/proc/self/fd/{self._root}/.", member)
+            self._set_xattrs(f"/proc/self/fd/{self._root}/.", member)
         self._directory_times[""] = member.mtime_ns
 
-    def _xattrs(self, path: str, member: Member) -> None:
+    def _set_xattrs(self, path: str, member: Member) -> None:
         for key, value in member.xattrs.items():
             if key.startswith(overlayxattrs.PRIVATE):
                 continue  # would let an archive forge whiteouts and redirects

@@ -9,9 +9,9 @@ from __future__ import annotations
 import errno
 import os
 
-from base.usernamespace import in_user_namespace
+from base.usernamespace import is_in_user_namespace
 
-USERXATTR = in_user_namespace()
+USERXATTR = is_in_user_namespace()
 PREFIX = "user.overlay." if USERXATTR else "trusted.overlay."
 OPAQUE = PREFIX + "opaque"
 PRIVATE = ("trusted.overlay.", PREFIX)

@@ -31,7 +31,7 @@ R = TypeVar("R")
 DEADLINE_S = 30.0
 BACKOFF_MAX_S = 600.0
 STALLED_S = 3.0
-"""A call that takes longer is listed by `stalled`. A long call probes its paths at this interval."""
+"""A call that takes longer is listed by `list_stalled`. A long call probes its paths at this interval."""
 DISCONNECTED = frozenset({errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.EHOSTDOWN})
 
 _lock = threading.Lock()
@@ -53,9 +53,9 @@ async def run(
     try:
         if not await call.wait(DEADLINE_S):
             log.warning("file system is not responding path=%r", call.path)
-            raise _not_responding(call.path, DEADLINE_S)
+            raise _not_responding_error(call.path, DEADLINE_S)
         if not cleanup:
-            _responded(call)
+            _record_response(call)
         return call.result()
     finally:
         call.abandon()
@@ -88,19 +88,19 @@ async def probe(path: str | Path) -> None:
     await run(path, request)
 
 
-def in_progress(path: str | Path) -> bool:
+def is_in_progress(path: str | Path) -> bool:
     """Whether a call on this path is still running, possibly with no caller waiting for it."""
     with _lock:
         return any(call.path == str(path) for call in _pending)
 
 
-def stalled() -> list[StalledPath]:
+def list_stalled() -> list[StalledPath]:
     """The paths that are not responding, by name."""
-    waits = {path: max(each) for path, each in _waits().items()}
+    waits = {path: max(each) for path, each in _wait_times().items()}
     return [StalledPath(path=path, seconds=int(waits[path])) for path in sorted(waits) if waits[path] >= STALLED_S]
 
 
-def _waits() -> dict[str, list[float]]:
+def _wait_times() -> dict[str, list[float]]:
     """By path, how long each watched call has been waiting."""
     now = time.monotonic()
     waits: dict[str, list[float]] = {}
@@ -114,13 +114,13 @@ def _waits() -> dict[str, list[float]]:
 def _refuse_if_overdue(path: str) -> None:
     """One attempt is let through now and then, with exponential backoff: after `umount -l` and a new mount, the path
     works again while the old calls still block."""
-    waits = _waits().get(path, [0.0])
+    waits = _wait_times().get(path, [0.0])
     backoff_s = min(max(max(waits) / 2, 2 * DEADLINE_S), BACKOFF_MAX_S)
     if max(waits) >= DEADLINE_S and min(waits) < backoff_s:
-        raise _not_responding(path, max(waits))
+        raise _not_responding_error(path, max(waits))
 
 
-def _responded(latest: _Call[Any]) -> None:
+def _record_response(latest: _Call[Any]) -> None:
     """The path works. Calls on it that are past their deadline belong to an earlier mount."""
     with _lock:
         for call in _pending:
@@ -128,7 +128,7 @@ def _responded(latest: _Call[Any]) -> None:
                 call.watched = False
 
 
-def _not_responding(path: str, seconds: float) -> Unavailable:
+def _not_responding_error(path: str, seconds: float) -> Unavailable:
     return Unavailable(f"the file system at {path} has not responded for {seconds:.0f} s: check its mount and server")
 
 
@@ -149,7 +149,7 @@ class _Call(Generic[R]):
         self._error: BaseException | None = None
         self._abandoned = False
         # A daemon thread, so that a blocked call does not delay the exit of the process.
-        thread = threading.Thread(target=self._work, args=(function,), name="path-call", daemon=True)
+        thread = threading.Thread(target=self._run_in_thread, args=(function,), name="path-call", daemon=True)
         with _lock:
             thread.start()
             _pending.add(self)
@@ -175,7 +175,7 @@ class _Call(Generic[R]):
         if unclaimed and self._undo is not None:
             threading.Thread(target=self._undo_result, name="path-call", daemon=True).start()
 
-    def _work(self, function: Callable[[], R]) -> None:
+    def _run_in_thread(self, function: Callable[[], R]) -> None:
         results: list[R] = []
         try:
             results.append(function())

@@ -15,7 +15,7 @@ from io import BufferedReader
 from pathlib import Path
 
 from worker.engine.files import openat2
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.tree import remove_at
 from worker.engine.files.walk import VANISHED, Directory, Entry, walk, walk_entries
 
@@ -34,15 +34,15 @@ class Root:
         assert isinstance(self._top, Path), "this root has only a descriptor"
         return self._top
 
-    def opened(self) -> AbstractContextManager[int]:
+    def open_top(self) -> AbstractContextManager[int]:
         """Hold a descriptor of the top for the length of a block. It may be an O_PATH descriptor."""
         if isinstance(self._top, int):
             return nullcontext(self._top)
-        return opened(self._top, os.O_PATH | os.O_DIRECTORY)
+        return open_descriptor(self._top, os.O_PATH | os.O_DIRECTORY)
 
     def open_file(self, path: str, *, follow: bool = True) -> BufferedReader:
         """Open a regular file for reading. Any other kind of entry is an error (EINVAL), and is not opened."""
-        with self.opened() as top:
+        with self.open_top() as top:
             handle = openat2.open_in_root(top, path, os.O_PATH | (0 if follow else os.O_NOFOLLOW))
         with closing_fd(handle):
             if not stat.S_ISREG(os.fstat(handle).st_mode):
@@ -55,7 +55,7 @@ class Root:
 
     def stat_directory(self, path: str) -> os.stat_result | None:
         """Return the attributes of the directory at this path, or None for a link or any other entry."""
-        with self.opened() as top:
+        with self.open_top() as top:
             try:
                 directory = openat2.open_in_root(top, path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
             except VANISHED:
@@ -65,7 +65,7 @@ class Root:
 
     def names(self) -> list[str]:
         """List the names in the top directory."""
-        with self.opened() as top, closing_fd(os.open(".", os.O_RDONLY | os.O_CLOEXEC, dir_fd=top)) as readable:
+        with self.open_top() as top, closing_fd(os.open(".", os.O_RDONLY | os.O_CLOEXEC, dir_fd=top)) as readable:
             return os.listdir(readable)
 
     def is_empty(self) -> bool:
@@ -81,12 +81,12 @@ class Root:
 
     def walk(self) -> Generator[Directory, None, None]:
         """See `walk.walk`."""
-        with self.opened() as top:
+        with self.open_top() as top:
             yield from walk(top)
 
     def walk_entries(self) -> Generator[tuple[Directory, Entry], None, None]:
         """See `walk.walk_entries`."""
-        with self.opened() as top:
+        with self.open_top() as top:
             yield from walk_entries(top)
 
 

@@ -38,7 +38,7 @@ class SparseFile:
         elif "GNU.sparse.map" in records:
             words = records["GNU.sparse.map"].split(b",")
         else:
-            raise self._invalid("has an unsupported format")
+            raise self._invalid_header_error("has an unsupported format")
         self._regions = self._parse_regions(words)
         self.hole_bytes = self.size - self._stored_size
         self._position = 0
@@ -62,7 +62,7 @@ class SparseFile:
         lines_read = text.count(b"\n")
         while lines_read < line_count:
             if len(text) >= limits.PAX_MAX:
-                raise self._invalid(f"has a map of more than {limits.PAX_MAX} bytes")
+                raise self._invalid_header_error(f"has a map of more than {limits.PAX_MAX} bytes")
             block = self._read_block()
             lines_read += block.count(b"\n")
             text += block
@@ -70,7 +70,7 @@ class SparseFile:
 
     def _read_block(self) -> bytes:
         if self._stored_size < _BLOCK:
-            raise self._invalid("ends within its map")
+            raise self._invalid_header_error("ends within its map")
         self._stored_size -= _BLOCK
         block = b""
         while len(block) < _BLOCK:
@@ -80,23 +80,23 @@ class SparseFile:
     def _parse_regions(self, words: list[bytes]) -> deque[range]:
         numbers = [self._parse_number(word) for word in words]
         if len(numbers) % 2:
-            raise self._invalid("has a region without a length")
+            raise self._invalid_header_error("has a region without a length")
         regions: deque[range] = deque()
         end = 0
         for offset, length in zip(numbers[::2], numbers[1::2], strict=True):
             if offset < end or offset + length > self.size:
-                raise self._invalid("has regions that overlap, or lie beyond its end")
+                raise self._invalid_header_error("has regions that overlap, or lie beyond its end")
             end = offset + length
             if length:
                 regions.append(range(offset, end))
         if sum(numbers[1::2]) != self._stored_size:
-            raise self._invalid("has a map that does not match its data")
+            raise self._invalid_header_error("has a map that does not match its data")
         return regions
 
     def _parse_number(self, word: bytes) -> int:
         if not word.isdigit() or len(word) > _DIGITS_MAX:
-            raise self._invalid("has a size or offset that is not a number")
+            raise self._invalid_header_error("has a size or offset that is not a number")
         return int(word)
 
-    def _invalid(self, reason: str) -> InvalidArgument:
+    def _invalid_header_error(self, reason: str) -> InvalidArgument:
         return InvalidArgument(f"invalid tar header: the sparse file {self._name!r} {reason}")

@@ -19,7 +19,7 @@ _ZEROS = [bytes(100 - length) for length in range(101)]
 _ID_END, _SIZE_END = 8**7, 8**11
 
 
-def plain(item: tarfile.TarInfo) -> bytes:
+def encode_plain_header(item: tarfile.TarInfo) -> bytes:
     """The head of a file or directory; b"" if its description does not fit into a plain one."""
     name = item.name
     if item.type == tarfile.DIRTYPE and not name.endswith("/"):
@@ -42,6 +42,6 @@ def plain(item: tarfile.TarInfo) -> bytes:
     return b"%b%b%b%06o\0 %b" % (path, _ZEROS[len(path)], numbers, checksum, _KINDS[item.type])
 
 
-def head(item: tarfile.TarInfo) -> bytes:
+def encode_header(item: tarfile.TarInfo) -> bytes:
     """The head of any member, after an extended head where the description needs one."""
-    return plain(item) or item.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
+    return encode_plain_header(item) or item.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")

@@ -53,12 +53,12 @@ class Member:
     xattrs: Mapping[str, bytes] = field(default_factory=dict)
 
 
-def _text(raw: bytes) -> str:
+def _parse_text(raw: bytes) -> str:
     text = raw.partition(b"\0")[0]
     return text.decode("ascii") if text.isascii() else os.fsdecode(text)
 
 
-def _number(raw: bytes, what: str, name: str) -> int:
+def _parse_number(raw: bytes, what: str, name: str) -> int:
     """Octal text, or GNU's base-256 form (first bit set)."""
     digits = raw.rstrip(b" \0")
     if not digits:
@@ -146,7 +146,7 @@ class TarReader:
         self._left -= len(data)
         return data
 
-    def _exactly(self, size: int) -> bytes:
+    def _read_exactly(self, size: int) -> bytes:
         parts: list[bytes] = []
         while size:
             data = self._source.read(size)
@@ -168,28 +168,28 @@ class TarReader:
         self._left = self._padding = 0
         self._sparse_file = None
 
-    def _header(self) -> bytes | None:
+    def _read_header(self) -> bytes | None:
         """The next header block; None at the end of the archive."""
-        block = self._exactly(BLOCK)
+        block = self._read_exactly(BLOCK)
         if not block or block == _NOTHING:
             return None
         if len(block) < BLOCK:
             raise InvalidArgument(f"unexpected end of archive after {self._name!r}")
         # No error quotes an unverified block, which may be the beginning of any other blob.
-        checksum = _number(block[148:156], "checksum of the successor", self._name)
+        checksum = _parse_number(block[148:156], "checksum of the successor", self._name)
         # Most of a head is zeros: without them the sum takes a fifth of the time.
         if sum((block[:148] + block[156:]).translate(None, b"\0")) + 8 * ord(" ") != checksum:
             raise InvalidArgument(f"invalid tar header after {self._name!r}: wrong checksum")
         return block
 
-    def _extension(self, block: bytes) -> bytes:
+    def _read_extension(self, block: bytes) -> bytes:
         """Content of a header about the next member."""
-        name = _text(block[:100])
+        name = _parse_text(block[:100])
         self._count(name, 0)
-        size = _number(block[124:136], "size", name)
+        size = _parse_number(block[124:136], "size", name)
         if not 0 <= size <= limits.PAX_MAX:
             raise InvalidArgument(f"invalid tar header: extended header {name!r} is larger than {limits.PAX_MAX}")
-        content = self._exactly(size + -size % BLOCK)
+        content = self._read_exactly(size + -size % BLOCK)
         if len(content) < size:
             raise InvalidArgument(f"unexpected end of archive in {name!r}")
         return content[:size]
@@ -200,37 +200,39 @@ class TarReader:
         common: dict[str, bytes] = {}
         while True:
             self._skip()
-            block = self._header()
+            block = self._read_header()
             if block is None:
                 return
             flag = chr(block[156])
             if flag == _GNU_LONG_NAME:
-                long_name = self._extension(block)
+                long_name = self._read_extension(block)
             elif flag == _GNU_LONG_LINK:
-                long_link = self._extension(block)
+                long_link = self._read_extension(block)
             elif flag == _PAX:
-                pax = _pax_records(self._extension(block), _text(block[:100]))
+                pax = _pax_records(self._read_extension(block), _parse_text(block[:100]))
             elif flag == _PAX_GLOBAL:
-                common |= _global_records(self._extension(block), _text(block[:100]))
+                common |= _global_records(self._read_extension(block), _parse_text(block[:100]))
                 if len(common) > _GLOBAL_RECORDS_MAX or sum(map(len, [*common, *common.values()])) > _GLOBAL_BYTES_MAX:
                     raise InvalidArgument(
                         f"invalid tar header: global records are larger than {_GLOBAL_BYTES_MAX} bytes, "
                         f"or more than {_GLOBAL_RECORDS_MAX}"
                     )
             else:
-                member = self._member(block, flag, long_name, long_link, common | pax)
+                member = self._parse_member(block, flag, long_name, long_link, common | pax)
                 long_name, long_link, pax = b"", b"", {}
                 yield member
 
-    def _member(self, block: bytes, flag: str, long_name: bytes, long_link: bytes, pax: Mapping[str, bytes]) -> Member:
+    def _parse_member(
+        self, block: bytes, flag: str, long_name: bytes, long_link: bytes, pax: Mapping[str, bytes]
+    ) -> Member:
         ustar = block[257:262] == b"ustar"
         raw_name = long_name or pax.get("path") or block[:100]
-        name = _text(raw_name)
+        name = _parse_text(raw_name)
         if ustar and raw_name is not long_name and "path" not in pax and block[263:265] == b"00" and block[345]:
-            name = _text(block[345:500]) + "/" + name
+            name = _parse_text(block[345:500]) + "/" + name
         if sparse.NAME in pax:
-            name = _text(pax[sparse.NAME])
-        link = _text(long_link or pax.get("linkpath") or block[157:257])
+            name = _parse_text(pax[sparse.NAME])
+        link = _parse_text(long_link or pax.get("linkpath") or block[157:257])
         for path in (name, link):
             if len(path) > limits.PATH_MAX // 4 and len(os.fsencode(path)) > limits.PATH_MAX:
                 raise InvalidArgument(f"invalid tar header: path {path[:64]!r}... is longer than {limits.PATH_MAX}")
@@ -275,16 +277,18 @@ class TarReader:
 
 def _fill_numbers(member: Member, block: bytes, pax: Mapping[str, bytes], ustar: bool) -> None:
     name = member.name
-    member.mode = _number(block[100:108], "mode", name) & 0o7777
-    member.uid = _pax_int(pax, "uid", name, _number(block[108:116], "uid", name))
-    member.gid = _pax_int(pax, "gid", name, _number(block[116:124], "gid", name))
-    member.size = _pax_int(pax, "size", name, _number(block[124:136], "size", name))
+    member.mode = _parse_number(block[100:108], "mode", name) & 0o7777
+    member.uid = _pax_int(pax, "uid", name, _parse_number(block[108:116], "uid", name))
+    member.gid = _pax_int(pax, "gid", name, _parse_number(block[116:124], "gid", name))
+    member.size = _pax_int(pax, "size", name, _parse_number(block[124:136], "size", name))
     member.mtime_ns = (
-        _decimal_ns(pax["mtime"], name) if "mtime" in pax else _number(block[136:148], "mtime", name) * 1_000_000_000
+        _decimal_ns(pax["mtime"], name)
+        if "mtime" in pax
+        else _parse_number(block[136:148], "mtime", name) * 1_000_000_000
     )
     if ustar:
-        member.major = _number(block[329:337], "device", name)
-        member.minor = _number(block[337:345], "device", name)
+        member.major = _parse_number(block[329:337], "device", name)
+        member.minor = _parse_number(block[337:345], "device", name)
     for what, value in (("uid", member.uid), ("gid", member.gid)):
         if not 0 <= value <= _ID_MAX:
             raise InvalidArgument(f"invalid tar header: {what} {value} of {name!r} is out of range")

@@ -19,7 +19,7 @@ import msgspec
 
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_directory, reopen
-from worker.engine.files.tarhead import head
+from worker.engine.files.tarhead import encode_header
 from worker.engine.files.walk import VANISHED, Directory, walk
 from worker.engine.idmap import CAPABILITY, SAME, IdMap
 
@@ -78,43 +78,43 @@ class TarWriter:
             above, _, base = start.rpartition("/")
             with closing_fd(open_directory(self._root, above)) as directory:
                 info = os.stat(base or ".", dir_fd=directory, follow_symlinks=False)  # raises where nothing is
-                inside = yield from self._member(directory, base or ".", name, is_file=stat.S_ISREG(info.st_mode))
+                inside = yield from self._write_member(directory, base or ".", name, is_file=stat.S_ISREG(info.st_mode))
         if inside:
-            yield from self._tree(start, name and name.rstrip("/") + "/")
+            yield from self._write_tree(start, name and name.rstrip("/") + "/")
         if end:
             self._put(_END)
-        yield self._taken()
+        yield self._take_buffer()
 
     def _put(self, data: bytes) -> None:
         self._parts.append(data)
         self._held += len(data)
 
-    def _taken(self) -> bytes:
+    def _take_buffer(self) -> bytes:
         """The data since the last piece."""
         piece = self._parts[0] if len(self._parts) == 1 else b"".join(self._parts)
         self._parts.clear()
         self._held = 0
         return piece
 
-    def _tree(self, start: str, prefix: str) -> Iterator[bytes]:
+    def _write_tree(self, start: str, prefix: str) -> Iterator[bytes]:
         """Write all that is below the directory `start`. The names of its members begin with `prefix`."""
         with closing_fd(open_directory(self._root, start)) as top, closing(walk(top)) as directories:
             for directory in directories:
-                yield from self._directory(directory, prefix)
+                yield from self._write_directory(directory, prefix)
 
-    def _directory(self, directory: Directory, prefix: str) -> Iterator[bytes]:
+    def _write_directory(self, directory: Directory, prefix: str) -> Iterator[bytes]:
         """Write the members of a directory, and descend into the directories among them."""
         mark = self._kind.mark(directory.fd, f"{prefix}{directory.path}/" if directory.depth else prefix)
         if mark is not None:
-            self._put(head(mark))
+            self._put(encode_header(mark))
         for entry in sorted(directory.entries()):
             name = prefix + directory.path_of(entry.name)
-            if (yield from self._member(directory.fd, entry.name, name, is_file=entry.is_file)):
+            if (yield from self._write_member(directory.fd, entry.name, name, is_file=entry.is_file)):
                 directory.descend(entry)
             if self._held >= CHUNK_BYTES:  # of heads alone
-                yield self._taken()
+                yield self._take_buffer()
 
-    def _member(self, directory: int, base: str, name: str, *, is_file: bool) -> Generator[bytes, None, bool]:
+    def _write_member(self, directory: int, base: str, name: str, *, is_file: bool) -> Generator[bytes, None, bool]:
         """Write one member; returns whether a directory was written, whose members follow.
 
         `is_file`: as the directory lists the member. A file is described by its descriptor alone: that saves a look by
@@ -125,7 +125,7 @@ class TarWriter:
             if found is None:
                 info = os.stat(base, dir_fd=directory, follow_symlinks=False)
                 if not stat.S_ISREG(info.st_mode):
-                    return self._special(directory, base, name, info)
+                    return self._write_special(directory, base, name, info)
                 found = _open_file(directory, base)
         except VANISHED:
             return False
@@ -133,14 +133,14 @@ class TarWriter:
             return False
         fd, info = found
         try:
-            yield from self._file(fd, name, info)
+            yield from self._write_file(fd, name, info)
         finally:
             os.close(fd)
         return False
 
-    def _special(self, directory: int, base: str, name: str, info: os.stat_result) -> bool:
-        """Write a member without content; returns as `_member`."""
-        item = _item(name, info)
+    def _write_special(self, directory: int, base: str, name: str, info: os.stat_result) -> bool:
+        """Write a member without content; returns as `_write_member`."""
+        item = _make_tar_info(name, info)
         if item.type == tarfile.SYMTYPE:
             try:
                 item.linkname = os.readlink(base, dir_fd=directory)
@@ -153,12 +153,12 @@ class TarWriter:
         described = self._kind.describe(item, info, f"/proc/self/fd/{directory}/{base}")
         if described is None or stat.S_ISSOCK(info.st_mode):  # tar has no sockets
             return False
-        self._put(head(described))
+        self._put(encode_header(described))
         return stat.S_ISDIR(info.st_mode)
 
-    def _file(self, fd: int, name: str, info: os.stat_result) -> Iterator[bytes]:
+    def _write_file(self, fd: int, name: str, info: os.stat_result) -> Iterator[bytes]:
         """Write a regular file: its content, or a hard link to the name under which the archive has the content."""
-        item = _item(name, info)
+        item = _make_tar_info(name, info)
         identity = (info.st_dev, info.st_ino)
         if info.st_nlink > 1 and identity in self._links:
             item.type, item.linkname = tarfile.LNKTYPE, self._links[identity]
@@ -167,13 +167,13 @@ class TarWriter:
         described = self._kind.describe(item, info, fd)
         if described is None:
             return
-        self._put(head(described))
+        self._put(encode_header(described))
         if item.type != tarfile.LNKTYPE:
             if info.st_nlink > 1:
                 self._links[identity] = name
-            yield from self._content(fd, info.st_size)
+            yield from self._write_content(fd, info.st_size)
 
-    def _content(self, fd: int, size: int) -> Iterator[bytes]:
+    def _write_content(self, fd: int, size: int) -> Iterator[bytes]:
         """Exactly `size` bytes and padding, for the head is written: a file that shrank is filled up with zeros, a file
         that grew is cut."""
         rest = size
@@ -182,7 +182,7 @@ class TarWriter:
             rest -= len(data)
             self._put(data)
             if self._held >= CHUNK_BYTES:
-                yield self._taken()
+                yield self._take_buffer()
         if size % _BLOCK:
             self._put(bytes(-size % _BLOCK))
 
@@ -201,12 +201,12 @@ class _Plain:
     def describe(self, item: tarfile.TarInfo, info: os.stat_result, at: int | str) -> tarfile.TarInfo | None:
         if item.type == tarfile.DIRTYPE and self._device not in (None, info.st_dev):
             return None
-        item.uid, item.gid = self._ids.inside(info.st_uid, info.st_gid)
+        item.uid, item.gid = self._ids.to_container_ids(info.st_uid, info.st_gid)
         if item.type == tarfile.REGTYPE:
-            item.pax_headers = self._capability(at)
+            item.pax_headers = self._read_capability(at)
         return item
 
-    def _capability(self, file: int | str) -> dict[str, str]:
+    def _read_capability(self, file: int | str) -> dict[str, str]:
         """The one extended attribute that plain archives carry."""
         try:
             value = self._ids.capability_inside(os.getxattr(file, CAPABILITY))
@@ -238,7 +238,7 @@ class Tree(msgspec.Struct, frozen=True):
         return TarWriter(self.root, _Plain(self.ids, device)).pieces(self.start, self.name, end=end)
 
 
-def together(trees: Sequence[Tree]) -> Iterator[bytes]:
+def archive_trees(trees: Sequence[Tree]) -> Iterator[bytes]:
     """One archive of several trees, in pieces."""
     for tree in trees:
         yield from filter(None, tree.pieces(end=False))
@@ -261,7 +261,7 @@ def _open_file(directory: int, base: str) -> tuple[int, os.stat_result] | None:
     return None
 
 
-def _item(name: str, info: os.stat_result) -> tarfile.TarInfo:
+def _make_tar_info(name: str, info: os.stat_result) -> tarfile.TarInfo:
     """Name, type, mode, owner and time of a member."""
     item = tarfile.TarInfo(name)
     item.type = _TYPES.get(stat.S_IFMT(info.st_mode), tarfile.REGTYPE)

@@ -85,7 +85,7 @@ class _Intake(io.RawIOBase):
         return size
 
 
-async def gathered(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def coalesce_chunks(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """The body in pieces of about a chunk: threads are not called for every packet."""
     parts: list[bytes] = []
     size = 0
@@ -102,7 +102,7 @@ async def gathered(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 async def _fill(intake: _Intake, body: AsyncIterator[bytes]) -> None:
     broken = True
     try:
-        async for data in gathered(body):
+        async for data in coalesce_chunks(body):
             await intake.put(data)
         broken = False
     finally:
@@ -116,7 +116,7 @@ def _drain(source: io.BufferedReader) -> None:
 
 
 @contextlib.asynccontextmanager
-async def incoming(body: AsyncIterator[bytes], name: str) -> AsyncIterator[Incoming]:
+async def open_blocking_stream(body: AsyncIterator[bytes], name: str) -> AsyncIterator[Incoming]:
     """A body as a blocking stream, for the length of a block. The unread rest is read at the end, up to a limit. The
     thread ends with the block, however the block ends."""
     intake = _Intake()

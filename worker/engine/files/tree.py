@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from base.usernamespace import in_user_namespace
+from base.usernamespace import is_in_user_namespace
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_directory, reopen
 from worker.engine.files.overlayxattrs import OPAQUE, PREFIX, PRIVATE
@@ -57,7 +57,7 @@ def remove_at(directory: int, name: str) -> None:
             raise
     with closing_fd(os.open(name, _DIRECTORY, dir_fd=directory)) as top:
         # Directories too deep are moved to the top: go down again until nothing had to be moved.
-        while _empty(top, top, 0):
+        while _empty_directory(top, top, 0):
             pass
     os.rmdir(name, dir_fd=directory)
 
@@ -68,7 +68,7 @@ def _check_name(name: str) -> None:
         raise OSError(errno.EINVAL, "Invalid file name", name)
 
 
-def _empty(directory: int, top: int, depth: int) -> int:
+def _empty_directory(directory: int, top: int, depth: int) -> int:
     """Remove everything in `directory`; returns how many too deep directories were moved to `top` instead."""
     moved = 0
     with os.scandir(directory) as entries:
@@ -83,7 +83,7 @@ def _empty(directory: int, top: int, depth: int) -> int:
             continue
         child = os.open(name, _DIRECTORY, dir_fd=directory)
         try:
-            moved += _empty(child, top, depth + 1)
+            moved += _empty_directory(child, top, depth + 1)
         finally:
             os.close(child)
         os.rmdir(name, dir_fd=directory)
@@ -137,7 +137,7 @@ class _Copier:
                 continue
             name = source.pending.popleft().name
             with contextlib.suppress(*self._gone):
-                self._entry(source.fd, target.fd, name, source.join(name))
+                self._copy_entry(source.fd, target.fd, name, source.join(name))
 
     def _enter(self, target: int, name: str) -> None:
         directory = self._reading.enter(name)
@@ -157,10 +157,10 @@ class _Copier:
         info = os.stat(source)
         os.fchown(target, *self._how.owner(info.st_uid, info.st_gid))
         os.fchmod(target, stat.S_IMODE(info.st_mode))
-        self._xattrs(f"/proc/self/fd/{source}/.", f"/proc/self/fd/{target}/.")
+        self._copy_xattrs(f"/proc/self/fd/{source}/.", f"/proc/self/fd/{target}/.")
         os.utime(target, ns=(info.st_atime_ns, info.st_mtime_ns))
 
-    def _entry(self, source: int, target: int, name: str, path: str) -> None:
+    def _copy_entry(self, source: int, target: int, name: str, path: str) -> None:
         info = os.stat(name, dir_fd=source, follow_symlinks=False)
         if stat.S_ISDIR(info.st_mode):
             self._enter(target, name)
@@ -169,11 +169,11 @@ class _Copier:
         if seen is not None:
             link_in_root(self._top, seen, target, name)
             return
-        self._single(source, target, name, info)
+        self._copy_single(source, target, name, info)
         if info.st_nlink > 1:
             self._links[(info.st_dev, info.st_ino)] = path
 
-    def _single(self, source: int, target: int, name: str, info: os.stat_result) -> None:
+    def _copy_single(self, source: int, target: int, name: str, info: os.stat_result) -> None:
         if self._how.overlay:
             _check_is_here(f"/proc/self/fd/{source}/{name}")
         times = (info.st_atime_ns, info.st_mtime_ns)
@@ -182,7 +182,7 @@ class _Copier:
         if self._how.on_progress is not None:
             self._how.on_progress(info.st_size)
 
-    def _xattrs(self, source: str, target: str) -> None:
+    def _copy_xattrs(self, source: str, target: str) -> None:
         copy_xattrs(source, target)
         if not self._how.overlay:
             return
@@ -251,7 +251,7 @@ def make_node(directory: int, name: str, kind: int, device: int) -> bool:
     try:
         os.mknod(name, kind | 0o600, device, dir_fd=directory)
     except PermissionError:
-        if kind in (stat.S_IFCHR, stat.S_IFBLK) and device and in_user_namespace():
+        if kind in (stat.S_IFCHR, stat.S_IFBLK) and device and is_in_user_namespace():
             return False
         raise
     return True

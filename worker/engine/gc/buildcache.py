@@ -13,7 +13,7 @@ from api.types.build import CacheLimits
 from api.types.disk import CacheRecord
 from base.clock import parse_time
 from worker.engine.builder.builder import Builder
-from worker.engine.builder.cache import chosen, over
+from worker.engine.builder.cache import matches_filters, select_over_limit
 from worker.engine.gc.policy import CacheRule, default_limits, removable_steps, with_descendants
 from worker.engine.images.store import ImageStore
 
@@ -40,16 +40,16 @@ class CacheCollector:
             for record in found
             if (record.id in steps or not record.shared) and not record.in_use
         ]
-        records = [each for each in records if chosen(each, rule.filters) and _last_use(each) <= before]
+        records = [each for each in records if matches_filters(each, rule.filters) and _last_use(each) <= before]
         limits = default_limits(disk.total) if rule.limits is None else rule.limits
-        going = records if limits == CacheLimits() else over(records, limits, disk.free)
+        going = records if limits == CacheLimits() else select_over_limit(records, limits, disk.free)
         for image in with_descendants(store.index, [each.id for each in going if each.id in steps]):
             await self._remove_step(image)
         if files := [each.id for each in going if each.id not in steps]:
             await self._builder.prune({"id": files}, every=False, limits=CacheLimits())
         if going:
             log.info("removed build cache records=%d bytes=%d", len(going), sum(each.size for each in going))
-            await store.unpacker.settled()
+            await store.unpacker.wait_for_deletions()
 
     async def _remove_step(self, image: str) -> None:
         record = self._store.index.images.get(image)

@@ -29,13 +29,13 @@ class ImageCollector:
         """One round. An image is removed at the earliest in the round after the one that found it unneeded: a task
         that was assigned during the question has claimed it by then."""
         store, index = self._store, self._store.index
-        known = [record.id for record in index.visible() if record.is_managed]
+        known = [record.id for record in index.visible_images() if record.is_managed]
         if not known:
             return
         needed, now = await self._needed(), store.now_ns()
         unused: list[tuple[int, str]] = []
         for image in known:
-            if image in needed or not index.collectable(image) or _is_new_build(index.images[image], now):
+            if image in needed or not index.is_collectable(image) or _is_new_build(index.images[image], now):
                 await store.amend(image, unused_since_ns=0)
             elif since := index.images[image].unused_since_ns:
                 unused.append((since, image))
@@ -52,13 +52,13 @@ class ImageCollector:
             if record is not None and await store.remove_task_image(image):
                 await self._remove_steps_from(record.parent)
                 log.info("removed an unused image id=%s reason=%s", image, "age" if expired else "disk pressure")
-                await store.unpacker.settled()
+                await store.unpacker.wait_for_deletions()
 
     async def _remove_steps_from(self, step: str) -> None:
         """The steps below a build hold its layers. Those that another build shares stay."""
         index, pins = self._store.index, self._store.pins
         with suppress(Conflict, NotFound):  # a build has begun to use the step
-            while step and not index.children(step) and step in removable_steps(index, pins):
+            while step and not index.children_of(step) and step in removable_steps(index, pins):
                 parent = index.images[step].parent
                 await self._store.remove(step, prune=False)
                 step = parent

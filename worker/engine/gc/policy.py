@@ -57,10 +57,10 @@ def removable_steps(index: Index, in_use: Collection[str]) -> set[str]:
     Args:
         in_use: images that a running build uses.
     """
-    named = {*index.references.values(), *index.companions()}
+    named = {*index.references.values(), *index.other_platform_images()}
     found = {
         record.id
-        for record in index.visible()
+        for record in index.visible_images()
         if record.cache_only and record.id not in named and record.id not in in_use and not index.holds.get(record.id)
     }
     for image in index.images.keys() - found:
@@ -75,7 +75,7 @@ def with_descendants(index: Index, images: Collection[str]) -> list[str]:
     while waiting:
         if (image := waiting.pop()) not in found:
             found.add(image)
-            waiting += index.children(image)
+            waiting += index.children_of(image)
 
     def depth(image: str) -> int:
         count = 0

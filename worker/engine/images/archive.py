@@ -153,9 +153,9 @@ class Archive:
 
     def _has_platforms(self) -> bool:
         """Whether index.json names an image for several platforms, of which manifest.json has only one."""
-        return any(entry.mediaType in (OCI_INDEX, DOCKER_LIST) for entry in self._top())
+        return any(entry.mediaType in (OCI_INDEX, DOCKER_LIST) for entry in self._read_top_index())
 
-    def _top(self) -> Sequence[Descriptor]:
+    def _read_top_index(self) -> Sequence[Descriptor]:
         return parse_manifest(self._read("index.json")).manifests
 
     def _docker_images(self) -> Iterator[ArchivedImage]:
@@ -165,39 +165,39 @@ class Archive:
             layers = tuple(map(self._get, entry.layers))
             yield ArchivedImage(self._read(entry.config), layers, references, entry.parent)
 
-    def _blob(self, digest: str) -> str:
+    def _blob_path(self, digest: str) -> str:
         return "blobs/sha256/" + digest.removeprefix("sha256:")
 
     def _oci_images(self) -> Iterator[ArchivedImage]:
-        for descriptor in self._top():
+        for descriptor in self._read_top_index():
             names = _annotated_names(descriptor)
-            top = self._blob(descriptor.digest)
+            top = self._blob_path(descriptor.digest)
             manifest = parse_manifest(self._read(top))
             if not manifest.is_index:
                 yield self._oci_image(manifest, names)
                 continue
-            here = [entry for entry in manifest.manifests if self._find(self._blob(entry.digest)) is not None]
+            here = [entry for entry in manifest.manifests if self._find(self._blob_path(entry.digest)) is not None]
             images = [entry for entry in here if entry.platform is not None and entry.platform.os == "linux"]
             if len(images) < 2:
                 chosen = images[0] if images else choose_platform(here, HOST)
-                image = self._oci_image(parse_manifest(self._read(self._blob(chosen.digest))), names)
-                yield replace(image, documents=self._documents(top, here, chosen))
+                image = self._oci_image(parse_manifest(self._read(self._blob_path(chosen.digest))), names)
+                yield replace(image, documents=self._list_documents(top, here, chosen))
                 continue
             for entry in images:
                 assert entry.platform is not None, "the others were left out"
                 platform = entry.platform.usual
-                image = self._oci_image(parse_manifest(self._read(self._blob(entry.digest))), names)
-                documents = self._documents(top, here, entry)
+                image = self._oci_image(parse_manifest(self._read(self._blob_path(entry.digest))), names)
+                documents = self._list_documents(top, here, entry)
                 yield replace(image, platform=str(platform), index=descriptor.digest, documents=documents)
 
-    def _documents(self, index: str, here: Sequence[Descriptor], image: Descriptor) -> tuple[str, ...]:
+    def _list_documents(self, index: str, here: Sequence[Descriptor], image: Descriptor) -> tuple[str, ...]:
         """See `ArchivedImage.documents`. `here`: what the index names and the archive has."""
-        found, remaining = [self._get(index), self._get(self._blob(image.digest))], limits.STATEMENTS_MAX
+        found, remaining = [self._get(index), self._get(self._blob_path(image.digest))], limits.STATEMENTS_MAX
         for each in here:
             if subject_of(each) == image.digest:
-                manifest = parse_manifest(self._read(self._blob(each.digest)))
+                manifest = parse_manifest(self._read(self._blob_path(each.digest)))
                 parts = [each, *([manifest.config] if manifest.config is not None else []), *manifest.layers]
-                files = [file for part in parts if (file := self._find(self._blob(part.digest))) is not None]
+                files = [file for part in parts if (file := self._find(self._blob_path(part.digest))) is not None]
                 remaining -= sum(file.size for file in files)
                 found += files if remaining >= 0 else []
         return tuple(part.digest for part in found)
@@ -205,8 +205,8 @@ class Archive:
     def _oci_image(self, manifest: Manifest, references: tuple[Reference, ...]) -> ArchivedImage:
         if manifest.config is None:
             raise InvalidArgument("invalid image archive: an index within an index")
-        layers = tuple(self._get(self._blob(layer.digest)) for layer in manifest.layers)
-        return ArchivedImage(self._read(self._blob(manifest.config.digest)), layers, references)
+        layers = tuple(self._get(self._blob_path(layer.digest)) for layer in manifest.layers)
+        return ArchivedImage(self._read(self._blob_path(manifest.config.digest)), layers, references)
 
 
 def _annotated_names(descriptor: Descriptor) -> tuple[Reference, ...]:

@@ -51,7 +51,7 @@ def package_url(reference: Reference, platform: Platform, kind: str = "docker") 
     return f"pkg:{kind}/{path}{version}?{digest}platform={quote(str(platform.usual), safe='')}"
 
 
-def statement(attestation: Attestation, subjects: Sequence[Subject]) -> bytes:
+def encode_statement(attestation: Attestation, subjects: Sequence[Subject]) -> bytes:
     """The whole statement, as JSON."""
     return msgspec.json.encode(
         {
@@ -71,17 +71,22 @@ def attach(
     subjects = [Subject(name, digest.removeprefix("sha256:")) for name in names]
     layers, blobs = [], {}
     for each in attestations:
-        raw = statement(each, subjects)
+        raw = encode_statement(each, subjects)
         blobs[digest_of(raw)] = raw
-        layers.append({**_described(_LAYER, raw), "annotations": {"in-toto.io/predicate-type": each.kind}})
+        layers.append({**_make_descriptor(_LAYER, raw), "annotations": {"in-toto.io/predicate-type": each.kind}})
     diff_ids = [layer["digest"] for layer in layers]
     config = msgspec.json.encode({**_NOWHERE, "config": {}, "rootfs": {"type": "layers", "diff_ids": diff_ids}})
     blobs[digest_of(config)] = config
-    about = {"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": _described(OCI_CONFIG, config), "layers": layers}
+    about = {
+        "schemaVersion": 2,
+        "mediaType": OCI_MANIFEST,
+        "config": _make_descriptor(OCI_CONFIG, config),
+        "layers": layers,
+    }
     manifest = msgspec.json.encode(about)
     refers = {_REFERS: digest, _KIND: _OWN_KIND}
     return Attached(
-        blobs, manifest, {**_described(OCI_MANIFEST, manifest), "annotations": refers, "platform": _NOWHERE}
+        blobs, manifest, {**_make_descriptor(OCI_MANIFEST, manifest), "annotations": refers, "platform": _NOWHERE}
     )
 
 
@@ -96,7 +101,7 @@ class _Statement(msgspec.Struct):
     kind: str = msgspec.field(name="predicateType")
 
 
-def listed(attached: Attached) -> list[AttestationStatement]:
+def list_statements(attached: Attached) -> list[AttestationStatement]:
     """The statements of a manifest, as they are. Layers that are no statements are skipped."""
     found = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
@@ -117,5 +122,5 @@ def statements_in(attached: Attached) -> list[Attestation]:
     return found
 
 
-def _described(kind: str, raw: bytes) -> dict[str, Any]:
+def _make_descriptor(kind: str, raw: bytes) -> dict[str, Any]:
     return {"mediaType": kind, "digest": digest_of(raw), "size": len(raw)}

@@ -42,7 +42,7 @@ class TagTarget(msgspec.Struct, frozen=True):
         remaining = {platform: image for platform, image in self.images.items() if image in images}
         return TagTarget(remaining, self.attestations, self.origin)
 
-    def came(self, image: str) -> OriginalManifest | None:
+    def original_manifest_of(self, image: str) -> OriginalManifest | None:
         """The manifest that an image came with."""
         return self.origin.images.get(image) if self.origin is not None else None
 
@@ -81,7 +81,7 @@ class StatementStore(msgspec.Struct, frozen=True):
                 found.setdefault(image, []).append(Attestation(each.kind, predicate, each.file))
         return found
 
-    async def behind(self, name: ReferenceRecord) -> TagTarget:
+    async def resolve_tag(self, name: ReferenceRecord) -> TagTarget:
         """All that a name stands for."""
         own, documents = name.image, name.documents
         images = name.platforms or {str(platform_of(self.index.configs[own]).usual): own}

@@ -52,7 +52,7 @@ class BlobWriter:
         """Say how large the blob will be. Raises OSError if the disk has no space for the blob."""
         FreeSpace(self._store.temporary).take(size)
 
-    def arriving(self) -> GrowingFile:
+    def as_growing_file(self) -> GrowingFile:
         """The blob for a reader in another thread, while it is written. The blob is proven only by `commit`."""
         with self._lock:
             self._open()

@@ -62,7 +62,7 @@ def busybox_layer(binary: bytes, applets: list[str]) -> bytes:
     return output.getvalue()
 
 
-async def _applets(binary: Path) -> list[str]:
+async def _list_applets(binary: Path) -> list[str]:
     process = await asyncio.create_subprocess_exec(
         binary, "--list", stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE
     )
@@ -97,7 +97,7 @@ async def ensure_busybox(store: ImageStore, binary: Path) -> str | None:
 async def add_busybox(store: ImageStore, binary: Path, name: str, labels: Mapping[str, str] | None = None) -> str:
     """Register an image of `binary` for this host's platform, and return its ID. Raises FileNotFoundError."""
     content = await store.disk.run(binary.read_bytes)
-    layer = await store.disk.run(busybox_layer, content, await _applets(binary))
+    layer = await store.disk.run(busybox_layer, content, await _list_applets(binary))
     async with store.ingest() as ingestion:
         added = await ingestion.add_layer(await ingestion.put(layer))
         config = {"Cmd": ["sh"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}

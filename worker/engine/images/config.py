@@ -77,13 +77,13 @@ MAY_LACK = (
 """Fields left out while they have their default."""
 
 
-def defaults(*more: str) -> dict[str, Any]:
+def default_settings(*more: str) -> dict[str, Any]:
     """The settings of an image without any. `more`: fields present all the same."""
     every = msgspec.to_builtins(Settings())
     return {key: value for key, value in every.items() if key in more or key not in MAY_LACK}
 
 
-def settings(config: Mapping[str, Any], what: str) -> dict[str, Any]:
+def parse_settings(config: Mapping[str, Any], what: str) -> dict[str, Any]:
     """The given fields of an image's `config`, by their proper names and types. Unknown fields are left out. Raises
     InvalidArgument as `documents.decode`."""
     try:
@@ -100,12 +100,12 @@ def settings(config: Mapping[str, Any], what: str) -> dict[str, Any]:
 
 
 def readable_settings(config: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
-    """As `settings`, but wrong fields are left out and named: for stored images."""
+    """As `parse_settings`, but wrong fields are left out and named: for stored images."""
     valid: dict[str, Any] = {}
     dropped = []
     for key, value in config.items():
         try:
-            valid |= settings({key: value}, "field")
+            valid |= parse_settings({key: value}, "field")
         except InvalidArgument:
             dropped.append(key)
     return valid, dropped

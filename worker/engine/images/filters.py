@@ -17,18 +17,18 @@ Passing = Callable[[ImageRecord, Sequence[Reference]], Sequence[Reference] | Non
 """Takes an image with its names. Returns the names to list, or None for an image that the filters exclude."""
 
 
-def matcher(index: Index, filters: Mapping[str, Sequence[str]], name: str, now_ns: int) -> Passing:
+def make_matcher(index: Index, filters: Mapping[str, Sequence[str]], name: str, now_ns: int) -> Passing:
     """The filters as one function. For `name` and `now_ns` see `views.list_images`.
 
     Raises: NotFound for an unknown image in `before` or `since`, InvalidArgument for an impossible value.
     """
     dangling = boolean_filter(filters, "dangling")
-    patterns = [glob(pattern) for pattern in [*filters.get("reference", ()), *([name] if name else [])]]
+    patterns = [compile_glob(pattern) for pattern in [*filters.get("reference", ()), *([name] if name else [])]]
     before = [created_ns(index.configs[index.get(text)]) for text in filters.get("before", ())]
     before += [parse_cutoff_time(text, now_ns) for text in filters.get("until", ())]
     since = [created_ns(index.configs[index.get(text)]) for text in filters.get("since", ())]
 
-    def passing(record: ImageRecord, references: Sequence[Reference]) -> Sequence[Reference] | None:
+    def select_references(record: ImageRecord, references: Sequence[Reference]) -> Sequence[Reference] | None:
         config = index.configs[record.id]
         made = created_ns(config)
         if any(made >= limit for limit in before) or any(made <= limit for limit in since):
@@ -43,7 +43,7 @@ def matcher(index: Index, filters: Mapping[str, Sequence[str]], name: str, now_n
             return None
         return references
 
-    return passing
+    return select_references
 
 
 def created_ns(config: ImageConfig) -> int:
@@ -54,7 +54,7 @@ def created_ns(config: ImageConfig) -> int:
         return 0
 
 
-def glob(pattern: str) -> Callable[[str], bool]:
+def compile_glob(pattern: str) -> Callable[[str], bool]:
     """Shell pattern where `*` and `?` stop at slashes, as Docker matches names. Raises InvalidArgument."""
     parts: list[str] = []
     at = 0
@@ -76,6 +76,6 @@ def glob(pattern: str) -> Callable[[str], bool]:
         at += 1
     try:
         # Python's own engine would try every way to divide a name among the stars.
-        return regex.compiled("".join(parts)).covers
+        return regex.compile_pattern("".join(parts)).covers
     except regex.BadPattern as error:
         raise InvalidArgument("syntax error in pattern") from error

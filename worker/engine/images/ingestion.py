@@ -87,7 +87,7 @@ class Ingestion:
         """Chain id of the layers so far."""
         return self.layers[-1].chain if self.layers else ""
 
-    def known_layer(self, diff_id: str) -> bool:
+    def reuse_layer(self, diff_id: str) -> bool:
         """Take the next layer from the store, if the store has the layer."""
         chain = chain_id(self.chain, diff_id)
         record = self._store.index.layers.get(chain)

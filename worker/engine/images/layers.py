@@ -68,12 +68,12 @@ class LayerStore:
             if name.startswith(_TEMPORARY):
                 remove_tree(self.root / name)
 
-    def _directory(self, chain: str) -> Path:
+    def _directory_of(self, chain: str) -> Path:
         return self.root / chain.removeprefix("sha256:")
 
     def path(self, chain: str) -> Path:
         """The lower directory of a layer."""
-        return self._directory(chain) / "diff"
+        return self._directory_of(chain) / "diff"
 
     def has(self, chain: str) -> bool:
         """True if the whole layer exists."""
@@ -83,7 +83,7 @@ class LayerStore:
         """The chain ids of all layers."""
         return ["sha256:" + name for name in os.listdir(self.root) if not name.startswith(_TEMPORARY)]
 
-    def _aside(self) -> Path:
+    def _temporary_path(self) -> Path:
         return self.root / (_TEMPORARY + secrets.token_hex(8))
 
     def unpack(
@@ -124,7 +124,7 @@ class LayerStore:
         progress: Callable[[int], None] | None,
     ) -> Unpacked:
         """`known`: the diff id, if it need not be computed."""
-        directory = self._aside()
+        directory = self._temporary_path()
         diff = directory / "diff"
         diff.mkdir(parents=True)
         diff.chmod(0o755)
@@ -145,7 +145,7 @@ class LayerStore:
 
     def take(self, diff: Path, diff_id: str, size: int, tar_size: int) -> Unpacked:
         """Make a directory of the same file system, in overlayfs's form, the content of a layer."""
-        directory = self._aside()
+        directory = self._temporary_path()
         directory.mkdir()
         try:
             os.rename(diff, directory / "diff")
@@ -157,7 +157,7 @@ class LayerStore:
     def install(self, unpacked: Unpacked, chain: str) -> None:
         """Give a layer its name."""
         try:
-            os.rename(unpacked.directory, self._directory(chain))
+            os.rename(unpacked.directory, self._directory_of(chain))
         except OSError as error:
             if error.errno not in (errno.ENOTEMPTY, errno.EEXIST):
                 raise
@@ -166,9 +166,9 @@ class LayerStore:
     def set_aside(self, chain: str) -> Path | None:
         """Take a layer out of sight, quickly. The caller removes the returned path (`remove_tree`). None for a missing
         layer."""
-        aside = self._aside()
+        aside = self._temporary_path()
         try:
-            os.rename(self._directory(chain), aside)
+            os.rename(self._directory_of(chain), aside)
         except FileNotFoundError:
             return None
         return aside

@@ -14,13 +14,13 @@ from itertools import groupby
 from api.errors import InvalidArgument, NotFound
 from base.ids import short_id
 from worker.engine.files.compression import LayerReader
-from worker.engine.files.threadpipe import incoming
+from worker.engine.files.threadpipe import open_blocking_stream
 from worker.engine.images.archive import Archive, ArchivedImage, ArchiveReader, Part
 from worker.engine.images.ingestion import Ingestion, Progress
 from worker.engine.images.layers import Unpacked
 from worker.engine.images.model import ReferenceRecord, parse_config
-from worker.engine.images.platforms import Platform, for_host, mismatch, parse_platform, suited
-from worker.engine.images.progress import Report, silent, step, throttled
+from worker.engine.images.platforms import Platform, choose_best, choose_for_host, describe_mismatch, parse_platform
+from worker.engine.images.progress import Report, ignore_progress, make_throttled_reporter, progress_message
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 
@@ -38,7 +38,7 @@ class Loader:
     ) -> Sequence[str]:
         """Register every image of an archive; returns their ids. Raises InvalidArgument, and NotFound for an archive
         with an image of none of the `platforms`."""
-        progress = silent if quiet else report
+        progress = ignore_progress if quiet else report
         early: _Early = {}
         try:
             async with self._store.ingest() as pins, asyncio.TaskGroup() as group:
@@ -49,7 +49,7 @@ class Loader:
                     for _, same in groupby(enumerate(images), lambda each: each[1].index or each[0])
                 ]
                 if platforms:
-                    indexes = [_for_platforms(each, platforms) for each in indexes]
+                    indexes = [_select_for_platforms(each, platforms) for each in indexes]
                 loaded = [await self._load_index(each, early, progress, report) for each in indexes]
                 for each, identity in zip(indexes, loaded, strict=True):
                     await self._store.set_parent(identity, each[0].parent)
@@ -73,7 +73,7 @@ class Loader:
         store = self._store
         known = {layer.diff_id for layer in store.index.layers.values()}
         parts: dict[str, Part] = {}
-        async with incoming(body, "image-load") as came:
+        async with open_blocking_stream(body, "image-load") as came:
             reader = await came.thread.run(lambda: ArchiveReader(LayerReader(came.source, hashing=False)))
             while (found := await came.thread.run(reader.next_file)) is not None:
                 path, member = found
@@ -94,7 +94,7 @@ class Loader:
     async def _unpack_early(self, part: Part, report: Report) -> Unpacked | Exception:
         """An error matters only if an image needs this part."""
         try:
-            return await self._store.unpacker.prepare(part.digest, progress=_progress(part, report))
+            return await self._store.unpacker.prepare(part.digest, progress=_make_progress_callback(part, report))
         except Exception as error:  # noqa: BLE001 - raised by whoever needs the layer
             return error
 
@@ -107,7 +107,7 @@ class Loader:
         async with self._store.ingest() as pins:
             names = references if len(images) == 1 else ()  # a name for several gets all of them at once
             made = {image.platform: await self._load_one(image, names, pins, early, progress) for image in images}
-            loaded = for_host(made) if len(made) > 1 else made[images[0].platform]
+            loaded = choose_for_host(made) if len(made) > 1 else made[images[0].platform]
             if len(images) > 1:
                 documents = dict.fromkeys(digest for image in images for digest in image.documents)
                 behind = ReferenceRecord(
@@ -134,7 +134,7 @@ class Loader:
             raise InvalidArgument("invalid image archive: configuration and manifest name different numbers of layers")
         async with self._store.ingest() as ingestion:
             for layer, diff_id in zip(image.layers, config.rootfs.diff_ids, strict=True):
-                if not ingestion.known_layer(diff_id):
+                if not ingestion.reuse_layer(diff_id):
                     await self._add_layer(ingestion, layer, diff_id, early, progress)
             loaded = await ingestion.register(image.config, names, brought=True, documents=image.documents)
             pins.pin(loaded)
@@ -152,31 +152,33 @@ class Loader:
                 raise InvalidArgument(
                     f"layer has diff id {ready.diff_id}, but the image's configuration says {diff_id}"
                 )
-        await ingestion.add_layer(layer.digest, diff_id, _progress(layer, report), ready)
-        report(step("Loading layer", layer.size, layer.size, short_id(layer.digest)))
+        await ingestion.add_layer(layer.digest, diff_id, _make_progress_callback(layer, report), ready)
+        report(progress_message("Loading layer", layer.size, layer.size, short_id(layer.digest)))
 
 
-def _for_platforms(images: Sequence[ArchivedImage], wanted: Sequence[Platform]) -> list[ArchivedImage]:
+def _select_for_platforms(images: Sequence[ArchivedImage], wanted: Sequence[Platform]) -> list[ArchivedImage]:
     """Raises NotFound if there is no image for any of them."""
     found: list[ArchivedImage] = []
     for platform in wanted:
         with contextlib.suppress(NotFound):
-            found += [image for image in _for_platform(images, platform) if not any(image is each for each in found)]
-    return found or _for_platform(images, wanted[0])
+            found += [
+                image for image in _select_for_platform(images, platform) if not any(image is each for each in found)
+            ]
+    return found or _select_for_platform(images, wanted[0])
 
 
-def _for_platform(images: Sequence[ArchivedImage], wanted: Platform) -> list[ArchivedImage]:
+def _select_for_platform(images: Sequence[ArchivedImage], wanted: Platform) -> list[ArchivedImage]:
     """Of the images of an index, or of a single image, the one for a platform. Raises NotFound."""
     own = {}
     for image in images:
         config = parse_config(image.config)
         own[str(Platform(config.os, config.architecture, config.variant))] = image
-    best = suited({name: name for name in own}, wanted)
+    best = choose_best({name: name for name in own}, wanted)
     if best is None:
         name = ", ".join(map(str, images[0].references)) or "of the archive"
-        raise NotFound(mismatch(name, wanted, parse_platform(next(iter(own)))))
+        raise NotFound(describe_mismatch(name, wanted, parse_platform(next(iter(own)))))
     return [own[best]]
 
 
-def _progress(layer: Part, report: Report) -> Progress:
-    return throttled(report, "Loading layer", layer.size, short_id(layer.digest))
+def _make_progress_callback(layer: Part, report: Report) -> Progress:
+    return make_throttled_reporter(report, "Loading layer", layer.size, short_id(layer.digest))

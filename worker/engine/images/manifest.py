@@ -28,7 +28,7 @@ ACCEPTED = (DOCKER_MANIFEST, DOCKER_LIST, OCI_MANIFEST, OCI_INDEX)
 _FOREIGN = ("application/vnd.docker.image.rootfs.foreign", "application/vnd.oci.image.layer.nondistributable")
 
 
-def described(platform: Platform) -> dict[str, str]:
+def platform_to_json(platform: Platform) -> dict[str, str]:
     """A platform as indexes have it."""
     found = {"architecture": platform.architecture, "os": platform.os, "variant": platform.variant}
     return {key: value for key, value in found.items() if value}
@@ -44,9 +44,9 @@ class Descriptor(msgspec.Struct, kw_only=True):
     annotations: dict[str, str] | None = None
 
 
-def entry(digest: str, size: int, platform: Platform) -> dict[str, Any]:
+def make_index_entry(digest: str, size: int, platform: Platform) -> dict[str, Any]:
     """An image's OCI manifest, as an index names it."""
-    return {"mediaType": OCI_MANIFEST, "digest": digest, "size": size, "platform": described(platform)}
+    return {"mediaType": OCI_MANIFEST, "digest": digest, "size": size, "platform": platform_to_json(platform)}
 
 
 def index_of(manifests: Sequence[Mapping[str, Any]]) -> bytes:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from worker.engine.images.layout import described_manifest
-from worker.engine.images.manifest import described
+from worker.engine.images.manifest import platform_to_json
 from worker.engine.images.model import Index, platform_of
 from worker.engine.images.views import identity_of
 
@@ -25,13 +25,13 @@ class Manifests:
 
     def of(self, image: str, *, identity: bool = False) -> list[dict[str, Any]]:
         """An image that stands for a name comes with the name's other platforms."""
-        return [self._one(each, identity) for each in self._behind.get(image, {"": image}).values()]
+        return [self._summarize_image(each, identity) for each in self._behind.get(image, {"": image}).values()]
 
-    def _one(self, image: str, with_identity: bool) -> dict[str, Any]:
+    def _summarize_image(self, image: str, with_identity: bool) -> dict[str, Any]:
         index, record = self._index, self._index.images[image]
         layers = index.layers_of(image)
         descriptor = described_manifest(image, self._config_size(image), layers)
-        platform = described(platform_of(index.configs[image]))
+        platform = platform_to_json(platform_of(index.configs[image]))
         content = sum(layer.blob_size for layer in layers) + descriptor["size"]
         unpacked = index.size(record)
         identity = identity_of(index, image) if with_identity else None

@@ -162,7 +162,7 @@ def parse_config(raw: bytes) -> ImageConfig:
     for part in ("config", "container_config"):
         given = getattr(config, part)
         if given is not None:
-            setattr(config, part, image_config.settings(given, f"{what}: {part}"))
+            setattr(config, part, image_config.parse_settings(given, f"{what}: {part}"))
     _check_layers(config)
     return config
 
@@ -271,13 +271,13 @@ class Index:
         """Whether the blob is an image's configuration, a layer's content, or goes along with a name."""
         return digest in self.images or digest in self._layers_of or digest in self._names_of
 
-    def visible(self) -> Iterable[ImageRecord]:
+    def visible_images(self) -> Iterable[ImageRecord]:
         """Every image a user may see."""
         return (record for record in self.images.values() if not record.removed)
 
-    def point(self, name: str, record: ReferenceRecord) -> None:
+    def set_reference(self, name: str, record: ReferenceRecord) -> None:
         """Give a name to an image, or to the images of several platforms."""
-        self._bare(name)
+        self._clear_extras(name)
         self.references[name] = record.image
         if record.platforms:
             self.platforms[name] = record.platforms
@@ -290,10 +290,10 @@ class Index:
         self._names_of.update(record.blobs)
 
     def forget(self, name: str) -> None:
-        self._bare(name)
+        self._clear_extras(name)
         self.references.pop(name, None)
 
-    def _bare(self, name: str) -> None:
+    def _clear_extras(self, name: str) -> None:
         """Take all from a name but its own image."""
         for blob in self.blobs_of(name):
             self._names_of[blob] -= 1
@@ -316,14 +316,14 @@ class Index:
         if name.digest:
             return ()
         images = self.displaced_images(str(name)) or self.images_of(str(name))
-        is_base = any(not self.images[old].for_tasks or self.children(old) for old in images)
+        is_base = any(not self.images[old].for_tasks or self.children_of(old) for old in images)
         return tuple(images) if is_base and image not in images else ()
 
     def blobs_of(self, name: str) -> set[str]:
         """The blobs that go along with a name; none for an unknown name."""
-        return self.reference(name).blobs if name in self.statements or name in self.documents else set()
+        return self.get_reference(name).blobs if name in self.statements or name in self.documents else set()
 
-    def reference(self, name: str) -> ReferenceRecord:
+    def get_reference(self, name: str) -> ReferenceRecord:
         """The record of a known name."""
         return ReferenceRecord(
             image=self.references[name],
@@ -337,7 +337,7 @@ class Index:
         own = self.references.get(name)
         return tuple(self.platforms[name].values()) if name in self.platforms else (own,) if own is not None else ()
 
-    def companions(self, without: Collection[str] = ()) -> dict[str, str]:
+    def other_platform_images(self, without: Collection[str] = ()) -> dict[str, str]:
         """The images that a name stands for beside its own image, each with such a name. `without`: names that don't
         count."""
         return {
@@ -348,10 +348,10 @@ class Index:
             if image != self.references[name]
         }
 
-    def collectable(self, image_id: str) -> bool:
+    def is_collectable(self, image_id: str) -> bool:
         """Whether the image is managed, and no container, build or user's name depends on it."""
         record = self.images.get(image_id)
-        if record is None or not record.is_managed or self.holds.get(image_id) or self.children(image_id):
+        if record is None or not record.is_managed or self.holds.get(image_id) or self.children_of(image_id):
             return False
         return not any(image_id in images.values() for images in self.platforms.values())
 
@@ -386,25 +386,25 @@ class Index:
 
     def shared_sizes(self) -> dict[str, int]:
         """For each visible image, the bytes in layers shared with other visible images."""
-        parents = {record.parent for record in self.visible()}
+        parents = {record.parent for record in self.visible_images()}
         named = set(self.references.values())
-        counted = [record for record in self.visible() if record.id in named or record.id not in parents]
+        counted = [record for record in self.visible_images() if record.id in named or record.id not in parents]
         users = Counter(chain for record in counted for chain in record.chains)
         return {
             record.id: sum(self.layers[chain].size for chain in record.chains if users[chain] > 1) for record in counted
         }
 
-    def children(self, image_id: str) -> list[str]:
+    def children_of(self, image_id: str) -> list[str]:
         """Images built on this image; for "", images without a parent."""
         return [child for child in self._children.get(image_id, ()) if not self.images[child].removed]
 
     def is_cycle(self, image: str, parent: str) -> bool:
         """Whether this parent would make the image its own ancestor, so that no walk along parents would end."""
-        if image in self._children and parent in self.images and self.ancestor(parent, {image}):
+        if image in self._children and parent in self.images and self.nearest_ancestor(parent, {image}):
             return True
         return image == parent
 
-    def ancestor(self, image_id: str, among: Collection[str]) -> str:
+    def nearest_ancestor(self, image_id: str, among: Collection[str]) -> str:
         """The nearest ancestor in `among`; "" for none."""
         parent = self.images[image_id].parent
         while parent in self.images and parent not in among:
@@ -436,7 +436,7 @@ class Index:
                 return found
         if references.is_id_prefix(text):
             prefix = "sha256:" + text.removeprefix("sha256:")
-            matches = with_prefix(prefix, (record.id for record in self.visible()))
+            matches = with_prefix(prefix, (record.id for record in self.visible_images()))
             if len(matches) == 1:
                 return matches[0]
         return None
@@ -445,11 +445,11 @@ class Index:
         """As `find`, but raises NotFound `No such image: NAME:TAG`."""
         found = self.find(text)
         if found is None:
-            raise no_such_image(text)
+            raise no_such_image_error(text)
         return found
 
 
-def no_such_image(text: str) -> NotFound:
+def no_such_image_error(text: str) -> NotFound:
     """Docker's error. The CLI matches its text before a pull."""
     try:
         text = references.parse(text).tagged().familiar()

@@ -11,7 +11,14 @@ import msgspec
 
 from api.types.build import Attestation
 from worker.engine.images.attestations import Attached, attach, statements_in, subject_of
-from worker.engine.images.manifest import OCI_INDEX, OCI_MANIFEST, Descriptor, entry, index_of, parse_manifest
+from worker.engine.images.manifest import (
+    OCI_INDEX,
+    OCI_MANIFEST,
+    Descriptor,
+    index_of,
+    make_index_entry,
+    parse_manifest,
+)
 from worker.engine.images.platforms import Platform
 from worker.engine.images.reference import Reference
 
@@ -92,7 +99,9 @@ def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origi
 
 def entry_again(came: OriginalManifest | None, digest: str, size: int, platform: Platform) -> Mapping[str, Any]:
     """An index's entry for an image whose manifest has this digest: the original entry, if it names this manifest."""
-    return came.entry if came is not None and came.entry["digest"] == digest else entry(digest, size, platform)
+    return (
+        came.entry if came is not None and came.entry["digest"] == digest else make_index_entry(digest, size, platform)
+    )
 
 
 def index_again(origin: Origin | None, entries: Sequence[Mapping[str, Any]]) -> tuple[bytes, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from api.errors import InvalidArgument, NotFound
 from worker.engine.images import reference as references
 from worker.engine.images.model import Index, platform_of
-from worker.engine.images.platforms import parse_platform, suited
+from worker.engine.images.platforms import choose_best, parse_platform
 
 
 def name_with_platforms(index: Index, text: str) -> str | None:
@@ -23,7 +23,9 @@ def image_for(index: Index, text: str, platform: str) -> str:
     if name is not None:
         images = index.platforms[name]
         own = ", ".join(images)
-        best = suited({each: image for each, image in images.items() if wanted.takes(parse_platform(each))}, wanted)
+        best = choose_best(
+            {each: image for each, image in images.items() if wanted.takes(parse_platform(each))}, wanted
+        )
         if best is not None:
             return best
     else:

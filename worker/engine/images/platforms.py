@@ -95,15 +95,15 @@ HOST = Platform("linux", architecture_of(platform.machine()))
 """The default platform of images."""
 
 
-def suited(images: Mapping[str, str], wanted: Platform) -> str | None:
+def choose_best(images: Mapping[str, str], wanted: Platform) -> str | None:
     """Of the images for several platforms the one that a machine of the wanted platform runs best."""
     ranks = [(rank, at) for at, name in enumerate(images) if (rank := wanted.rank(parse_platform(name))) is not None]
     return list(images.values())[min(ranks)[1]] if ranks else None
 
 
-def for_host(images: Mapping[str, str]) -> str:
+def choose_for_host(images: Mapping[str, str]) -> str:
     """The image that this machine runs best; the first if it runs none."""
-    return suited(images, HOST) or next(iter(images.values()))
+    return choose_best(images, HOST) or next(iter(images.values()))
 
 
 def parse_platform(text: str) -> Platform:
@@ -120,16 +120,16 @@ def parse_platform(text: str) -> Platform:
     system, *machine = map(str.lower, parts)
     system = "darwin" if system == "macos" else system
     if machine:
-        return Platform(system, *_machine(*machine))
+        return Platform(system, *_normalize_machine(*machine))
     if _SYSTEM.fullmatch(system):
         return Platform(system, HOST.architecture)
-    name, variant = _machine(system)
+    name, variant = _normalize_machine(system)
     if not _MACHINE.fullmatch(name):
         raise InvalidArgument(f'"{text}": unknown operating system or architecture: invalid argument')
     return Platform("linux", name, variant)
 
 
-def _machine(name: str, variant: str = "") -> tuple[str, str]:
+def _normalize_machine(name: str, variant: str = "") -> tuple[str, str]:
     """Architecture and variant by the names in images."""
     name, usual = _NICKNAMES.get(name, (name, ""))
     variant = variant or usual
@@ -146,7 +146,7 @@ def wanted_platform(text: str) -> Platform | None:
     return found
 
 
-def mismatch(name: str, requested: Platform, own: Platform) -> str:
+def describe_mismatch(name: str, requested: Platform, own: Platform) -> str:
     """The error for an image of another platform; clients match these words."""
     return (
         f"image with reference {name} was found but does not match the specified platform: wanted {requested}, "

@@ -19,7 +19,7 @@ _INTERVAL_S = 0.1
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB")
 
 
-def silent(_message: Message) -> None:
+def ignore_progress(_message: Message) -> None:
     """For callers without interest in progress."""
 
 
@@ -32,7 +32,7 @@ def human_size(size: float) -> str:
     return f"{size:.4g}{_UNITS[unit]}"
 
 
-def bar(current: int, total: int) -> str:
+def format_bar(current: int, total: int) -> str:
     """`[====>    ]  32.77kB/1.293MB`; without a known total only the size so far."""
     if total <= 0 or current > total:
         return human_size(current)
@@ -41,18 +41,18 @@ def bar(current: int, total: int) -> str:
     return f"[{head:<{BAR_WIDTH}}]  {human_size(current)}/{human_size(total)}"
 
 
-def step(status: str, current: int, total: int, key: str) -> Message:
+def progress_message(status: str, current: int, total: int, key: str) -> Message:
     """The progress of a layer."""
     detail = {"current": current, **({"total": total} if total > 0 else {})}
-    return {"status": status, "progressDetail": detail, "progress": bar(current, total), "id": key}
+    return {"status": status, "progressDetail": detail, "progress": format_bar(current, total), "id": key}
 
 
-def state(status: str, key: str) -> Message:
+def state_message(status: str, key: str) -> Message:
     """A layer's new state."""
     return {"status": status, "progressDetail": {}, "id": key}
 
 
-def throttled(report: Report, status: str, total: int, key: str) -> Callable[[int], None]:
+def make_throttled_reporter(report: Report, status: str, total: int, key: str) -> Callable[[int], None]:
     """A function that takes a layer's bytes so far, and reports them at most once per interval."""
     last = 0.0
 
@@ -61,7 +61,7 @@ def throttled(report: Report, status: str, total: int, key: str) -> Callable[[in
         now = time.monotonic()
         if now - last >= _INTERVAL_S:
             last = now
-            report(step(status, current, total, key))
+            report(progress_message(status, current, total, key))
 
     return progress
 
@@ -105,7 +105,7 @@ class Feed:
                 return
 
 
-async def drive(work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
+async def run_with_progress(work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
     """Run `work` and send its reports. All reports are sent before this function returns or raises.
 
     Cancellation, or a failing `send` (the client left), cancels the work and waits for its end.

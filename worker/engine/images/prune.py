@@ -13,17 +13,17 @@ from worker.engine.images.model import Index, labels_of
 from worker.engine.images.store import ImageStore
 
 
-def unused(index: Index, wanted: Pruning, *, tagged: bool) -> list[str]:
+def find_unused(index: Index, wanted: Pruning, *, tagged: bool) -> list[str]:
     """The images without containers and without images built on them; `tagged`: also images with a tag, and those that
     containers use but that have more names than one. Pure."""
-    names, companions = index.references_by_image(), index.companions()
+    names, companions = index.references_by_image(), index.other_platform_images()
     found = []
-    for record in index.visible():
+    for record in index.visible_images():
         references = names.get(record.id, [])
         needed = index.holds.get(record.id) and not (tagged and len(references) > 1)
         if needed or (not tagged and any(one.tag for one in references)):
             continue
-        if not references and (record.id in companions or index.children(record.id)):
+        if not references and (record.id in companions or index.children_of(record.id)):
             continue  # a platform of a name, or a step of another image, removed together with these
         config = index.configs[record.id]
         made = created_ns(config)
@@ -55,7 +55,7 @@ class Pruner:
         needed = await self._store.needed_by_services() if self._store.needed_by_services is not None else ()
         sizes = {chain: layer.size for chain, layer in index.layers.items()}
         gone: list[ImageRemoved] = []
-        for image in unused(index, wanted, tagged=tagged):
+        for image in find_unused(index, wanted, tagged=tagged):
             if image in needed:
                 continue
             references = index.references_of(image)

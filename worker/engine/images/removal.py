@@ -15,7 +15,7 @@ from api.errors import Conflict
 from base.ids import short_id
 from worker.engine.images import reference
 from worker.engine.images.model import Index, ReferenceRecord
-from worker.engine.images.platforms import for_host
+from worker.engine.images.platforms import choose_for_host
 from worker.engine.images.reference import Reference
 
 
@@ -32,7 +32,7 @@ def _is_id(image_id: str, text: str) -> bool:
     return image_id.startswith(text) or image_id.removeprefix("sha256:").startswith(text)
 
 
-def _single(references: list[Reference]) -> bool:
+def _is_single_reference(references: list[Reference]) -> bool:
     """At most one tag, and every digest belongs to the tag's repository."""
     if len(references) <= 1:
         return True
@@ -57,21 +57,26 @@ def plan_removal(
     plan = Removal(image)
     if not _is_id(image, text) and named is not None:
         holders = sorted(index.holds.get(image, ()))
-        if not force and holders and _single(references):
+        if not force and holders and _is_single_reference(references):
             raise Conflict(
                 f'conflict: unable to remove repository reference "{text}" (must force) - container '
                 f"{short_id(holders[0])} is using its referenced image {short_id(image)}"
             )
         plan.untag = _with_digests(named, references)
-        last = len(plan.untag) == len(references) and image not in index.companions(_keys(plan.untag))
-        if not last or index.children(image) or (not force and holders) or any(running(holder) for holder in holders):
-            plan.delete = _companions(index, plan, prune)
+        last = len(plan.untag) == len(references) and image not in index.other_platform_images(_keys_of(plan.untag))
+        if (
+            not last
+            or index.children_of(image)
+            or (not force and holders)
+            or any(running(holder) for holder in holders)
+        ):
+            plan.delete = _find_unneeded_platforms(index, plan, prune)
             return plan  # the name goes, the image stays for its users
     else:
         _refuse(index, image, references, force, running)
         plan.untag = references
     plan.delete = _with_parents(index, image, prune)
-    plan.delete += _companions(index, plan, prune)
+    plan.delete += _find_unneeded_platforms(index, plan, prune)
     return plan
 
 
@@ -104,7 +109,7 @@ def plan_platform_removal(
     left = {platform: other for platform, other in before.items() if other != image}
     attestations = {each: some for each, some in index.statements.get(str(named), {}).items() if each != image}
     behind = ReferenceRecord(
-        image=for_host(left),
+        image=choose_for_host(left),
         platforms=left if len(left) > 1 else {},
         statements=attestations,
         documents=index.documents.get(str(named), ()),
@@ -112,22 +117,22 @@ def plan_platform_removal(
     same = [reference.parse(name) for name, images in index.platforms.items() if images == before]
     changed = [each for each in same if each == named or (each.digest and each.repository == named.repository)]
     named_otherwise = [each for each in index.references_of(image) if each not in changed]
-    needed = named_otherwise or image in index.companions(_keys(changed)) or index.children(image)
+    needed = named_otherwise or image in index.other_platform_images(_keys_of(changed)) or index.children_of(image)
     return PlatformRemoval([(reference, behind) for reference in changed], [] if needed else [image])
 
 
-def _keys(references: list[Reference]) -> list[str]:
+def _keys_of(references: list[Reference]) -> list[str]:
     return [str(reference) for reference in references]
 
 
-def _companions(index: Index, plan: Removal, prune: bool) -> list[str]:
+def _find_unneeded_platforms(index: Index, plan: Removal, prune: bool) -> list[str]:
     """The images of other platforms that nobody needs without the removed names."""
-    gone = _keys(plan.untag)
-    stay = index.companions(gone)
+    gone = _keys_of(plan.untag)
+    stay = index.other_platform_images(gone)
     found: list[str] = []
     for image in {image: None for name in gone for image in index.platforms.get(name, {}).values()}:
         used = image in (plan.image, *plan.delete, *found) or image in stay or index.holds.get(image)
-        if not used and not index.children(image) and not index.references_of(image):
+        if not used and not index.children_of(image) and not index.references_of(image):
             found += [each for each in _with_parents(index, image, prune) if each not in (*plan.delete, *found)]
     return found
 
@@ -143,10 +148,10 @@ def _with_digests(named: Reference, references: list[Reference]) -> list[Referen
 
 def _refuse(index: Index, image: str, references: list[Reference], force: bool, running: Callable[[str], bool]) -> None:
     what = f"conflict: unable to delete {short_id(image)}"
-    name = index.companions(_keys(references)).get(image)
+    name = index.other_platform_images(_keys_of(references)).get(image)
     if name is not None:
         raise Conflict(f"{what} (cannot be forced) - image is a platform of {reference.parse(name).familiar()}")
-    if index.children(image):
+    if index.children_of(image):
         raise Conflict(f"{what} (cannot be forced) - image has dependent child images")
     holders = sorted(index.holds.get(image, ()))
     for holder in holders:
@@ -154,7 +159,7 @@ def _refuse(index: Index, image: str, references: list[Reference], force: bool, 
             raise Conflict(f"{what} (cannot be forced) - image is being used by running container {short_id(holder)}")
     if force:
         return
-    if not _single(references):
+    if not _is_single_reference(references):
         raise Conflict(f"{what} (must be forced) - image is referenced in multiple repositories")
     if holders:
         raise Conflict(f"{what} (must be forced) - image is being used by stopped container {short_id(holders[0])}")
@@ -162,12 +167,12 @@ def _refuse(index: Index, image: str, references: list[Reference], force: bool, 
 
 def _with_parents(index: Index, image: str, prune: bool) -> list[str]:
     """The image, and ancestors kept alive only by this image."""
-    doomed, companions = [image], index.companions()
+    doomed, companions = [image], index.other_platform_images()
     parent = index.images[image].parent
     while prune and parent in index.images:
         if index.references_of(parent) or parent in companions or index.holds.get(parent):
             break
-        if any(child not in doomed for child in index.children(parent)):
+        if any(child not in doomed for child in index.children_of(parent)):
             break
         doomed.append(parent)
         parent = index.images[parent].parent

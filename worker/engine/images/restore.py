@@ -50,16 +50,16 @@ class IndexLoader(msgspec.Struct, frozen=True):
             if config is not None:
                 index.put_image(record, config)
             else:
-                self._spare(record)
+                self._keep_damaged_parts(record)
         references = await self.records.all(REFERENCES, ReferenceRecord)
         for key, value in references.items():
             if value.image in index.images and reference.is_normal(key):
                 there = {platform: image for platform, image in value.platforms.items() if image in index.images}
-                index.point(key, msgspec.structs.replace(value, platforms=there if len(there) > 1 else {}))
+                index.set_reference(key, msgspec.structs.replace(value, platforms=there if len(there) > 1 else {}))
         for hold in (await self.records.all(HOLDS, HoldRecord)).values():
             index.holds.setdefault(hold.image, set()).add(hold.holder)
 
-    def _spare(self, record: ImageRecord) -> None:
+    def _keep_damaged_parts(self, record: ImageRecord) -> None:
         """Keep the remaining parts of a damaged image: containers may stand on them, and a pull can use them."""
         chains = [chain for chain in record.chains if chain in self.index.layers]
         self.pins.update([record.id, *chains, *(self.index.layers[chain].blob for chain in chains)])
@@ -68,7 +68,7 @@ class IndexLoader(msgspec.Struct, frozen=True):
         """The image's configuration; None (and a line in the log) when a part of the image is missing."""
         for chain in record.chains:
             layer = self.index.layers.get(chain)
-            if layer is None or not (self.layers.has(chain) or self._unpacked_again(layer)):
+            if layer is None or not (self.layers.has(chain) or self._try_unpack_again(layer)):
                 log.error("image dropped: layer is missing image=%s layer=%s", record.id, chain)
                 return None
         try:
@@ -80,7 +80,7 @@ class IndexLoader(msgspec.Struct, frozen=True):
             log.warning("image has fields of a wrong type, which are left out image=%s fields=%s", record.id, left_out)
         return config
 
-    def _unpacked_again(self, layer: LayerRecord) -> bool:
+    def _try_unpack_again(self, layer: LayerRecord) -> bool:
         """Whether a layer with a lost directory could be unpacked from its blob."""
         try:
             done = self.layers.unpack(self.blobs.path(layer.blob), layer.diff_id, threading.Event())

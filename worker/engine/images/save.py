@@ -56,14 +56,14 @@ def layer_directory(layer: LayerRecord) -> str:
     return hashlib.sha256(b"layer " + layer.chain.encode()).hexdigest()
 
 
-def header(name: str, size: int, kind: bytes = tarfile.REGTYPE) -> bytes:
+def tar_header(name: str, size: int, kind: bytes = tarfile.REGTYPE) -> bytes:
     member = tarfile.TarInfo(name)
     member.size, member.type, member.mode = size, kind, 0o755 if kind == tarfile.DIRTYPE else 0o644
     return member.tobuf(tarfile.GNU_FORMAT)
 
 
 def small_file(name: str, data: bytes) -> bytes:
-    return header(name, len(data)) + data + bytes(-len(data) % _BLOCK)
+    return tar_header(name, len(data)) + data + bytes(-len(data) % _BLOCK)
 
 
 def layer_content(layer: LayerRecord, blob: Path, *, as_stored: bool = False) -> Iterator[bytes]:
@@ -78,19 +78,19 @@ def layer_content(layer: LayerRecord, blob: Path, *, as_stored: bool = False) ->
     yield bytes(-written % _BLOCK)
 
 
-def _directory(layer: LayerRecord, blob: Path, parent: str, created: str) -> Iterator[bytes]:
+def _write_layer_directory(layer: LayerRecord, blob: Path, parent: str, created: str) -> Iterator[bytes]:
     name = layer_directory(layer)
     about: dict[str, Any] = {"id": name, "created": created, "os": "linux", **({"parent": parent} if parent else {})}
-    yield header(name + "/", 0, tarfile.DIRTYPE)
+    yield tar_header(name + "/", 0, tarfile.DIRTYPE)
     yield small_file(f"{name}/VERSION", b"1.0")
     yield small_file(f"{name}/json", msgspec.json.encode(about))
-    yield header(f"{name}/layer.tar", layer.tar_size)
+    yield tar_header(f"{name}/layer.tar", layer.tar_size)
     yield from layer_content(layer, blob)
 
 
 def write_archive(images: Sequence[SavedImage]) -> Iterator[bytes]:
     """The archive in pieces. Shared layers are written once."""
-    return whole_archive(_pieces(images))
+    return whole_archive(_write_archive(images))
 
 
 def whole_archive(members: Iterator[bytes]) -> Iterator[bytes]:
@@ -102,7 +102,7 @@ def whole_archive(members: Iterator[bytes]) -> Iterator[bytes]:
     yield _END + bytes(-(total + len(_END)) % _RECORD)
 
 
-def _pieces(images: Sequence[SavedImage]) -> Iterator[bytes]:
+def _write_archive(images: Sequence[SavedImage]) -> Iterator[bytes]:
     manifest: list[dict[str, Any]] = []
     repositories: dict[str, dict[str, str]] = {}
     written: set[str] = set()
@@ -112,7 +112,7 @@ def _pieces(images: Sequence[SavedImage]) -> Iterator[bytes]:
             name = layer_directory(layer)
             if name not in written:
                 written.add(name)
-                yield from _directory(layer, blob, parent, image.config.created or "")
+                yield from _write_layer_directory(layer, blob, parent, image.config.created or "")
             parent = name
         config = image.id.removeprefix("sha256:") + ".json"
         if config not in written:

@@ -10,7 +10,7 @@ from worker.engine.images.model import Index
 from worker.engine.images.reference import Reference
 
 
-def chosen(index: Index, wanted: Sequence[str]) -> dict[str, list[Reference]]:
+def choose_images(index: Index, wanted: Sequence[str]) -> dict[str, list[Reference]]:
     """Ids of images, each with the tags that the archive is to contain.
 
     An id chooses no tags, a tag only itself, and a repository all of its tags. Raises InvalidArgument, NotFound.
@@ -19,8 +19,8 @@ def chosen(index: Index, wanted: Sequence[str]) -> dict[str, list[Reference]]:
         raise InvalidArgument("no image is named")
     found: dict[str, dict[Reference, None]] = {}
     for text in wanted:
-        reference = _reference(text)
-        tags = _tags(index, reference) if reference is not None else []
+        reference = _parse_reference(text)
+        tags = _matching_tags(index, reference) if reference is not None else []
         if not tags:
             found.setdefault(_without_tag(index, text, reference), {})
         for tag in tags:
@@ -28,7 +28,7 @@ def chosen(index: Index, wanted: Sequence[str]) -> dict[str, list[Reference]]:
     return {image: list(tags) for image, tags in found.items()}
 
 
-def _reference(text: str) -> Reference | None:
+def _parse_reference(text: str) -> Reference | None:
     """None for text that can only be an id."""
     try:
         return None if references.is_full_id(text) else references.parse(text)
@@ -36,7 +36,7 @@ def _reference(text: str) -> Reference | None:
         return None
 
 
-def _tags(index: Index, reference: Reference) -> Sequence[Reference]:
+def _matching_tags(index: Index, reference: Reference) -> Sequence[Reference]:
     if not reference.tag and not reference.digest:
         return index.tags_of(reference)
     return [reference] if reference.tag and str(reference) in index.references else []

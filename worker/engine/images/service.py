@@ -18,7 +18,7 @@ from api.types.image import (
     ImageSummary,
 )
 from worker.engine.images import views
-from worker.engine.images.attestations import listed
+from worker.engine.images.attestations import list_statements
 from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.layout import MultiManifest, described_manifest, write_layout
@@ -28,11 +28,11 @@ from worker.engine.images.model import Index, platform_of
 from worker.engine.images.originalindex import attestations_again
 from worker.engine.images.platformmatch import image_for, name_with_platforms
 from worker.engine.images.platforms import wanted_platform
-from worker.engine.images.progress import Message, Report, drive
+from worker.engine.images.progress import Message, Report, run_with_progress
 from worker.engine.images.prune import Pruner
 from worker.engine.images.reference import Reference
 from worker.engine.images.save import SavedImage, parent_in_archive, write_archive
-from worker.engine.images.select import chosen
+from worker.engine.images.select import choose_images
 from worker.engine.images.store import ImageStore
 
 T = TypeVar("T")
@@ -88,19 +88,19 @@ class ImageService:
 
     # --- names ---
 
-    async def attestations(self, name: str, platform: str = "") -> Sequence[AttestationStatement]:
+    async def list_attestations(self, name: str, platform: str = "") -> Sequence[AttestationStatement]:
         """The in-toto statements about an image, as an archive has them. Raises NotFound."""
         index = self.store.index
         image = image_for(index, name, platform) if platform else index.get(name)
-        wanted = chosen(index, [name])
+        wanted = choose_images(index, [name])
         for reference in next(iter(wanted.values())) or index.references_of(image):
-            target = await self.store.statements.behind(index.reference(str(reference)))
-            came, where = target.came(image), platform_of(index.configs[image])
+            target = await self.store.statements.resolve_tag(index.get_reference(str(reference)))
+            came, where = target.original_manifest_of(image), platform_of(index.configs[image])
             layers = [index.layers[chain] for chain in index.images[image].chains]
             size = len(await self.store.config_bytes(image))
             digest = (came.entry if came is not None else described_manifest(image, size, layers))["digest"]
             if attached := attestations_again(came, digest, [reference], where, target.attestations.get(image, ())):
-                return [statement for each in attached for statement in listed(each)]
+                return [statement for each in attached for statement in list_statements(each)]
         return []
 
     async def tag(self, name: str, repository: str, tag: str) -> None:
@@ -120,8 +120,8 @@ class ImageService:
         return await self._pruner.prune(filters)
 
     async def drive(self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
-        """See `progress.drive`."""
-        return await drive(work, send)
+        """See `progress.run_with_progress`."""
+        return await run_with_progress(work, send)
 
     # --- archives ---
 
@@ -143,26 +143,25 @@ class ImageService:
         """ "Get a tarball": the archive of images by name or id, in pieces; with `layout` in the OCI layout, which has
         all platforms that a name stands for.
 
-        `wanted`: see `select.chosen`. `named`: more tags for every image in the archive. `platforms`: the images of
-        several platforms to which the single image in `wanted` belongs. `only`: these platforms of each name.
-        `attestations`: statements about these images, for a layout.
-        Raises NotFound before the first piece.
+        `wanted`: see `select.choose_images`. `named`: more tags for every image in the archive. `platforms`: the images
+        of several platforms to which the single image in `wanted` belongs. `only`: these platforms of each name.
+        `attestations`: statements about these images, for a layout. Raises NotFound before the first piece.
         """
         index = self.store.index
-        images = chosen(index, wanted)
-        selected = {image for platform in only for image in _only(index, images, platform)}
+        images = choose_images(index, wanted)
+        selected = {image for platform in only for image in _select_platform(index, images, platform)}
         if only:
-            images = _only(index, images, only[0])
-        records = {tag: index.reference(str(tag)) for tags in images.values() for tag in tags}
+            images = _select_platform(index, images, only[0])
+        records = {tag: index.get_reference(str(tag)) for tags in images.values() for tag in tags}
         images = {image: [*tags, *named] for image, tags in images.items()}
         behind: dict[Reference | None, TagTarget] = {}
         if platforms:
             behind = dict.fromkeys(named or (None,), TagTarget(platforms, attestations or {}))
         elif layout:
-            behind = {tag: await self.store.statements.behind(record) for tag, record in records.items()}
+            behind = {tag: await self.store.statements.resolve_tag(record) for tag, record in records.items()}
         async with self.store.ingest() as pins:
             saved = {
-                image: await self._saved(
+                image: await self._pin_for_saving(
                     pins,
                     image,
                     references,
@@ -179,7 +178,7 @@ class ImageService:
                 for each in several.values():
                     for image in each.images.values():
                         if image not in known:
-                            known[image] = await self._saved(pins, image, [], "", [each])
+                            known[image] = await self._pin_for_saving(pins, image, [], "", [each])
                 groups = {
                     tag: MultiManifest(
                         {name: known[image] for name, image in each.images.items()}, each.attestations, each.origin
@@ -199,7 +198,7 @@ class ImageService:
         for image in images:
             self.store.publish("save", image, image)
 
-    async def _saved(
+    async def _pin_for_saving(
         self, pins: Ingestion, image: str, references: Sequence[Reference], parent: str, behind: Sequence[TagTarget]
     ) -> SavedImage:
         """The parts of an image, which stay until the ingestion ends. `behind`: what its names stand for."""
@@ -210,12 +209,14 @@ class ImageService:
             pins.pin(layer.blob)
         raw = await self.store.config_bytes(image)
         blobs = [(layer, self.store.blobs.path(layer.blob)) for layer in layers]
-        came = [found for each in behind if (found := each.came(image)) is not None]
+        came = [found for each in behind if (found := each.original_manifest_of(image)) is not None]
         same = next((each for each in came if each.names([(layer.blob, layer.blob_size) for layer in layers])), None)
         return SavedImage(image, raw, config, blobs, references, parent, same)
 
 
-def _only(index: Index, images: Mapping[str, Sequence[Reference]], platform: str) -> dict[str, list[Reference]]:
+def _select_platform(
+    index: Index, images: Mapping[str, Sequence[Reference]], platform: str
+) -> dict[str, list[Reference]]:
     """The images for one platform behind the same tags."""
     found: dict[str, list[Reference]] = {}
     for image, tags in images.items():

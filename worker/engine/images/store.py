@@ -46,10 +46,10 @@ from worker.engine.images.model import (
     Index,
     ReferenceRecord,
     labels_of,
-    no_such_image,
+    no_such_image_error,
     platform_of,
 )
-from worker.engine.images.platforms import Platform, for_host, suited
+from worker.engine.images.platforms import Platform, choose_best, choose_for_host
 from worker.engine.images.reference import Reference
 from worker.engine.images.removal import plan_platform_removal, plan_removal
 from worker.engine.images.restore import IndexLoader
@@ -129,27 +129,27 @@ class ImageStore:
         if image is None and references.is_full_id(reference):
             image = "sha256:" + reference.removeprefix("sha256:")
         if image not in self.index.images:
-            raise no_such_image(reference)
+            raise no_such_image_error(reference)
         record = self.index.images[image]
         layers = [self.layers.path(chain) for chain in record.chains]
         config = self.index.configs[image]
-        platforms = self._behind(reference, image).platforms
+        platforms = self._resolve_source(reference, image).platforms
         return ImageView(image, config.config or {}, layers, config.os or "linux", config.architecture, platforms)
 
     async def resolve_for(self, reference: str, platform: Platform | None) -> ImageView:
         """As `resolve`, but of several platforms the image that suits this one best, if there is such an image."""
         view = await self.resolve(reference)
-        found = suited(view.platforms, platform) if platform is not None else None
+        found = choose_best(view.platforms, platform) if platform is not None else None
         return await self.resolve(found) if found is not None else view
 
     def stands_on(self, image_id: str, among: Collection[str]) -> bool:
         """See `interfaces.Images.stands_on`."""
-        return image_id in self.index.images and bool(self.index.ancestor(image_id, among))
+        return image_id in self.index.images and bool(self.index.nearest_ancestor(image_id, among))
 
     async def hold(self, image_id: str, holder: str, *, fleeting: bool = False) -> None:
         async with self._change:
             if image_id not in self.index.images:
-                raise no_such_image(image_id)
+                raise no_such_image_error(image_id)
             if not fleeting:
                 await self._writeback.settle([image_id])
             record = HoldRecord(image=image_id, holder=holder)
@@ -252,7 +252,7 @@ class ImageStore:
             is_pull = any(name.digest for name in names)
             if not (for_tasks or is_pull or is_deployment(names)):
                 record = _named_by_hand(record, names, now)
-            behind = self._joined(named, image, platform, documents)
+            behind = self._add_platform(named, image, platform, documents)
             targets = {
                 str(name): msgspec.structs.replace(behind, displaced=self.index.displaced_by_task(name, image))
                 if for_tasks
@@ -264,13 +264,13 @@ class ImageStore:
                 *(Put(REFERENCES, name, target) for name, target in targets.items()),
             ]
             if later:
-                self._writeback.later(record, *others)
+                self._writeback.defer(record, *others)
             else:
                 await self._writeback.write(Put(IMAGES, image, record), *others)
             self.index.put_image(record, config)
             gone = {blob for name in named for blob in self.index.blobs_of(name)}
             for name, target in targets.items():
-                self.index.point(name, target)
+                self.index.set_reference(name, target)
             self.statements.drop(gone)
         return image
 
@@ -280,11 +280,11 @@ class ImageStore:
             keys = [str(name) for name in named]
             here = [self.index.images_of(key) for key in keys]
             if image in self.index.images and here[-1] and here[0] == here[-1] and image not in here[0]:
-                behind = self._joined(keys, image, platform)
+                behind = self._add_platform(keys, image, platform)
                 for name in named:
-                    await self._point(name, behind)
+                    await self._set_reference(name, behind)
 
-    def _joined(
+    def _add_platform(
         self, named: Sequence[str], image: str, platform: str, documents: Sequence[str] = ()
     ) -> ReferenceRecord:
         """What names stand for once an index gives them an image for one more platform. Images of the same index that
@@ -292,7 +292,7 @@ class ImageStore:
         same = [name for name in named if "@" in name and name in self.index.references]
         if not platform or not same:
             return ReferenceRecord(image=image, documents=tuple(documents))
-        before = self.index.reference(same[0])
+        before = self.index.get_reference(same[0])
         if before.documents[:1] == tuple(documents[:1]):
             documents = tuple(dict.fromkeys([*before.documents, *documents]))
         before = msgspec.structs.replace(before, documents=tuple(documents) or before.documents)
@@ -301,7 +301,7 @@ class ImageStore:
             return before
         images = {**known, platform: image}
         return ReferenceRecord(
-            image=for_host(images), platforms=images if len(images) > 1 else {}, documents=before.documents
+            image=choose_for_host(images), platforms=images if len(images) > 1 else {}, documents=before.documents
         )
 
     async def write_down(self) -> None:
@@ -349,7 +349,7 @@ class ImageStore:
         _check_name(target)
         async with self._change:
             image = self.index.get(source)
-            await self._point(target, self._behind(source, image), by_hand=by_hand)
+            await self._set_reference(target, self._resolve_source(source, image), by_hand=by_hand)
         self.publish("tag", image, target.familiar())
 
     async def name(
@@ -372,14 +372,14 @@ class ImageStore:
             await self.add_reference(target, behind, by_hand=by_hand)
         self.publish("tag", image, target.familiar())
 
-    def _behind(self, source: str, image: str) -> ReferenceRecord:
+    def _resolve_source(self, source: str, image: str) -> ReferenceRecord:
         """What `source` stands for: an id for a single image, a name for those of all its platforms."""
         if not self.index.platforms and not self.index.statements and not self.index.documents:
             return ReferenceRecord(image=image)
         with contextlib.suppress(InvalidArgument):
             name = str(references.parse(source).tagged())
             if self.index.references.get(name) == image:
-                return self.index.reference(name)
+                return self.index.get_reference(name)
         return ReferenceRecord(image=image)
 
     async def add_reference(self, reference: Reference, behind: ReferenceRecord, *, by_hand: bool = False) -> None:
@@ -387,10 +387,10 @@ class ImageStore:
         async with self._change:
             for image in (behind.image, *behind.platforms.values()):
                 if image not in self.index.images:
-                    raise no_such_image(image)
-            await self._point(reference, behind, by_hand=by_hand)
+                    raise no_such_image_error(image)
+            await self._set_reference(reference, behind, by_hand=by_hand)
 
-    async def _point(
+    async def _set_reference(
         self, target: Reference, behind: ReferenceRecord, *, for_tasks: bool = False, by_hand: bool = False
     ) -> None:
         images = {behind.image, *behind.platforms.values()}
@@ -410,7 +410,7 @@ class ImageStore:
         changes = [Put(IMAGES, record.id, record) for record in records]
         await self._writeback.write(Put(REFERENCES, str(target), behind), *changes)
         old = self.index.blobs_of(str(target))
-        self.index.point(str(target), behind)
+        self.index.set_reference(str(target), behind)
         self.statements.drop(old)
         for record in records:
             self.index.change_image(record)
@@ -422,15 +422,15 @@ class ImageStore:
             record = self.index.images.get(image)
             if record is not None and record.for_tasks and all(each.for_tasks and each.id != image for each in holders):
                 displaced = self.index.displaced_by_task(target, image)
-                await self._point(target, ReferenceRecord(image=image, displaced=displaced), for_tasks=True)
+                await self._set_reference(target, ReferenceRecord(image=image, displaced=displaced), for_tasks=True)
 
     async def accept_name(self, name: Reference) -> None:
         """A user has pulled a name, so builds get what it stands for now, also if a task's pull has moved it first."""
         async with self._change:
             if str(name) in self.index.displaced:
-                behind = self.index.reference(str(name))
+                behind = self.index.get_reference(str(name))
                 await self._writeback.write(Put(REFERENCES, str(name), behind))
-                self.index.point(str(name), behind)
+                self.index.set_reference(str(name), behind)
 
     async def count_result(self, image: str) -> None:
         """The image is the result of a build. Call before it gets that build's names."""
@@ -512,7 +512,7 @@ class ImageStore:
         """Remove an image with its names, if it is collectable and still marked as unused. Returns
         whether it was removed."""
         async with self._change:
-            if self.pins[image] or not self.index.collectable(image) or not self.index.images[image].unused_since_ns:
+            if self.pins[image] or not self.index.is_collectable(image) or not self.index.images[image].unused_since_ns:
                 return False
             names, attributes = self.index.references_of(image), self.attributes(image, image)
             await self._apply(names, [image])
@@ -530,7 +530,7 @@ class ImageStore:
             )
             attributes = self.attributes(image, image)
             for reference, behind in plan.point:
-                await self._point(reference, behind)
+                await self._set_reference(reference, behind)
             await self._apply([], plan.delete)
         layers = await self.collect() if plan.delete else []
         for gone in plan.delete:

@@ -99,7 +99,7 @@ class Unpacker:
         if not self._closing:
             self._owner.spawn(self._sweepers.run(remove_tree, aside), name=f"remove {aside.name}")
 
-    async def settled(self) -> None:
+    async def wait_for_deletions(self) -> None:
         """Wait until all discarded files are gone from the disk."""
         await asyncio.sleep(0)  # lets the latest removal get in line
         await self._sweepers.run(lambda: None)
@@ -114,7 +114,7 @@ class Unpacker:
 
         stop = threading.Event()
         unpacking = self._unpackers.run(self._layers.unpack, self._blobs.path(blob), diff_id, stop, report)
-        return await self._made(unpacking, stop.set, blob)
+        return await self._await_unpacking(unpacking, stop.set, blob)
 
     async def prepare_arriving(self, arriving: GrowingFile, digest: str, diff_id: str) -> Unpacked | None:
         """The content of a blob that is still written, for `unpack` or `discard`.
@@ -132,7 +132,7 @@ class Unpacker:
 
         self._following += 1
         try:
-            return await self._made(
+            return await self._await_unpacking(
                 self._followers.run(self._layers.unpack_arriving, arriving, digest, diff_id, stop), halt, diff_id
             )
         except (ShoalError, OSError):
@@ -140,7 +140,9 @@ class Unpacker:
         finally:
             self._following -= 1
 
-    async def _made(self, unpacking: Coroutine[Any, Any, Unpacked], halt: Callable[[], None], name: str) -> Unpacked:
+    async def _await_unpacking(
+        self, unpacking: Coroutine[Any, Any, Unpacked], halt: Callable[[], None], name: str
+    ) -> Unpacked:
         """The result of a thread. `halt` tells the thread to end soon."""
 
         async def work() -> Unpacked | Exception:

@@ -10,16 +10,16 @@ import msgspec
 
 from api.types.image import GraphDriver, ImageHistoryItem, ImageInspect, ImageMetadata, ImageSummary, RootFS
 from base.clock import NS, parse_time, rfc3339nano
-from worker.engine.images.config import defaults
-from worker.engine.images.filters import created_ns, matcher
+from worker.engine.images.config import default_settings
+from worker.engine.images.filters import created_ns, make_matcher
 from worker.engine.images.model import ImageConfig, ImageRecord, Index, labels_of
 from worker.engine.images.reference import Reference
 
 STORAGE_DRIVER = "overlay2"
-_SETTINGS = defaults("ExposedPorts", "MacAddress", "NetworkDisabled", "PublishService")
+_SETTINGS = default_settings("ExposedPorts", "MacAddress", "NetworkDisabled", "PublishService")
 
 
-def _names(references: Sequence[Reference]) -> tuple[list[str], list[str]]:
+def _split_tags_and_digests(references: Sequence[Reference]) -> tuple[list[str], list[str]]:
     tags = [reference.familiar() for reference in references if reference.tag]
     digests = [reference.familiar() for reference in references if reference.digest]
     return tags, digests
@@ -44,19 +44,26 @@ def list_images(
 
     Raises: NotFound for an unknown image in `before` or `since`, InvalidArgument for an impossible filter value.
     """
-    passing = matcher(index, filters, name, now_ns)
-    grouped, companions = index.references_by_image(), index.companions()
+    passing = make_matcher(index, filters, name, now_ns)
+    grouped, companions = index.references_by_image(), index.other_platform_images()
     sizes = index.shared_sizes() if shared else {}
     found: list[tuple[int, ImageSummary]] = []
-    for record in index.visible():
+    for record in index.visible_images():
         references = passing(record, grouped.get(record.id, []))
-        if references is None or (not references and not every and index.children(record.id)):
+        if references is None or (not references and not every and index.children_of(record.id)):
             continue
         if not references and record.id in companions:
             continue  # shown by the name
         config = index.configs[record.id]
         made = created_ns(config)
-        found.append((made, _summary(index, record, config, made, *_names(references), sizes.get(record.id, -1))))
+        found.append(
+            (
+                made,
+                _build_summary(
+                    index, record, config, made, *_split_tags_and_digests(references), sizes.get(record.id, -1)
+                ),
+            )
+        )
     found.sort(key=lambda item: (-item[0], item[1].id))
     return [summary for _made, summary in found]
 
@@ -64,10 +71,10 @@ def list_images(
 def count_images(index: Index) -> int:
     """The number of images that `list_images` finds, and the intermediate images of the classic builder."""
     named = index.references_by_image()
-    return sum(each.id in named or each.classic or not index.children(each.id) for each in index.visible())
+    return sum(each.id in named or each.classic or not index.children_of(each.id) for each in index.visible_images())
 
 
-def _summary(
+def _build_summary(
     index: Index, record: ImageRecord, config: ImageConfig, made: int, tags: list[str], digests: list[str], shared: int
 ) -> ImageSummary:
     size = index.size(record)
@@ -94,7 +101,7 @@ def inspect_image(index: Index, text: str, path_of: Callable[[str], Path]) -> Im
     """ "Inspect an image". `path_of` gives the directory of a chain. Raises NotFound."""
     image = index.get(text)
     record, config = index.images[image], index.configs[image]
-    tags, digests = _names(index.references_of(image))
+    tags, digests = _split_tags_and_digests(index.references_of(image))
     size = index.size(record)
     paths = [str(path_of(chain)) for chain in reversed(record.chains)]
     data = {"UpperDir": paths[0], **({"LowerDir": ":".join(paths[1:])} if paths[1:] else {})} if paths else None

@@ -26,7 +26,7 @@ class Writeback:
         """The images without a written record. A crash loses them, and the next start removes their files."""
         return tuple(self._waiting)
 
-    def later(self, image: ImageRecord, *others: Put) -> None:
+    def defer(self, image: ImageRecord, *others: Put) -> None:
         """Keep an image's records until `write` or `settle` needs them."""
         self._waiting[image.id] = image, (Put(IMAGES, image.id, image), *others)
 

@@ -51,7 +51,7 @@ async def read_logs(
         end: (inode, size) of the last file, and the number of its bytes to read.
         pace: bytes of the file for a list, at most; 0 is `reader.CHUNK`.
     """
-    run = pool.run if pool is not None else _at_once
+    run = pool.run if pool is not None else _run_inline
     reader = LogReader(path, end, pace)
     with contextlib.ExitStack() as held:
         held.callback(reader.close)
@@ -78,7 +78,7 @@ async def read_logs(
                 await pause(follow.ended, changed)
 
 
-async def _at_once(work: Callable[..., T], *arguments: object) -> T:
+async def _run_inline(work: Callable[..., T], *arguments: object) -> T:
     return work(*arguments)
 
 

@@ -44,11 +44,11 @@ class JsonFileLog:
         parts = []
         for line in lines:
             while len(line) >= PART_BYTES:
-                part, line = _cut(line)
+                part, line = _split_long_line(line)
                 parts.append(part)
             parts.append(line + b"\n")
         while len(rest) >= PART_BYTES:
-            part, rest = _cut(rest)
+            part, rest = _split_long_line(rest)
             parts.append(part)
         self._rest[stream] = rest
         if parts:
@@ -71,7 +71,7 @@ class JsonFileLog:
             self._fd = -1
 
     def _put(self, stream: int, parts: list[bytes]) -> None:
-        end = f',"stream":"{_STREAMS[stream]}","time":"{_now()}"}}\n'
+        end = f',"stream":"{_STREAMS[stream]}","time":"{_format_now()}"}}\n'
         entries: list[str] = []
         length = 0
         for part in parts:
@@ -126,7 +126,7 @@ class JsonFileLog:
             return  # the present file grows on
 
 
-def _cut(line: bytes) -> tuple[bytes, bytes]:
+def _split_long_line(line: bytes) -> tuple[bytes, bytes]:
     """The first part of a long line, at most PART_BYTES, ending at a character's end if the text is UTF-8."""
     end = PART_BYTES
     for back in range(4):
@@ -135,7 +135,7 @@ def _cut(line: bytes) -> tuple[bytes, bytes]:
     return line[:end], line[end:]
 
 
-def _now() -> str:
+def _format_now() -> str:
     seconds, fraction = divmod(time.time_ns(), 1_000_000_000)
     text = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
     digits = f"{fraction:09d}".rstrip("0")

@@ -49,20 +49,20 @@ class LogReader:
         while True:
             if self._fd < 0 and not self._open_first():
                 return []
-            data = os.read(self._fd, self._allowed())
+            data = os.read(self._fd, self._allowed_bytes())
             if data:
                 if lines := self._split(data):
                     return lines
-            elif self._at_end() or not self._open_next():
+            elif self._is_in_last_file() or not self._open_next():
                 return []
 
-    def _at_end(self) -> bool:
+    def _is_in_last_file(self) -> bool:
         """Whether the reader is in the last wanted file."""
         return self._end is not None and os.fstat(self._fd).st_ino == self._end[0]
 
-    def _allowed(self) -> int:
+    def _allowed_bytes(self) -> int:
         """How many bytes the next piece may have."""
-        if self._end is None or not self._at_end():
+        if self._end is None or not self._is_in_last_file():
             return self._pace
         return max(0, min(self._pace, self._end[1] - os.lseek(self._fd, 0, os.SEEK_CUR)))
 
@@ -75,7 +75,7 @@ class LogReader:
 
     def resume(self, cursor: Cursor) -> bool:
         """Go on at a cursor; False if its file has been rotated away: `read` then begins with the oldest file."""
-        for path, inode in self._present(held=None):
+        for path, inode in self._list_newer_files(held=None):
             if inode == cursor.inode and self._open(path, inode):
                 if os.fstat(self._fd).st_size >= cursor.offset and _mark(self._fd, cursor.offset) == cursor.mark:
                     os.lseek(self._fd, cursor.offset, os.SEEK_SET)
@@ -86,7 +86,7 @@ class LogReader:
     def to_last(self, select: Selection) -> None:
         """Go to the beginning of the last `select.tail` selected entries: `read` goes on from there. The entries are
         counted from the end, and not held meanwhile, however many they are."""
-        while files := self._present(held=None):
+        while files := self._list_newer_files(held=None):
             position = _begin_of_last(files, select)
             if position is not None and self._open(position.path, position.inode):
                 os.lseek(self._fd, position.offset, os.SEEK_SET)
@@ -96,7 +96,7 @@ class LogReader:
     def to_time(self, since_ns: int) -> None:
         """Skip most entries before this time, by bisection. As `to_last`, this takes the entries to be in the order of
         their times."""
-        files = self._present(held=None)
+        files = self._list_newer_files(held=None)
         while files and self._end is not None and files[0][1] != self._end[0]:
             del files[0]  # newer than the last wanted file
         for path, inode in files:
@@ -104,7 +104,7 @@ class LogReader:
                 break  # a rotation has moved it
             first = _entry_after(self._fd, 0)
             if first is not None and first[1] < since_ns:
-                os.lseek(self._fd, _before(self._fd, since_ns), os.SEEK_SET)
+                os.lseek(self._fd, _find_offset_before(self._fd, since_ns), os.SEEK_SET)
                 return
         self.close()  # `read` begins with the oldest file
 
@@ -120,7 +120,7 @@ class LogReader:
 
     def _open_first(self) -> bool:
         """The oldest file there is."""
-        while found := self._present(held=None):
+        while found := self._list_newer_files(held=None):
             if self._end is not None and self._end[0] not in (inode for _, inode in found):
                 return False  # all wanted files have been rotated away
             if self._open(*found[-1]):
@@ -130,7 +130,7 @@ class LogReader:
     def _open_next(self) -> bool:
         """At the end of the held file: go to the next newer file, if there is any."""
         held = os.fstat(self._fd)
-        while newer := self._present(held=held.st_ino):
+        while newer := self._list_newer_files(held=held.st_ino):
             # Written between our last read and the rotation: the held file is complete now.
             if os.fstat(self._fd).st_size > os.lseek(self._fd, 0, os.SEEK_CUR):
                 return True
@@ -139,7 +139,7 @@ class LogReader:
                 return True
         return False
 
-    def _present(self, held: int | None) -> list[tuple[Path, int]]:
+    def _list_newer_files(self, held: int | None) -> list[tuple[Path, int]]:
         """The files newer than inode `held`, newest first, with their inodes.
 
         A rotation renames from the oldest on, each to a higher number: looking from the lowest number up may meet a
@@ -203,7 +203,7 @@ def _entry_after(fd: int, offset: int) -> tuple[int, int] | None:
     return None
 
 
-def _before(fd: int, since_ns: int) -> int:
+def _find_offset_before(fd: int, since_ns: int) -> int:
     """The offset of an entry shortly before this time; the file's first entry is before it."""
     low, high = 0, os.fstat(fd).st_size
     while high - low > CHUNK:
@@ -232,7 +232,7 @@ def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Positio
         if fd < 0:
             return None if path.exists() else position  # the oldest fell away
         try:
-            for offset, piece in _backwards(fd, os.fstat(fd).st_size):
+            for offset, piece in _read_backwards(fd, os.fstat(fd).st_size):
                 if position is None:  # the newest file's end, or an incomplete line
                     position = _Position(path, inode, offset)
                     continue
@@ -251,7 +251,7 @@ def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Positio
     return position
 
 
-def _backwards(fd: int, end: int) -> Iterator[tuple[int, bytes]]:
+def _read_backwards(fd: int, end: int) -> Iterator[tuple[int, bytes]]:
     """The lines before `end` with their offsets, last first. The very first piece is the text after the last
     newline."""
     rest = b""

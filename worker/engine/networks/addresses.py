@@ -34,21 +34,25 @@ class AddressError(NamedTuple):
     """The text for clients of API 1.24."""
 
 
-def requested(record: NetworkRecord, settings: EndpointSettings, catalog: NetworkStore) -> AddressRequest:
+def parse_request(record: NetworkRecord, settings: EndpointSettings, catalog: NetworkStore) -> AddressRequest:
     """The addresses that a container asks for on a network. Raises InvalidArgument with all faults of the settings."""
     ipam = settings.ipam_config or EndpointIPAMConfig()
     unsupported: list[AddressError] = []
     if record.predefined and (ipam.ipv4_address or ipam.ipv6_address):
-        unsupported.append(_same("user specified IP address is supported on user defined networks only"))
+        unsupported.append(
+            _error_for_all_versions("user specified IP address is supported on user defined networks only")
+        )
     if record.predefined and settings.aliases:
-        unsupported.append(_same("network-scoped alias is supported only for containers in user defined networks"))
+        unsupported.append(
+            _error_for_all_versions("network-scoped alias is supported only for containers in user defined networks")
+        )
     requested, no_addresses = _read(ipam, record)
-    _refuse([*unsupported, *no_addresses, *_outside(record, ipam, requested, catalog)])
+    _refuse([*unsupported, *no_addresses, *_check_in_subnets(record, ipam, requested, catalog)])
     return requested
 
 
 def check_form(settings: EndpointSettings) -> None:
-    """Check the addresses for a network that does not exist yet. Raises InvalidArgument as `requested` does."""
+    """Check the addresses for a network that does not exist yet. Raises InvalidArgument as `parse_request` does."""
     _refuse(_read(settings.ipam_config or EndpointIPAMConfig(), None)[1])
 
 
@@ -74,25 +78,25 @@ def _read(ipam: EndpointIPAMConfig, record: NetworkRecord | None) -> tuple[Addre
     return AddressRequest(address, address6, tuple(link_local)), wrong
 
 
-def _outside(
+def _check_in_subnets(
     record: NetworkRecord, ipam: EndpointIPAMConfig, requested: AddressRequest, catalog: NetworkStore
 ) -> Iterator[AddressError]:
     """A complaint for each requested address that is in no subnet of the network."""
     if ipam.ipv4_address:
         if record.predefined or record.without_ipv4:
-            yield _same(_NO_SUBNET)
+            yield _error_for_all_versions(_NO_SUBNET)
         elif requested.address is None or requested.address not in catalog.subnets[record.id].network:
-            yield _elsewhere(ipam.ipv4_address)
+            yield _outside_subnet_error(ipam.ipv4_address)
     if ipam.ipv6_address:
         subnet = catalog.subnets6.get(record.id)
         if record.predefined:
-            yield _same(_NO_SUBNET)
+            yield _error_for_all_versions(_NO_SUBNET)
         elif subnet is None:
             yield AddressError(
                 _NO_SUBNET, f"invalid IPv6Address {ipam.ipv6_address}: network {record.name} has no IPv6"
             )
         elif requested.address6 is None or requested.address6 not in subnet.network:
-            yield _elsewhere(ipam.ipv6_address)
+            yield _outside_subnet_error(ipam.ipv6_address)
 
 
 def _refuse(wrong: list[AddressError]) -> None:
@@ -105,11 +109,11 @@ def _refuse(wrong: list[AddressError]) -> None:
 _NO_SUBNET = "user specified IP address is supported only when connecting to networks with user configured subnets"
 
 
-def _same(words: str) -> AddressError:
+def _error_for_all_versions(words: str) -> AddressError:
     return AddressError(words, words)
 
 
-def _elsewhere(address: str) -> AddressError:
+def _outside_subnet_error(address: str) -> AddressError:
     return AddressError(
         f"no configured subnet or ip-range contain the IP address {address}",
         f"Invalid address {address}: It does not belong to any of this network's subnets",

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from api.errors import Forbidden, NotFound
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from worker.engine.networks.model import NetworkRecord, PoolRecord
-from worker.engine.networks.subnets import auxiliary
+from worker.engine.networks.subnets import auxiliary_addresses
 
 
 def check(body: NetworkCreate) -> None:
@@ -41,7 +41,9 @@ def new_record(body: NetworkCreate, network_id: str, now_ns: int) -> NetworkReco
         ipv4=body.enable_ipv4 is not False,
         config_only=True,
         config=tuple(
-            PoolRecord(subnet=each.subnet, gateway=each.gateway, ip_range=each.ip_range, auxiliary=auxiliary(each))
+            PoolRecord(
+                subnet=each.subnet, gateway=each.gateway, ip_range=each.ip_range, auxiliary=auxiliary_addresses(each)
+            )
             for each in ipam.config or ()
         ),
     )
@@ -65,7 +67,7 @@ def taken_over(body: NetworkCreate, networks: Iterable[NetworkRecord]) -> Networ
         raise NotFound(f'configuration network "{name}" does not exist')
     return replace(
         body,
-        ipam=IPAM(driver=found.ipam_driver, options=found.ipam_options, config=shown(found)),
+        ipam=IPAM(driver=found.ipam_driver, options=found.ipam_options, config=to_ipam_configs(found)),
         options=found.options,
         labels=found.labels,
         enable_ipv4=body.enable_ipv4 if found.ipv4 else False,
@@ -73,7 +75,7 @@ def taken_over(body: NetworkCreate, networks: Iterable[NetworkRecord]) -> Networ
     )
 
 
-def shown(record: NetworkRecord) -> list[IPAMConfig]:
+def to_ipam_configs(record: NetworkRecord) -> list[IPAMConfig]:
     """The addresses in the settings, as the user gave them."""
     return [
         IPAMConfig(

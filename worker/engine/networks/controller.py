@@ -31,7 +31,7 @@ from worker.engine.networks.firewall.rules import table_name
 from worker.engine.networks.httpproxy import logfiles
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 from worker.engine.networks.kernel import listeners
-from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
+from worker.engine.networks.kernel.hostaddresses import group_by_interface, host_addresses
 from worker.engine.networks.model import NetworkRecord, PublishedPort, SandboxRecord
 from worker.engine.networks.overlay.attachments import Attachments, Managers
 from worker.engine.networks.overlay.dataplane import DataPlane
@@ -73,7 +73,7 @@ class NetworkController:
         self._catalog = NetworkStore()
         self._sandbox_store = SandboxStore(self._catalog)
         self._kernel = SandboxKernel(
-            table_name(str(data_root)), self._wanted, exec_root, open_router=self._config.ip_forward_no_drop
+            table_name(str(data_root)), self._rule_inputs, exec_root, open_router=self._config.ip_forward_no_drop
         )
         self._owner = TaskOwner("networks")
         clock = clock or SystemClock()
@@ -131,7 +131,7 @@ class NetworkController:
         self._data_plane.on_disturbance = self.wireguard.check_now
         self.leave_load_balancers = self._data_plane.leave_load_balancers
         self.prober = Prober(self._overlays, self._data_plane.set_reachability, exec_root)
-        self.unreachable_nodes = self.prober.unreachable
+        self.unreachable_nodes = self.prober.unreachable_nodes
         self.check_data_plane = self._data_plane.check
 
         self.encryption = self._esp.description
@@ -177,11 +177,11 @@ class NetworkController:
         await self._overlays.close()
         await self._kernel.close()
 
-    def _wanted(self) -> tuple[Sequence[NetworkRecord], Sequence[PublishedPort]]:
+    def _rule_inputs(self) -> tuple[Sequence[NetworkRecord], Sequence[PublishedPort]]:
         """The networks and ports for the host's rules."""
-        return self._catalog.bridges(), [port for port in self._published() if port.by_rule]
+        return self._catalog.bridges(), [port for port in self._published_ports() if port.by_rule]
 
-    def _published(self) -> list[PublishedPort]:
+    def _published_ports(self) -> list[PublishedPort]:
         return [port for box in self._sandbox_store.all() for port in box.published]
 
     def _mesh_follows(self, record: SandboxRecord) -> None:
@@ -240,7 +240,7 @@ class NetworkController:
 
     async def interfaces(self) -> Mapping[str, Sequence[str]]:
         """The addresses of the host's interfaces."""
-        return by_interface(await asyncio.to_thread(host_addresses, self._kernel.table))
+        return group_by_interface(await asyncio.to_thread(host_addresses, self._kernel.table))
 
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
         """See `httpport.closed_port`. Raises Unavailable if the container has just ended."""
@@ -279,7 +279,7 @@ class NetworkController:
     async def check(self, request: NetworkRequest) -> None:
         """See `interfaces.Networks.check`."""
         validate.check_texts(request)
-        validate.check(self._attachments.known(request), self._catalog, self._config)
+        validate.check(self._attachments.without_unknown_networks(request), self._catalog, self._config)
 
     def expect(self, request: NetworkRequest) -> None:
         """See `interfaces.Networks.expect`."""
@@ -288,23 +288,23 @@ class NetworkController:
         if request.mode not in ("", "default", model.BRIDGE, model.HOST, model.NONE) and ":" not in request.mode:
             self._resolver.expect()
 
-    async def sandbox(self, container_id: str) -> Sandbox | None:
-        """See `interfaces.Networks.sandbox`."""
-        return self._sandbox_store.view(container_id)
+    async def sandbox_of(self, container_id: str) -> Sandbox | None:
+        """See `interfaces.Networks.sandbox_of`."""
+        return self._sandbox_store.view_of(container_id)
 
     @property
     def edition(self) -> int:
         """See `interfaces.Networks.edition`."""
         return self._catalog.edition
 
-    def at_rest(
+    def stopped_endpoints(
         self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
-        """See `interfaces.Networks.at_rest`."""
+        """See `interfaces.Networks.stopped_endpoints`."""
         found = {}
         for ref, settings in requested.items():
-            network = self._catalog.networks.get(ref) or self._catalog.named(ref)
-            found[network.name if network else ref] = views.at_rest(network, settings, names, ran=ran)
+            network = self._catalog.networks.get(ref) or self._catalog.find_by_name(ref)
+            found[network.name if network else ref] = views.stopped_endpoint(network, settings, names, ran=ran)
         return found
 
     def network_usage(self) -> NetworkUsage:
@@ -333,7 +333,7 @@ class NetworkController:
                 "settings wait for a start of the daemon without containers on the default bridge settings=%s",
                 ",".join(pending),
             )
-        await self._kernel.port_proxy.begin(self._published())
+        await self._kernel.port_proxy.begin(self._published_ports())
         await self._overlays.take_up()
         await self._mesh.refresh()
         self._data_plane.start()
@@ -345,16 +345,18 @@ class NetworkController:
         await self._live.rename(container_id, name)
         record = self._sandbox_store.get(container_id)
         if record is not None:
-            self._attachments.renamed(record)
+            self._attachments.report_rename(record)
 
     async def connect(self, container_id: str, network: str, settings: EndpointSettings) -> EndpointSettings:
         """See `interfaces.Networks.connect`."""
         try:
-            settings = await self._attachments.attach_one(network, self._sandbox_store.running(container_id), settings)
+            settings = await self._attachments.attach_one(
+                network, self._sandbox_store.require_running(container_id), settings
+            )
             await self._administration.make_gateway([self._catalog.resolve(network)])
             return await self._live.connect(container_id, network, settings)
         finally:
-            self._attachments.done(container_id)
+            self._attachments.finish_start(container_id)
 
     async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None:
         """See `interfaces.Networks.disconnect`."""
@@ -363,7 +365,7 @@ class NetworkController:
 
     def is_local(self, network: str) -> bool:
         """See `Networks.is_local`."""
-        found = self._catalog.named(network)
+        found = self._catalog.find_by_name(network)
         return found is not None and not found.is_overlay
 
     def _emit(self, action: str, network: NetworkRecord, container_id: str) -> None:

@@ -20,7 +20,7 @@ class Sysctl(NamedTuple):
     value: str
 
 
-def interface(options: Mapping[str, str]) -> str:
+def interface_name_in(options: Mapping[str, str]) -> str:
     """The requested name of the container's link; empty for a name of the engine's choice. Raises InvalidArgument."""
     name = options.get(OPTION_INTERFACE, "")
     if name:
@@ -28,7 +28,7 @@ def interface(options: Mapping[str, str]) -> str:
     return name
 
 
-def sysctls(options: Mapping[str, str], link: str) -> tuple[Sysctl, ...]:
+def parse_sysctls(options: Mapping[str, str], link: str) -> tuple[Sysctl, ...]:
     """The kernel's settings for `link`, asked for as `net.ipv4.conf.IFNAME.log_martians=1`. Raises InvalidArgument."""
     found = []
     for text in filter(None, options.get(OPTION_SYSCTLS, "").split(",")):

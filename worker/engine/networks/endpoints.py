@@ -27,7 +27,7 @@ from worker.engine.networks.model import (
 from worker.engine.networks.store import NetworkStore
 
 
-def endpoint(
+def make_endpoint(
     network: NetworkRecord, settings: EndpointSettings, sandbox: SandboxRecord, catalog: NetworkStore
 ) -> EndpointRecord:
     """A new endpoint of `sandbox`. Raises Conflict (address in use), InvalidArgument, Unavailable."""
@@ -37,13 +37,13 @@ def endpoint(
     if not network.joinable:
         return EndpointRecord(id=identity, network_id=network.id, network_name=network.name)
     mac = addresses.check_mac(settings.mac_address) if settings.mac_address else ""
-    interface = _interface(network, settings, sandbox.endpoints)
+    interface = _choose_interface(network, settings, sandbox.endpoints)
     # Earlier releases took aliases on the default bridge, and containers that have these must start.
-    requested = addresses.requested(network, replace(settings, aliases=None), catalog)
+    requested = addresses.parse_request(network, replace(settings, aliases=None), catalog)
     address, address6 = addresses.allocate(network, requested, catalog, without_ipv6=sandbox.without_ipv6)
     subnet = catalog.subnets.get(network.id)
     subnet6 = None if sandbox.without_ipv6 else catalog.subnets6.get(network.id)
-    outward = not network.internal and network.parent != macvlan.lone(network.id)
+    outward = not network.internal and network.parent != macvlan.dummy_link_name(network.id)
     other = network.auxiliary.get(AUXILIARY_GATEWAY, "") if network.bridge else ""
     other6 = network.pool6.auxiliary.get(AUXILIARY_GATEWAY6, "") if network.bridge and network.pool6 else ""
     aliases: tuple[str, ...] = ()
@@ -63,7 +63,7 @@ def endpoint(
         interface=interface,
         link="" if network.parent else _link(sandbox, identity),
         parent=network.parent,
-        names=() if network.name == GATEWAY_NETWORK else _names(sandbox, aliases),
+        names=() if network.name == GATEWAY_NETWORK else _dns_names(sandbox, aliases),
         aliases=aliases,
         requested_aliases=tuple(settings.aliases or ()),
         links=tuple(settings.links or ()),
@@ -75,8 +75,8 @@ def endpoint(
         link_local=requested.link_local,
         driver_options=dict(settings.driver_opts or {}),
         gw_priority=settings.gw_priority,
-        routed=address is not None and network.option(OPTION_MODE, "") == ROUTED,
-        routed6=address6 is not None and network.option(OPTION_MODE6, "") == ROUTED,
+        routed=address is not None and network.get_option(OPTION_MODE, "") == ROUTED,
+        routed6=address6 is not None and network.get_option(OPTION_MODE6, "") == ROUTED,
     )
 
 
@@ -88,11 +88,11 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
     """An endpoint at the address from the managers. Raises Forbidden without an address."""
     ipam = settings.ipam_config or EndpointIPAMConfig()
     if not ipam.ipv4_address:
-        raise not_attachable(network)
+        raise not_attachable_error(network)
     address = parse_address("IPv4Address", ipam.ipv4_address)
     own = next((pool for pool in network.pools if address in IPv4Network(pool[0])), None)
     if own is None:
-        raise not_attachable(network)
+        raise not_attachable_error(network)
     identity = hex_id()
     aliases = tuple(settings.aliases or ())
     six = None if sandbox.without_ipv6 else network.pool6
@@ -105,11 +105,11 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
         address6=paired_ipv6_address(str(address), six.subnet, six.ip_range) if six is not None else "",
         prefix_len6=int(six.subnet.partition("/")[2]) if six is not None else 0,
         mac=mac_of(address),
-        interface=_interface(network, settings, sandbox.endpoints),
+        interface=_choose_interface(network, settings, sandbox.endpoints),
         driver_options=dict(settings.driver_opts or {}),
         gw_priority=settings.gw_priority,
         link=_link(sandbox, identity),
-        names=_names(sandbox, aliases),
+        names=_dns_names(sandbox, aliases),
         aliases=aliases,
         requested_aliases=aliases,
         requested_address=str(address),
@@ -124,27 +124,27 @@ def _mac_by(identity: str) -> str:
     return ":".join(("02", *(identity[at : at + 2] for at in range(0, 10, 2))))
 
 
-def not_attachable(network: NetworkRecord) -> Forbidden:
+def not_attachable_error(network: NetworkRecord) -> Forbidden:
     return Forbidden(f"Could not attach to network {network.name}: network {network.name} not manually attachable")
 
 
-def renamed(sandbox: SandboxRecord, name: str) -> SandboxRecord:
+def rename_sandbox(sandbox: SandboxRecord, name: str) -> SandboxRecord:
     """The sandbox under the container's new name. An alias stays, even if the alias is the old name."""
     sandbox = replace(sandbox, container_name=name)
-    ends = (replace(made, names=_names(sandbox, made.aliases) if made.names else ()) for made in sandbox.endpoints)
+    ends = (replace(made, names=_dns_names(sandbox, made.aliases) if made.names else ()) for made in sandbox.endpoints)
     return replace(sandbox, endpoints=tuple(ends))
 
 
-def _names(sandbox: SandboxRecord, aliases: Iterable[str]) -> tuple[str, ...]:
+def _dns_names(sandbox: SandboxRecord, aliases: Iterable[str]) -> tuple[str, ...]:
     """Names of a container on a network; the container's own name is the first."""
     return tuple(dict.fromkeys((sandbox.container_name.lstrip("/"), short_id(sandbox.container_id), *aliases)))
 
 
-def _interface(network: NetworkRecord, settings: EndpointSettings, others: Iterable[EndpointRecord]) -> str:
+def _choose_interface(network: NetworkRecord, settings: EndpointSettings, others: Iterable[EndpointRecord]) -> str:
     """The user's name for the link, or the lowest free ethN, or the network's own prefix in place of `eth`. Raises
     Conflict."""
     used, prefix = {made.interface for made in others}, network.interface_prefix
-    if requested := endpointoptions.interface(settings.driver_opts or {}):
+    if requested := endpointoptions.interface_name_in(settings.driver_opts or {}):
         if requested in used or requested == "lo":
             raise Conflict(f"{OPTION_INTERFACE}: the container has another link named {requested}")
         return requested

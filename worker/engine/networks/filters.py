@@ -12,7 +12,7 @@ from worker.engine.networks.model import NetworkRecord
 FILTERS = ("driver", "id", "label", "name", "type", "scope", "dangling")
 
 
-def matcher(
+def make_matcher(
     filters: Mapping[str, Sequence[str]], in_use: Callable[[NetworkRecord], bool]
 ) -> Callable[[NetworkRecord], bool]:
     """A predicate for the filters of `GET /networks`. Raises InvalidArgument for an unknown filter or value."""
@@ -46,14 +46,14 @@ def matcher(
     return passes
 
 
-def accepts(filters: Mapping[str, Sequence[str]]) -> Callable[[Network], bool]:
+def make_view_matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[Network], bool]:
     """The same filters for the API's view of a network. A network is in use if containers of this host are on it.
     Raises InvalidArgument.
     """
 
     def passes(network: Network) -> bool:
         record = NetworkRecord(id=network.id, name=network.name, driver=network.driver, labels=network.labels)
-        return matcher(filters, lambda _: bool(network.containers))(record)
+        return make_matcher(filters, lambda _: bool(network.containers))(record)
 
-    matcher(filters, lambda _: False)
+    make_matcher(filters, lambda _: False)
     return passes

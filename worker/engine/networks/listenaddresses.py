@@ -31,7 +31,7 @@ class HostAddresses(NamedTuple):
     """Whether other hosts can reach this one by IPv6."""
 
 
-def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple[str, ...]:
+def resolve_addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple[str, ...]:
     """The addresses at which the port answers, ANY and ANY6 for all. A named address may still be on its way to this
     host."""
     if not port.at:
@@ -40,18 +40,18 @@ def addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> tuple
     return publishing.resolve_addresses(at, lambda name: host.by_interface.get(name, ()))
 
 
-def absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str]:
+def find_absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str]:
     """The addresses, interfaces and node labels of the port that stand for no address of this host."""
     present = {ip_address(each) for on_interface in host.by_interface.values() for each in on_interface}
 
     def is_here(word: str) -> bool:
-        found = map(ip_address, addresses(replace(port, at=word), ingress, host))
+        found = map(ip_address, resolve_addresses(replace(port, at=word), ingress, host))
         return any(each in present or each.is_loopback or each.is_unspecified for each in found)
 
     return [word for word in publishing.split_words(port.at) if not is_here(word)]
 
 
-def number(listener: ListenAddress) -> int:
+def listener_number(listener: ListenAddress) -> int:
     """The proxy's number for its listening socket: for ANY the port, as in earlier releases."""
     address, port = listener
     return _address_number(address) << _PORT_BITS | port
@@ -59,7 +59,7 @@ def number(listener: ListenAddress) -> int:
 
 def listen_address(number: int) -> ListenAddress:
     """The reverse of `number`."""
-    return _address(number >> _PORT_BITS), number & ((1 << _PORT_BITS) - 1)
+    return _decode_address(number >> _PORT_BITS), number & ((1 << _PORT_BITS) - 1)
 
 
 @lru_cache(maxsize=256)
@@ -68,5 +68,5 @@ def _address_number(address: str) -> int:
 
 
 @lru_cache(maxsize=256)
-def _address(number: int) -> str:
+def _decode_address(number: int) -> str:
     return str(IPv6Address(number ^ _IPV6) if number & _IPV6 else IPv4Address(number))

@@ -33,12 +33,12 @@ class Parent(msgspec.Struct, frozen=True):
     """The engine makes the link with the network, and removes it with the network."""
 
 
-def lone(network_id: str) -> str:
+def dummy_link_name(network_id: str) -> str:
     """The link of a network without a parent, and dockerd's name for any."""
     return f"dm-{short_id(network_id)}"
 
 
-def vlan(link: str) -> tuple[str, int] | None:
+def parse_vlan(link: str) -> tuple[str, int] | None:
     """`eth0.10` as ("eth0", 10); None for other names. Raises InvalidArgument for an impossible VLAN number."""
     base, dot, number = link.rpartition(".")
     if not dot or not base:
@@ -50,13 +50,13 @@ def vlan(link: str) -> tuple[str, int] | None:
     return base, int(number)
 
 
-def candidates(options: Mapping[str, str]) -> list[str]:
+def parent_candidates(options: Mapping[str, str]) -> list[str]:
     """Links of the host that `parent_of` needs to know about."""
     link = options.get(OPTION_PARENT, "")
     return [link, link.rpartition(".")[0]] if link else []
 
 
-def mode(options: Mapping[str, str]) -> int:
+def parse_mode(options: Mapping[str, str]) -> int:
     """The kernel's number. Raises InvalidArgument."""
     requested = options.get(OPTION_MODE) or "bridge"
     if requested not in MODES:
@@ -72,25 +72,25 @@ def parent_of(
     """The parent for a new network.
 
     Args:
-        present: the links of `candidates` that exist on the host.
+        present: the links of `parent_candidates` that exist on the host.
         others: all networks.
 
     Raises:
         InvalidArgument: an impossible mode or parent.
         Conflict: another network uses that parent.
     """
-    mode(options)
+    parse_mode(options)
     link = options.get(OPTION_PARENT, "")
     if not link:
-        return Parent(lone(network_id), made=True)
+        return Parent(dummy_link_name(network_id), made=True)
     if link == "lo" or link.startswith("lo."):
         raise InvalidArgument("loopback interface is not a valid macvlan parent link")
     for other in others:
         if other.parent == link:
-            raise Conflict(f"network {lone(other.id)} is already using parent interface {link}")
+            raise Conflict(f"network {dummy_link_name(other.id)} is already using parent interface {link}")
     if link in present:
         return Parent(link)
-    found = vlan(link)
+    found = parse_vlan(link)
     if found is None or len(link.encode()) > quote.LINK_NAME_MAX:
         raise InvalidArgument(f"invalid subinterface vlan name {link}, example formatting is eth0.10")
     if found[0] not in present:

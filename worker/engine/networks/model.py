@@ -113,7 +113,7 @@ class NetworkRecord(Record, kw_only=True, frozen=True):
         """Containers have addresses of their own on the network."""
         return bool(self.bridge or self.parent) or self.is_overlay
 
-    def option(self, name: str, default: str) -> str:
+    def get_option(self, name: str, default: str) -> str:
         """A driver option's text."""
         return self.options.get(name, default)
 
@@ -128,26 +128,28 @@ class NetworkRecord(Record, kw_only=True, frozen=True):
     @property
     def icc(self) -> bool:
         """Containers of the network may talk to each other."""
-        return self.option(OPTION_ICC, "true") in ("true", "1")
+        return self.get_option(OPTION_ICC, "true") in ("true", "1")
 
     @property
     def masquerade(self) -> bool:
-        return self.option(OPTION_MASQUERADE, "true") in ("true", "1")
+        return self.get_option(OPTION_MASQUERADE, "true") in ("true", "1")
 
     @property
     def bridge_address(self) -> str:
         """The host's IPv4 address on the bridge, with the prefix length; "" when the host is to have none there."""
-        inhibited = self.option(OPTION_INHIBIT, "false") in ("true", "1") or self.option(OPTION_MODE, "") == ISOLATED
+        inhibited = (
+            self.get_option(OPTION_INHIBIT, "false") in ("true", "1") or self.get_option(OPTION_MODE, "") == ISOLATED
+        )
         return "" if inhibited or not self.subnet else f"{self.gateway}/{self.subnet.partition('/')[2]}"
 
     @property
     def interface_prefix(self) -> str:
         """The beginning of interface names in containers."""
-        return self.option(OPTION_PREFIX, "") or "eth"
+        return self.get_option(OPTION_PREFIX, "") or "eth"
 
     @property
     def mtu(self) -> int:
-        return int(self.option(OPTION_MTU, "0")) or 1500
+        return int(self.get_option(OPTION_MTU, "0")) or 1500
 
 
 class EndpointRecord(Record, kw_only=True, frozen=True):

@@ -47,21 +47,21 @@ class Predefined:
         """Make missing networks. Replace the default bridge if it no longer fits and no container uses it. Call this
         before the links and rules are written."""
         for name, driver in (("host", "host"), ("none", "null")):
-            if self._deps.catalog.named(name) is None:
+            if self._deps.catalog.find_by_name(name) is None:
                 await self._save(
                     NetworkRecord(id=hex_id(), name=name, driver=driver, created_ns=self._deps.clock.now_ns())
                 )
-        known = self._deps.catalog.named("bridge")
+        known = self._deps.catalog.find_by_name("bridge")
         unwanted, self.pending = self._deps.config.bridge == NO_BRIDGE, []
         if known is None:
             if not unwanted:
                 await self._save(await self._default_bridge(None))
             return
-        misfits = ["bridge"] if unwanted else await self._misfits(known)
-        if not misfits or self._used(known):
+        misfits = ["bridge"] if unwanted else await self._find_mismatched_settings(known)
+        if not misfits or self._is_in_use(known):
             self.pending = misfits
-            if not self._options().items() <= known.options.items():
-                changed = replace(known, options={**known.options, **self._options()})
+            if not self._mutable_options().items() <= known.options.items():
+                changed = replace(known, options={**known.options, **self._mutable_options()})
                 await self._deps.records.write(Put(model.NETWORKS, changed.id, changed))
                 self._deps.catalog.update(changed)
         elif unwanted:
@@ -73,19 +73,19 @@ class Predefined:
     async def take_along(self) -> None:
         """At the daemon's end, remove the default bridge if no container uses it, and rules without a purpose. The
         record stays, so the network will be the same at the next start."""
-        known = self._deps.catalog.named("bridge")
-        if known is None or self._used(known):
+        known = self._deps.catalog.find_by_name("bridge")
+        if known is None or self._is_in_use(known):
             return
         await self._give_up(known)
         await self._deps.kernel.rules.write()
 
-    def _used(self, known: NetworkRecord) -> bool:
+    def _is_in_use(self, known: NetworkRecord) -> bool:
         return any(made.network_id == known.id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints)
 
     async def _give_up(self, known: NetworkRecord) -> None:
         """Remove the network, and its link if this engine has made it and no other engine uses it."""
         self._deps.catalog.drop(known.id)
-        alone = all(str(network) == known.subnet for network in await self._on(known.bridge))
+        alone = all(str(network) == known.subnet for network in await self._subnets_on(known.bridge))
         if alone and await self._is_own(known.bridge):
             await self._deps.kernel.remove_link(known.bridge)
         elif await self._deps.kernel.link_exists(known.bridge):
@@ -100,16 +100,16 @@ class Predefined:
         inherited = bool(OWN_NAME.fullmatch(link)) or (config.owns_bridge and link == config.bridge)
         return inherited and not await kernel.is_anothers(link)
 
-    async def _on(self, link: str) -> list[IPv4Network]:
+    async def _subnets_on(self, link: str) -> list[IPv4Network]:
         """Where a link leads."""
         return [network for name, network in await self._deps.kernel.routes() if name == link]
 
-    async def _misfits(self, known: NetworkRecord) -> list[str]:
+    async def _find_mismatched_settings(self, known: NetworkRecord) -> list[str]:
         """The settings that the default bridge does not have, and can get only by being replaced. `bip` also stands for
         a subnet that collides with a route of the host, and `bridge` for a link that another engine uses."""
         config = self._deps.config
         try:
-            pool6 = await self._pool6(known.id, known.pool6)
+            pool6 = await self._choose_ipv6_pool(known.id, known.pool6)
         except ShoalError:  # raised again when the bridge is replaced; until then its containers need the daemon
             return ["ipv6"]
         fits = {
@@ -131,7 +131,7 @@ class Predefined:
             mine.overlaps(network) for link, network in await self._deps.kernel.routes() if link != known.bridge
         )
 
-    def _options(self) -> dict[str, str]:
+    def _mutable_options(self) -> dict[str, str]:
         """The options that can change while containers run."""
         config = self._deps.config
         return {
@@ -143,7 +143,7 @@ class Predefined:
     async def _has_its_link(self, known: NetworkRecord) -> bool:
         if self._deps.config.bridge:
             return known.bridge == self._deps.config.bridge
-        there = await self._on(known.bridge)
+        there = await self._subnets_on(known.bridge)
         ours = not await self._deps.kernel.is_anothers(known.bridge) and (
             not there or IPv4Network(known.subnet) in there
         )
@@ -185,14 +185,14 @@ class Predefined:
             subnet = IPv4Network(config.fixed_cidr)
             gateway = subnet[1]
         else:
-            subnet = choose_subnet(config.pools, self._deps.catalog.taken(await self._deps.kernel.routes()))
+            subnet = choose_subnet(config.pools, self._deps.catalog.taken_subnets(await self._deps.kernel.routes()))
             gateway = subnet[1]
         # raises if `fixed_cidr` is not part of the subnet
         checked = make_subnet(str(subnet), str(gateway), config.fixed_cidr)
         if config.owns_bridge:
             await self._deps.kernel.remove_addresses(link, but=IPv4Interface(f"{gateway}/{subnet.prefixlen}"))
         network_id = known.id if known else hex_id()
-        pool6 = await self._pool6(network_id, known.pool6 if known else None)
+        pool6 = await self._choose_ipv6_pool(network_id, known.pool6 if known else None)
         return NetworkRecord(
             id=network_id,
             name="bridge",
@@ -207,13 +207,13 @@ class Predefined:
             bridge=link,
             options={
                 model.OPTION_DEFAULT: "true",
-                **self._options(),
+                **self._mutable_options(),
                 model.OPTION_NAME: link,
                 OPTION_MTU: str(config.mtu),
             },
         )
 
-    async def _pool6(self, network_id: str, present: PoolRecord | None) -> PoolRecord | None:
+    async def _choose_ipv6_pool(self, network_id: str, present: PoolRecord | None) -> PoolRecord | None:
         """The configured IPv6 subnet, or else the present one, or a free one. None for a bridge without IPv6."""
         config = self._deps.config
         if not (config.ipv6 or config.bip6 or config.fixed_cidr_v6):
@@ -230,7 +230,7 @@ class Predefined:
         else:
             ipam = IPAMConfig(subnet=present.subnet if present else "", gateway=present.gateway if present else "")
         others = () if ipam.subnet else self._deps.catalog.subnets6.values()
-        pool = subnets.pool6(ipam, others, network_id, config.pools, enabled=True)
+        pool = subnets.choose_ipv6_pool(ipam, others, network_id, config.pools, enabled=True)
         assert pool is not None
         subnet = make_subnet6(pool.subnet, pool.gateway)
         way_out = _way_out("default-gateway-v6", model.AUXILIARY_GATEWAY6, config.default_gateway_v6, subnet)

@@ -18,6 +18,6 @@ def check_lines(what: str, texts: Iterable[str]) -> None:
             raise InvalidArgument(f"invalid {what} {text!r}: control characters can't be part of it")
 
 
-def one_line(text: str) -> str:
+def to_one_line(text: str) -> str:
     """Keep a recorded text on its line: control characters become question marks."""
     return _CONTROL.sub("?", text)

@@ -15,11 +15,11 @@ from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import macvlan, model
 from worker.engine.networks.deps import Deps
-from worker.engine.networks.filters import matcher
+from worker.engine.networks.filters import make_matcher
 from worker.engine.networks.kernel import bridgeaddresses, links6
 from worker.engine.networks.model import NetworkRecord
 from worker.engine.networks.sandbox.release import Releaser
-from worker.engine.networks.store import PREDEFINED, shown
+from worker.engine.networks.store import PREDEFINED, to_api_network
 
 REMOVED_AT_ONCE = 32
 """Other changes of networks wait meanwhile."""
@@ -50,7 +50,7 @@ class NetworkService:
         name before goes."""
         if network_id in self._deps.catalog.networks:
             return
-        before = self._deps.catalog.named(body.name)
+        before = self._deps.catalog.find_by_name(body.name)
         if before is not None and before.for_swarm:
             await self.remove(before.id, by_swarm=True)
         await self.create(body, network_id)
@@ -58,7 +58,7 @@ class NetworkService:
     async def create(self, body: NetworkCreate, network_id: str = "") -> NetworkCreated:
         """Make a network. `network_id`: the swarm's id for it."""
         async with self._deps.changes:
-            parents = macvlan.candidates(self._deps.catalog.options_of(body))
+            parents = macvlan.parent_candidates(self._deps.catalog.options_of(body))
             present = [each for each in parents if await self._deps.kernel.link_exists(each)]
             record = self._deps.catalog.plan(
                 body,
@@ -82,7 +82,7 @@ class NetworkService:
         """Make the bridge between overlays and the world, if one of these networks needs the bridge and it does not
         exist. Returns whether it was made."""
         needed = any(record.is_overlay and not record.internal for record in networks)
-        if not needed or self._deps.catalog.named(model.GATEWAY_NETWORK) is not None:
+        if not needed or self._deps.catalog.find_by_name(model.GATEWAY_NETWORK) is not None:
             return False
         with contextlib.suppress(Conflict):  # another container has just made the bridge
             await self.create(
@@ -97,14 +97,14 @@ class NetworkService:
             ours = (record for record in self._deps.catalog.bridges() if record.bridge != self._deps.config.bridge)
             records = [record for record in ours if record.bridge_address]
             wanted = [(record.bridge, record.bridge_address.partition("/")[0]) for record in records]
-            lacking = await asyncio.to_thread(bridgeaddresses.lacking, wanted)
+            lacking = await asyncio.to_thread(bridgeaddresses.find_missing_addresses, wanted)
             for record in records:
                 if record.bridge in lacking:
                     await self._deps.kernel.ensure_network(record)
         return f"no address on {', '.join(sorted(lacking))}" if lacking else ""
 
     async def _check_host(self, record: NetworkRecord) -> None:
-        if record.ipv6 and not links6.usable():
+        if record.ipv6 and not links6.is_ipv6_usable():
             raise NotSupported("EnableIPv6: IPv6 is switched off on this host (net.ipv6.conf.all.disable_ipv6)")
         if record.bridge and await self._deps.kernel.link_exists(record.bridge):
             raise Conflict(f"bridge name {record.bridge} is already used by a link of the host")
@@ -131,7 +131,7 @@ class NetworkService:
     async def remove(self, ref: str, *, by_swarm: bool = False) -> None:
         """`DELETE /networks/{id}`. Raises NotFound, Forbidden (predefined, the swarm's, or in use)."""
         async with self._deps.changes:
-            record = await self._removable(ref, by_swarm=by_swarm)
+            record = await self._require_removable(ref, by_swarm=by_swarm)
             await self._take_away(record)
         self._deps.emit("destroy", record, "")
 
@@ -144,7 +144,7 @@ class NetworkService:
                 found = []
                 for network in networks[start : start + REMOVED_AT_ONCE]:
                     with contextlib.suppress(Conflict, Forbidden, NotFound):
-                        found.append(await self._removable(network))
+                        found.append(await self._require_removable(network))
                 if found:
                     await self._take_away(*found)
             gone += found
@@ -152,9 +152,9 @@ class NetworkService:
             self._deps.emit("destroy", record, "")
         return [record.id for record in gone]
 
-    async def _removable(self, ref: str, *, by_swarm: bool = False) -> NetworkRecord:
+    async def _require_removable(self, ref: str, *, by_swarm: bool = False) -> NetworkRecord:
         record = self._deps.catalog.resolve(ref)
-        if self._in_use(record):
+        if self._is_in_use(record):
             await self._leaving.over()
         members = [
             (sandbox.container_name, made)
@@ -162,21 +162,21 @@ class NetworkService:
             for made in sandbox.endpoints
             if made.network_id == record.id
         ]
-        self._deps.catalog.check_removal(record, in_use=self._in_use(record), members=members, by_swarm=by_swarm)
+        self._deps.catalog.check_removal(record, in_use=self._is_in_use(record), members=members, by_swarm=by_swarm)
         return record
 
-    def _in_use(self, record: NetworkRecord) -> bool:
+    def _is_in_use(self, record: NetworkRecord) -> bool:
         catalog = self._deps.catalog
         subnet = catalog.subnets.get(record.id) or catalog.subnets6.get(record.id)
         return subnet is not None and bool(subnet.used)
 
     def inspect(self, ref: str) -> Network:
         """`GET /networks/{id}`. Raises NotFound."""
-        return shown(self._deps.catalog.resolve(ref), self._deps.sandboxes.all())
+        return to_api_network(self._deps.catalog.resolve(ref), self._deps.sandboxes.all())
 
     def list(self, filters: Mapping[str, Sequence[str]]) -> list[Network]:
         """`GET /networks`, predefined ones first."""
         used = {made.network_id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints}
-        wanted: Callable[[NetworkRecord], bool] = matcher(filters, lambda record: record.id in used)
+        wanted: Callable[[NetworkRecord], bool] = make_matcher(filters, lambda record: record.id in used)
         order = sorted(self._deps.catalog.networks.values(), key=lambda one: (one.name not in PREDEFINED, one.name))
-        return [shown(record, self._deps.sandboxes.all()) for record in order if wanted(record)]
+        return [to_api_network(record, self._deps.sandboxes.all()) for record in order if wanted(record)]

@@ -71,7 +71,7 @@ class NetworkStore:
             raise InvalidArgument(f"network {ref} is ambiguous ({len(found)} matches found on {kind})")
         return found[0]
 
-    def named(self, name: str) -> NetworkRecord | None:
+    def find_by_name(self, name: str) -> NetworkRecord | None:
         return next((record for record in self.networks.values() if record.name == name), None)
 
     def bridges(self) -> list[NetworkRecord]:
@@ -82,7 +82,7 @@ class NetworkStore:
         """All networks with a link on the host."""
         return [record for record in self.networks.values() if record.bridge or record.parent]
 
-    def taken(self, routes: Iterable[tuple[str, IPv4Network]]) -> list[IPv4Network]:
+    def taken_subnets(self, routes: Iterable[tuple[str, IPv4Network]]) -> list[IPv4Network]:
         """Subnets that a new network must not overlap: those of known networks and those of the host's routes.
 
         Routes on our own links count too: another engine may use the same link.
@@ -109,7 +109,7 @@ class NetworkStore:
     ) -> NetworkRecord:
         """The record of a network to create. Raises the errors of `POST /networks/create` (v1.24 "Create a network").
 
-        `present`: the links of `macvlan.candidates` that exist on the host.
+        `present`: the links of `macvlan.parent_candidates` that exist on the host.
         """
         driver = body.driver or "bridge"
         self.check_name(body)
@@ -141,9 +141,9 @@ class NetworkStore:
             if not bridge:
                 raise NotSupported(NEED_IPV4)
         else:
-            subnet = subnets.subnet4(config, self.subnets.values(), self.taken(routes), pools)
+            subnet = subnets.choose_ipv4_subnet(config, self.subnets.values(), self.taken_subnets(routes), pools)
         ipv6 = bool(body.enable_ipv6)
-        pool = subnets.pool6(config6, self.subnets6.values(), network_id, pools, enabled=ipv6)
+        pool = subnets.choose_ipv6_pool(config6, self.subnets6.values(), network_id, pools, enabled=ipv6)
         if name := options.get(model.OPTION_NAME, ""):  # dockerd hears of an impossible name from the kernel
             quote.check_link_name("invalid bridge name", name)
         return NetworkRecord(
@@ -156,7 +156,7 @@ class NetworkStore:
             subnet=str(subnet.network) if subnet is not None else "",
             gateway=str(subnet.gateway) if subnet is not None else "",
             ip_range=config.ip_range if subnet is not None else "",
-            auxiliary=subnets.auxiliary(config) if subnet is not None else {},
+            auxiliary=subnets.auxiliary_addresses(config) if subnet is not None else {},
             ipam_options=ipam.options,
             gateway_given=bool(config.gateway),
             bridge=bridge,
@@ -182,7 +182,7 @@ class NetworkStore:
         """Raises Forbidden, Conflict, InvalidArgument."""
         # In dockerd's order: scripts take a name that is taken for success, whatever else they ask for.
         check_name(body.name)
-        if body.check_duplicate and self.named(body.name) is not None:
+        if body.check_duplicate and self.find_by_name(body.name) is not None:
             raise Conflict(f"network with name {body.name} already exists")
         if not body.name.strip():
             raise InvalidArgument("invalid name: name is empty")
@@ -261,15 +261,15 @@ def _check_mode(key: str, mode: str, *, internal: bool) -> None:
         raise InvalidArgument("gateway mode 'isolated' can only be used for an internal network")
 
 
-def shown(record: NetworkRecord, sandboxes: Iterable[SandboxRecord]) -> Network:
+def to_api_network(record: NetworkRecord, sandboxes: Iterable[SandboxRecord]) -> Network:
     """The API's view of a network."""
-    configs = configonly.shown(record)
+    configs = configonly.to_ipam_configs(record)
     if record.subnet:
         configs = [
             IPAMConfig(
                 subnet=record.subnet,
                 ip_range=record.ip_range,
-                gateway="" if record.option(model.OPTION_MODE, "") == model.ISOLATED else record.gateway,
+                gateway="" if record.get_option(model.OPTION_MODE, "") == model.ISOLATED else record.gateway,
                 auxiliary_addresses=record.auxiliary or None,
             )
         ]
@@ -280,7 +280,7 @@ def shown(record: NetworkRecord, sandboxes: Iterable[SandboxRecord]) -> Network:
             IPAMConfig(
                 subnet=pool.subnet,
                 ip_range=pool.ip_range,
-                gateway="" if record.option(model.OPTION_MODE6, "") == model.ISOLATED else pool.gateway,
+                gateway="" if record.get_option(model.OPTION_MODE6, "") == model.ISOLATED else pool.gateway,
                 auxiliary_addresses=pool.auxiliary or None,
             )
         )

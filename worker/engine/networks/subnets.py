@@ -20,7 +20,7 @@ from api.types.network import IPAM, IPAMConfig
 from worker.engine.networks.model import PoolRecord
 
 
-def _overlap() -> Forbidden:
+def _overlap_error() -> Forbidden:
     legacy_message = "Pool overlaps with other one on this address space"
     return Forbidden(f"invalid pool request: {legacy_message}", legacy_message=legacy_message)
 
@@ -34,21 +34,21 @@ def split(ipam: IPAM) -> tuple[IPAMConfig, IPAMConfig]:
     six = [config for config in configs if ":" in config.subnet]
     four = [config for config in configs if ":" not in config.subnet]
     if len({config.subnet for config in configs if config.subnet}) < sum(bool(config.subnet) for config in configs):
-        raise _overlap()
+        raise _overlap_error()
     if len(four) > 1 or len(six) > 1:
         raise NotSupported("IPAM.Config: more than one subnet of a kind is not supported")
     config = four[0] if four else IPAMConfig()
-    if not config.subnet and (config.gateway or config.ip_range or auxiliary(config)):
+    if not config.subnet and (config.gateway or config.ip_range or auxiliary_addresses(config)):
         raise InvalidArgument("IPAM.Config: Gateway, IPRange and AuxiliaryAddresses need a Subnet")
     return config, six[0] if six else IPAMConfig()
 
 
-def auxiliary(config: IPAMConfig) -> dict[str, str]:
+def auxiliary_addresses(config: IPAMConfig) -> dict[str, str]:
     """Reserved addresses that no container gets, from either of the two fields for them."""
     return dict(config.auxiliary_addresses or config.aux_address or {})
 
 
-def subnet4(
+def choose_ipv4_subnet(
     config: IPAMConfig, own: Collection[Subnet[IPv4Address]], taken: Collection[IPv4Network], pools: AddressPools
 ) -> Subnet[IPv4Address]:
     """The requested subnet, or the first free subnet of the pools.
@@ -62,17 +62,17 @@ def subnet4(
     if config.subnet:
         given = parse_network("Subnet", config.subnet)
         if any(given.overlaps(subnet.network) for subnet in own):
-            raise _overlap()
+            raise _overlap_error()
     else:
         given = choose_subnet(pools, taken)
-    subnet = make_subnet(str(given), config.gateway, config.ip_range, auxiliary(config))
+    subnet = make_subnet(str(given), config.gateway, config.ip_range, auxiliary_addresses(config))
     # Not in make_subnet: networks of earlier releases may have such a gateway, and are opened with it.
     if subnet.gateway in (subnet.network.network_address, subnet.network.broadcast_address):
         raise Forbidden(f"failed to allocate gateway ({subnet.gateway}): Address already in use")
     return subnet
 
 
-def pool6(
+def choose_ipv6_pool(
     config: IPAMConfig, own: Collection[Subnet[IPv6Address]], network_id: str, pools: AddressPools, *, enabled: bool
 ) -> PoolRecord | None:
     """The requested IPv6 subnet, or one of the pools, or else unique local addresses derived from the network's id;
@@ -85,12 +85,12 @@ def pool6(
         config = IPAMConfig(
             subnet=str(choose_subnet6(pools, taken) if pools.bases6 else choose_local(network_id, taken))
         )
-    subnet = make_subnet6(config.subnet, config.gateway, config.ip_range, auxiliary(config))
+    subnet = make_subnet6(config.subnet, config.gateway, config.ip_range, auxiliary_addresses(config))
     if enabled and any(subnet.network.overlaps(other.network) for other in own):
-        raise _overlap()
+        raise _overlap_error()
     return PoolRecord(
         subnet=str(subnet.network),
         gateway=str(subnet.gateway) if enabled else config.gateway,
         ip_range=config.ip_range,
-        auxiliary=auxiliary(config),
+        auxiliary=auxiliary_addresses(config),
     )

@@ -59,7 +59,7 @@ def check_settings(settings: EndpointSettings) -> None:
         if link.count(":") > 1:
             raise InvalidArgument(f"bad format for links: {link}")
     options = settings.driver_opts or {}
-    endpointoptions.sysctls(options, endpointoptions.interface(options))
+    endpointoptions.parse_sysctls(options, endpointoptions.interface_name_in(options))
 
 
 def check(
@@ -83,7 +83,7 @@ def check(
             settings = replace(settings, aliases=None)
         if not network.is_overlay and (network.joinable or not stored):
             with _config_of(network.name):
-                addresses.requested(network, settings, catalog)
+                addresses.parse_request(network, settings, catalog)
     publishing = [network for network in networks if network.bridge and not network.internal]
     _check_own(request, config, ipv6=not publishing or any(network.ipv6 for network in publishing))
     return networks
@@ -108,4 +108,4 @@ def _check_own(request: NetworkRequest, config: NetworkConfig, *, ipv6: bool) ->
         request.ports, request.exposed, request.publish_all, config.ip, ipv6=ipv6, carried=config.userland_proxy
     )
     for key in request.exposed:
-        port_allocator.normal(key)
+        port_allocator.normalize_port(key)

@@ -133,15 +133,15 @@ class Finder:
             self._known[key] = (run, Plugin(name, address, kind=kind))
         return self._known[key][1]
 
-    async def awaited(self, name: str) -> Plugin:
-        """As `driver`, but waits a while for a plugin to appear, unless the name is impossible."""
+    async def wait_for_driver(self, name: str) -> Plugin:
+        """As `get_driver`, but waits a while for a plugin to appear, unless the name is impossible."""
         if _NAME.fullmatch(name) is None:
-            return await self.driver(name)
+            return await self.get_driver(name)
         until, waiting = time.monotonic() + self._appear_s, False
         while True:
             try:
                 await self.find(name).check_listening()
-                return await self.driver(name)
+                return await self.get_driver(name)
             except (UnknownPlugin, PluginUnreachable) as error:
                 if time.monotonic() >= until:
                     raise
@@ -150,7 +150,7 @@ class Finder:
             waiting = True
             await asyncio.sleep(LOOK_AGAIN_S)
 
-    async def driver(self, name: str, kind: Kind = VOLUME) -> Plugin:
+    async def get_driver(self, name: str, kind: Kind = VOLUME) -> Plugin:
         """The plugin of this name, after the handshake. Raises as `find`; Internal without a response."""
         plugin = self.find(name, kind)
         if self._managed is not None:

@@ -145,7 +145,7 @@ class Plugin:
         connector = (
             aiohttp.UnixConnector(str(self._address.socket))
             if self._address.socket
-            else aiohttp.TCPConnector(ssl=_context(self._address.tls))
+            else aiohttp.TCPConnector(ssl=_make_tls_context(self._address.tls))
         )
         timeout = aiohttp.ClientTimeout(total=timeout_s)
         url = f"{self._address.url or 'http://plugin'}/{method}"
@@ -194,7 +194,7 @@ async def _read(response: aiohttp.ClientResponse) -> bytes:
     return bytes(data)
 
 
-def _context(tls: TLSConfig | None) -> ssl.SSLContext | bool:
+def _make_tls_context(tls: TLSConfig | None) -> ssl.SSLContext | bool:
     """Raises Internal for unusable files."""
     if tls is None:
         return True

@@ -23,7 +23,7 @@ from worker.engine.files import limits
 from worker.engine.files.compression import unpack_archive
 from worker.engine.files.difftar import write_layer
 from worker.engine.files.root import Root
-from worker.engine.files.threadpipe import Incoming, incoming
+from worker.engine.files.threadpipe import Incoming, open_blocking_stream
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.manifest import PLUGIN_CONFIG
 from worker.engine.images.model import ReferenceRecord
@@ -75,7 +75,7 @@ class Artifacts:
         finally:
             self._arriving -= 1
 
-    async def config(self, artifact: str) -> PluginConfig:
+    async def read_config(self, artifact: str) -> PluginConfig:
         """A plugin's own configuration. Raises NotFound, InvalidArgument."""
         return parse(await self._store.config_bytes(artifact))
 
@@ -101,7 +101,7 @@ class Artifacts:
             check_granted(reference.familiar(), await self.remote_config(reference, auth), granted)
         artifact = await self._puller.pull(reference, auth, report)
         if granted is not None:  # a tag may have moved since
-            check_granted(reference.familiar(), await self.config(artifact), granted)
+            check_granted(reference.familiar(), await self.read_config(artifact), granted)
         return artifact
 
     async def push(self, reference: Reference, artifact: str, auth: AuthConfig | None, report: Report) -> str:
@@ -115,7 +115,7 @@ class Artifacts:
         scratch = self._spool / hex_id()
         disk = self._store.disk
         try:
-            async with incoming(body, "plugin") as came:
+            async with open_blocking_stream(body, "plugin") as came:
                 await came.thread.run(_unpack, came, scratch)
             document = await disk.run(_read_config, Root(scratch))
             if not Root(scratch).has_directory(ROOT):

@@ -126,18 +126,18 @@ class PluginConfig(_Part, kw_only=True, frozen=True):
 def parse(raw: bytes) -> PluginConfig:
     """A plugin's configuration. Raises InvalidArgument naming the wrong field."""
     try:
-        config = msgspec.convert(_folded(msgspec.json.decode(raw)), PluginConfig)
+        config = msgspec.convert(_normalize_keys(msgspec.json.decode(raw)), PluginConfig)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"invalid plugin config: {error}") from None
     _check(config)
     return config
 
 
-def _folded(value: Any) -> Any:
+def _normalize_keys(value: Any) -> Any:
     """Keys in lower case, and null left out."""
     if isinstance(value, dict):
-        return {key.lower(): _folded(item) for key, item in value.items() if item is not None}
-    return [_folded(item) for item in value] if isinstance(value, list) else value
+        return {key.lower(): _normalize_keys(item) for key, item in value.items() if item is not None}
+    return [_normalize_keys(item) for item in value] if isinstance(value, list) else value
 
 
 def _check(config: PluginConfig) -> None:

@@ -27,20 +27,20 @@ from base.offload import Pool
 from base.supervise import TaskOwner
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.images import reference as references
-from worker.engine.images.progress import Message, Report, drive, silent
+from worker.engine.images.progress import Message, Report, ignore_progress, run_with_progress
 from worker.engine.images.reference import Reference
 from worker.engine.interfaces import Events
 from worker.engine.pluginclient.protocol import Address, Kind, Plugin
 from worker.engine.plugins import roots, settings
 from worker.engine.plugins.artifacts import Artifacts
 from worker.engine.plugins.config import PluginConfig, check_supported
-from worker.engine.plugins.filters import matcher
+from worker.engine.plugins.filters import make_matcher
 from worker.engine.plugins.instance import LISTEN_S, Instance
 from worker.engine.plugins.model import TABLE, PluginRecord, stand_in
 from worker.engine.plugins.plan import SHORT, PluginPaths
-from worker.engine.plugins.privileges import privileges
+from worker.engine.plugins.privileges import required_privileges
 from worker.engine.plugins.runner import Runner
-from worker.engine.plugins.views import shown, shown_first
+from worker.engine.plugins.views import shown_first, to_api_plugin
 from worker.engine.registry.config import RegistryConfig
 
 log = logging.getLogger(__name__)
@@ -93,11 +93,11 @@ class Plugins:
         while: a hanging plugin does not keep the engine from its other work."""
         await self._records.open()
         await self._artifacts.start_up()
-        good, bad = await self._records.sorted_out(TABLE, PluginRecord)
+        good, bad = await self._records.partition_readable(TABLE, PluginRecord)
         for record in [*good.values(), *(stand_in(key, damaged) for key, damaged in bad.items())]:
             self._plugins[record.full_name] = record
             try:
-                self._configs[record.full_name] = await self._artifacts.config(record.artifact)
+                self._configs[record.full_name] = await self._artifacts.read_config(record.artifact)
             except (ShoalError, OSError) as error:
                 log.error("plugin is damaged: remove it plugin=%s error=%s", record.full_name, error)
                 self._configs[record.full_name] = PluginConfig()
@@ -110,7 +110,7 @@ class Plugins:
     async def _restore(self, record: PluginRecord) -> None:
         async with self._locks.of(record.full_name):
             try:
-                instance = await self._instance(record)
+                instance = await self._make_instance(record)
             except ShoalError as error:
                 log.error("plugin can't run plugin=%s error=%s", record.full_name, error)
                 return
@@ -125,7 +125,7 @@ class Plugins:
         enabled = {record.id for record in self._plugins.values() if record.enabled}
         if await self._disk.run(self._runner.has_left):
             runtime = await self._runner.runtime()
-            for left in await runtime.known():
+            for left in await runtime.known_ids():
                 if left not in enabled:
                     log.info("ending a plugin that shall not run id=%s", left[:SHORT])
                     try:
@@ -133,12 +133,12 @@ class Plugins:
                     except (ShoalError, OSError) as error:  # must not keep the daemon from starting
                         log.error("failed to remove a plugin's process id=%s error=%s", left[:SHORT], error)
         known = {record.id: record for record in self._plugins.values()}
-        for name in await self._disk.run(_entries, self._installed):
+        for name in await self._disk.run(_list_entries, self._installed):
             record = known.get(name)
             if record is None:
-                await self._disk.run(roots.remove, self._paths(name))
+                await self._disk.run(roots.remove, self._paths_of(name))
             elif not record.enabled:
-                await self._disk.run(roots.take_down, self._paths(name))
+                await self._disk.run(roots.take_down, self._paths_of(name))
         await self._collect()
 
     async def settle(self) -> None:
@@ -159,14 +159,14 @@ class Plugins:
 
     def list(self, filters: Mapping[str, Sequence[str]]) -> Sequence[PluginShown]:
         """The plugins selected by the filters, by name. Raises InvalidArgument."""
-        wanted = matcher(filters)
+        wanted = make_matcher(filters)
         every = [(self._plugins[name], self._configs[name]) for name in sorted(self._plugins)]
-        return [shown(record, config) for record, config in every if wanted(record, config)]
+        return [to_api_plugin(record, config) for record, config in every if wanted(record, config)]
 
     def inspect(self, name: str) -> PluginShown:
         """By name, name:tag, id or a unique prefix of the id. Raises NotFound."""
         record = self._get(name)
-        return shown(record, self._configs[record.full_name])
+        return to_api_plugin(record, self._configs[record.full_name])
 
     def list_first(self) -> Sequence[FirstPlugin]:
         """All plugins, in the shape of 1.24."""
@@ -178,7 +178,7 @@ class Plugins:
         return shown_first(record, self._configs[record.full_name])
 
     def _get(self, text: str) -> PluginRecord:
-        found = self._named(text)
+        found = self._find_by_name(text)
         if found is None and len(text) >= ID_CHARACTERS_MIN:
             by_id = {record.id: record for record in self._plugins.values()}
             matches = with_prefix(text, by_id)
@@ -187,7 +187,7 @@ class Plugins:
             raise NotFound(f'plugin "{text}" not found')
         return found
 
-    def _named(self, text: str) -> PluginRecord | None:
+    def _find_by_name(self, text: str) -> PluginRecord | None:
         try:
             return self._plugins.get(_full_name(references.parse(text)))
         except InvalidArgument:
@@ -203,9 +203,9 @@ class Plugins:
             raise InvalidArgument("a plugin can't have a digest for its name")
         return _full_name(_parse(name) if name else source)
 
-    async def privileges(self, remote: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]:
+    async def fetch_privileges(self, remote: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]:
         """The permissions that a plugin of a registry would ask for. Raises as `pull`."""
-        return privileges(await self._artifacts.remote_config(_parse(remote).tagged(), auth))
+        return required_privileges(await self._artifacts.remote_config(_parse(remote).tagged(), auth))
 
     async def pull_first(self, name: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]:
         """Install a plugin in the way of 1.24: the request grants all of the plugin's requested privileges, and the
@@ -216,10 +216,10 @@ class Plugins:
         """
         reference = _parse(name)
         try:
-            record = await self._pull(reference, reference, None, auth, silent)
+            record = await self._pull(reference, reference, None, auth, ignore_progress)
         except Conflict as error:
             raise Internal(error.message) from None
-        return privileges(self._configs[record.full_name])
+        return required_privileges(self._configs[record.full_name])
 
     async def pull(
         self, remote: str, name: str, granted: Sequence[PluginPrivilege], auth: AuthConfig | None, report: Report
@@ -245,7 +245,7 @@ class Plugins:
             try:
                 with self._artifacts.arrival():
                     artifact = await self._artifacts.pull(source, granted, auth, report)
-                    record = await self._settled(self._install(local, artifact, str(source.tagged())))
+                    record = await self._run_to_completion(self._install(local, artifact, str(source.tagged())))
             finally:
                 await self._collect()
         self._events.publish("plugin", "pull", record.full_name, {"name": record.full_name})
@@ -264,13 +264,13 @@ class Plugins:
             try:
                 with self._artifacts.arrival():
                     artifact = await self._artifacts.pull(source, granted, auth, report)
-                    await self._settled(self._replace(record, artifact, str(source)))
+                    await self._run_to_completion(self._replace(record, artifact, str(source)))
             finally:
                 await self._collect()
         self._events.publish("plugin", "pull", record.full_name, {"name": record.full_name})
 
     async def _replace(self, record: PluginRecord, artifact: str, reference: str) -> None:
-        config = await self._artifacts.config(artifact)
+        config = await self._artifacts.read_config(artifact)
         await self._save(replace(record, artifact=artifact, reference=reference, upgraded=True))
         self._configs[record.full_name] = config
 
@@ -286,20 +286,20 @@ class Plugins:
             try:
                 with self._artifacts.arrival():
                     artifact = await self._artifacts.make(body)
-                    record = await self._settled(self._install(reference, artifact))
+                    record = await self._run_to_completion(self._install(reference, artifact))
             finally:
                 await self._collect()
         self._publish("create", record)
 
     async def _install(self, reference: Reference, artifact: str, source: str = "") -> PluginRecord:
-        config = await self._artifacts.config(artifact)
+        config = await self._artifacts.read_config(artifact)
         tag = reference.tag or references.DEFAULT_TAG
         record = PluginRecord(id=hex_id(), name=reference.familiar_name, tag=tag, artifact=artifact, reference=source)
         await self._records.write(Put(TABLE, record.id, record))
         self._plugins[record.full_name], self._configs[record.full_name] = record, config
         return record
 
-    async def _settled(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _run_to_completion(self, work: Coroutine[Any, Any, T]) -> T:
         """Finish the work even if the client leaves: the record and our view of the plugin stay the same."""
         task = self._owner.spawn(work, name="install")
         try:
@@ -320,8 +320,8 @@ class Plugins:
         self._publish("push", record)
 
     async def drive(self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
-        """See `progress.drive`."""
-        return await drive(work, send)
+        """See `progress.run_with_progress`."""
+        return await run_with_progress(work, send)
 
     async def set(self, name: str, assignments: Sequence[str]) -> None:
         """Change the settings of a disabled plugin. Raises NotFound, Conflict (an enabled plugin), InvalidArgument."""
@@ -329,7 +329,7 @@ class Plugins:
             record = self._get(name)
             if record.enabled:
                 raise Conflict(f"cannot set on an active plugin, disable plugin {record.full_name} before setting")
-            overrides = settings.changed(self._configs[record.full_name], record.overrides, assignments)
+            overrides = settings.apply_settings(self._configs[record.full_name], record.overrides, assignments)
             await self._save(replace(record, overrides=overrides))
 
     # --- enabling ---------------------------------------------------------------------------------------------------
@@ -343,9 +343,9 @@ class Plugins:
             if record.enabled:
                 raise Internal(f"plugin already enabled: plugin {record.full_name} is enabled")
             check_supported(record.full_name, self._configs[record.full_name])
-            instance = await self._instance(record)
+            instance = await self._make_instance(record)
             if record.upgraded:
-                await self._disk.run(roots.forget_writes, self._paths(record.id))
+                await self._disk.run(roots.forget_writes, self._paths_of(record.id))
             try:
                 await instance.begin(timeout_s or LISTEN_S)
             except (ShoalError, OSError) as error:
@@ -387,7 +387,7 @@ class Plugins:
                 await self._disable(record)
             await self._records.write(Delete(TABLE, record.id))
             del self._plugins[record.full_name], self._configs[record.full_name]
-            await self._disk.run(roots.remove, self._paths(record.id))
+            await self._disk.run(roots.remove, self._paths_of(record.id))
             await self._collect()
         self._publish("remove", record)
 
@@ -396,12 +396,12 @@ class Plugins:
             if not force and (names_of_users := sorted(users(record.full_name))):
                 raise Conflict(f"plugin {record.full_name} is in use by {what} - [{', '.join(names_of_users)}]")
 
-    async def _instance(self, record: PluginRecord) -> Instance:
+    async def _make_instance(self, record: PluginRecord) -> Instance:
         layers = await self._artifacts.layers(record.artifact)
         return Instance(
             record,
             self._configs[record.full_name],
-            self._paths(record.id),
+            self._paths_of(record.id),
             layers,
             self._runner,
             self._disk,
@@ -413,7 +413,7 @@ class Plugins:
         await self._records.write(Put(TABLE, record.id, record), happened=True)
         self._plugins[record.full_name] = record
 
-    def _paths(self, plugin_id: str) -> PluginPaths:
+    def _paths_of(self, plugin_id: str) -> PluginPaths:
         return PluginPaths(self._installed / plugin_id, self._sockets / plugin_id[:SHORT])
 
     def _publish(self, action: str, record: PluginRecord) -> None:
@@ -427,13 +427,13 @@ class Plugins:
 
     def driver_name(self, text: str) -> str:
         """The full name of the plugin `text`; `text` itself for an unknown plugin."""
-        record = self._named(text)
+        record = self._find_by_name(text)
         return record.full_name if record is not None else text
 
     def find(self, text: str, kind: Kind) -> Plugin | None:
         """The plugin of this name; None for a plugin not installed here. Raises NotFound for a disabled plugin, and for
         a plugin of another kind."""
-        record = self._named(text)
+        record = self._find_by_name(text)
         if record is None:
             return None
         instance, config = self._instances.get(record.full_name), self._configs[record.full_name]
@@ -441,7 +441,7 @@ class Plugins:
             raise NotFound(f"error looking up {kind.words} {text}: plugin {record.full_name} is disabled")
         if kind.interface not in config.interface.types:
             raise NotFound(f'error looking up {kind.words} {text}: plugin "{text}" does not implement {kind.subsystem}')
-        paths = self._paths(record.id)
+        paths = self._paths_of(record.id)
         return Plugin(
             record.full_name,
             Address(socket=instance.socket),
@@ -476,7 +476,7 @@ def _full_name(reference: Reference) -> str:
     return f"{reference.familiar_name}:{reference.tag or references.DEFAULT_TAG}"
 
 
-def _entries(directory: Path) -> Sequence[str]:
+def _list_entries(directory: Path) -> Sequence[str]:
     try:
         return sorted(os.listdir(directory))
     except FileNotFoundError:

@@ -11,7 +11,7 @@ from worker.engine.plugins.model import PluginRecord
 _ENABLED = {"true": True, "1": True, "false": False, "0": False}
 
 
-def matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[PluginRecord, PluginConfig], bool]:
+def make_matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[PluginRecord, PluginConfig], bool]:
     """A predicate for the filters of `GET /plugins`. Raises InvalidArgument for an impossible name or value."""
     for key in filters:
         if key not in ("capability", "enabled"):
@@ -23,12 +23,12 @@ def matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[PluginRecord, Plu
     wanted = set(filters.get("capability", ()))
 
     def passes(record: PluginRecord, config: PluginConfig) -> bool:
-        has = {_capability(each) for each in config.interface.types}
+        has = {_capability_of(each) for each in config.interface.types}
         return (not enabled or record.enabled in enabled) and (not wanted or bool(wanted & has))
 
     return passes
 
 
-def _capability(interface: str) -> str:
+def _capability_of(interface: str) -> str:
     """`volumedriver` of `docker.volumedriver/1.0`."""
     return interface.partition("/")[0].partition(".")[2]

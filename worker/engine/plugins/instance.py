@@ -16,7 +16,7 @@ from pathlib import Path
 
 from api.errors import Internal, NotFound, ShoalError
 from base import faultpoint
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.clock import NS, Clock
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, cancel_and_wait
@@ -44,7 +44,7 @@ SOCKET_PATH_MAX = 107
 
 def delay_s(failures: int) -> float:
     """The delay before the next start, after so many short runs in a row."""
-    return backoff(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
+    return backoff_delay(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
 
 
 class Instance:
@@ -101,12 +101,12 @@ class Instance:
         try:
             process = await runtime.adopt(self._record.id, process_io(self._paths), self._paths.exit_file)
             if process is not None:
-                await self._listening(process)
+                await self._wait_until_listening(process)
                 self._process = process
         except (ShoalError, OSError) as error:
             log.warning("restarting plugin plugin=%s error=%s", self._record.full_name, error)
         if self._process is None:
-            await self._again()
+            await self._start_again()
         self._keep()
 
     async def end(self) -> None:
@@ -130,7 +130,7 @@ class Instance:
         await runtime.delete(self._record.id)  # an adopted process without a listener still runs
         await self._disk.run(roots.clear_sockets, self._paths)
         host = await self._runner.host()
-        spec = build(self._record, self._config, self._paths, await self._disk.run(self._devices), host)
+        spec = build(self._record, self._config, self._paths, await self._disk.run(self._list_devices), host)
         plan = ContainerPlan(
             id=self._record.id,
             bundle=self._paths.bundle,
@@ -141,25 +141,25 @@ class Instance:
         process = await runtime.create(plan)
         try:
             await runtime.start(self._record.id)
-            await self._listening(process, listen_s)
+            await self._wait_until_listening(process, listen_s)
         except BaseException:
             await asyncio.shield(runtime.delete(self._record.id))
             raise
         return process
 
-    def _devices(self) -> list[DeviceNode]:
+    def _list_devices(self) -> list[DeviceNode]:
         if self._config.linux.allow_all_devices:
             return all_devices()
-        wanted = settings.devices(self._config, self._record.overrides)
+        wanted = settings.effective_devices(self._config, self._record.overrides)
         return [device_node(device.path) for device in wanted if device.path]
 
-    async def _listening(self, process: Process, listen_s: float = LISTEN_S) -> None:
+    async def _wait_until_listening(self, process: Process, listen_s: float = LISTEN_S) -> None:
         """Wait until the socket takes connections. Raises Internal when the process ends before, or takes too long."""
         socket = self._config.interface.socket
         ended = self._owner.spawn(process.wait(), name=f"end of {self._record.id[:12]}")
         try:
             async with asyncio.timeout(listen_s):
-                while not await self._answers():
+                while not await self._accepts_connections():
                     await asyncio.wait([ended], timeout=POLL_S)
                     if ended.done():
                         said = await self._disk.run(_last_words, self._paths.log)
@@ -173,7 +173,7 @@ class Instance:
             ended.cancel()
         self.ready.set()
 
-    async def _answers(self) -> bool:
+    async def _accepts_connections(self) -> bool:
         try:
             _, writer = await asyncio.open_unix_connection(self.socket)
         except OSError:
@@ -201,9 +201,9 @@ class Instance:
                 log.warning("plugin ended plugin=%s code=%d", self._record.full_name, ended.code)
             await asyncio.sleep(delay_s(failures))
             failures, began_ns = failures + 1, self._clock.now_ns()
-            await self._again()
+            await self._start_again()
 
-    async def _again(self) -> None:
+    async def _start_again(self) -> None:
         """Start the plugin again. A failure is logged: the next try comes later."""
         try:
             await self._prepare()

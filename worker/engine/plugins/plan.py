@@ -100,14 +100,14 @@ def build(
         spec.ContainerSettings(
             id=record.id,
             process=spec.ProcessSettings(
-                args=[*config.entrypoint, *settings.arguments(config, overrides)],
-                env=spec.environment(settings.environment(config, overrides)),
+                args=[*config.entrypoint, *settings.effective_arguments(config, overrides)],
+                env=spec.build_environment(settings.effective_environment(config, overrides)),
                 cwd=config.work_dir or "/",
                 user=spec.User(config.user.uid, config.user.gid),
                 capabilities=wanted,
             ),
             rootfs=paths.merged,
-            mounts=_mounts(record, config, paths),
+            mounts=_build_mounts(record, config, paths),
             new_netns=config.network.type != "host",
             pid_ns="host" if config.pid_host else "",
             ipc_ns="host" if config.ipc_host else "",
@@ -119,7 +119,7 @@ def build(
     )
 
 
-def _mounts(record: PluginRecord, config: PluginConfig, paths: PluginPaths) -> list[spec.Mount]:
+def _build_mounts(record: PluginRecord, config: PluginConfig, paths: PluginPaths) -> list[spec.Mount]:
     mounts = [spec.Mount(SOCKETS, str(paths.sockets), options=("rbind", "rprivate"))]
     if LOG.interface in config.interface.types:
         mounts.append(spec.Mount(LOGGING, str(paths.logging), options=("rbind", "rprivate")))
@@ -128,7 +128,7 @@ def _mounts(record: PluginRecord, config: PluginConfig, paths: PluginPaths) -> l
     if config.propagated_mount:
         options = ("rbind", "rw", "rshared")
         mounts.append(spec.Mount(config.propagated_mount, str(paths.propagated), options=options))
-    for mount in settings.mounts(config, record.overrides):
+    for mount in settings.effective_mounts(config, record.overrides):
         kind = mount.type or "bind"
         if kind == "bind" and not (mount.source or "").startswith("/"):
             raise InvalidArgument(

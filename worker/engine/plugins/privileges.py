@@ -12,7 +12,7 @@ from worker.engine.plugins.config import PluginConfig
 _ISOLATED = ("", "null", "none", "bridge")
 
 
-def privileges(config: PluginConfig) -> list[PluginPrivilege]:
+def required_privileges(config: PluginConfig) -> list[PluginPrivilege]:
     """An entry for each permission beyond an ordinary container's, in Docker's words."""
     wanted: list[tuple[str, str, Sequence[str]]] = []
     if config.network.type not in _ISOLATED:
@@ -33,20 +33,20 @@ def privileges(config: PluginConfig) -> list[PluginPrivilege]:
 
 def check_granted(name: str, config: PluginConfig, granted: Sequence[PluginPrivilege]) -> None:
     """Raises InvalidArgument with the difference between the plugin's requested privileges and the grant."""
-    requested, given = _counted(privileges(config)), _counted(granted)
+    requested, given = _count_privileges(required_privileges(config)), _count_privileges(granted)
     if requested != given:
         parts = (("not granted", requested - given), ("not asked for", given - requested))
-        text = "; ".join(f"{what}: {_text(some)}" for what, some in parts if some)
+        text = "; ".join(f"{what}: {_format_privileges(some)}" for what, some in parts if some)
         raise InvalidArgument(f"plugin {name}: incorrect privileges: {text}")
 
 
 _Count = Counter[tuple[str, tuple[str, ...]]]
 
 
-def _counted(some: Iterable[PluginPrivilege]) -> _Count:
+def _count_privileges(some: Iterable[PluginPrivilege]) -> _Count:
     """Descriptions are for people, and the order says nothing."""
     return Counter((each.name, tuple(sorted(each.value or ()))) for each in some)
 
 
-def _text(some: _Count) -> str:
+def _format_privileges(some: _Count) -> str:
     return ", ".join(f"{name} [{' '.join(value)}]" for name, value in sorted(some.elements()))

@@ -29,7 +29,7 @@ def prepare(paths: PluginPaths, layers: Sequence[Path], *, propagated: bool) -> 
         paths.logging.mkdir(mode=0o700)
         mounted = mounts_below(paths.directory)
         if paths.merged not in mounted:
-            mounts.overlay(layers, paths.upper, paths.work, paths.merged)
+            mounts.mount_overlay(layers, paths.upper, paths.work, paths.merged)
             mounts.make_private(paths.merged)
         if propagated:
             paths.propagated.mkdir(mode=0o755, exist_ok=True)

@@ -40,7 +40,7 @@ class Authorization:
         self.identity_token = ""
         """A token in place of the password. Registries give this token only to clients of the whole registry."""
 
-    def header(self, scopes: Scopes) -> str:
+    def header_for(self, scopes: Scopes) -> str:
         """The header for requests with `scopes`; empty before the first login."""
         return self._headers.get(scopes, self._headers.get(self._scopes, ""))
 
@@ -63,17 +63,17 @@ class Authorization:
             elif scheme == "basic":
                 if self._auth is None:
                     raise Unauthorized("no basic auth credentials")
-                header = _basic(self._auth)
+                header = _basic_auth_header(self._auth)
             elif scheme == "bearer":
                 # The scope in the challenge is ignored: at /v2/ some registries name a scope that does not exist.
-                header = "Bearer " + await self._token(
+                header = "Bearer " + await self._fetch_token(
                     session, tls, fields, tuple(dict.fromkeys([*scopes, *self._renamed]))
                 )
             else:
                 raise Unauthorized(f"registry asks for an unknown kind of authentication: {', '.join(challenges)!r}")
             self._headers[scopes] = header
 
-    async def _token(
+    async def _fetch_token(
         self, session: aiohttp.ClientSession, tls: ssl.SSLContext | bool, fields: Mapping[str, str], scopes: Scopes
     ) -> str:
         """A token from the registry's token service."""
@@ -108,7 +108,7 @@ class Authorization:
         query: dict[str, str | Scopes] = {**common, **({"scope": scopes} if scopes else {})}
         headers = {}
         if auth is not None and auth.username:
-            headers = {"Authorization": _basic(auth)}
+            headers = {"Authorization": _basic_auth_header(auth)}
             if not self._scopes:
                 query |= {"account": auth.username, "client_id": "shoal", "offline_token": "true"}
         return session.get(realm.update_query(query), headers=headers, ssl=tls)
@@ -128,6 +128,6 @@ def parse_challenge(header: str) -> tuple[str, Mapping[str, str]]:
     return scheme.lower(), dict(_CHALLENGE.findall(rest))
 
 
-def _basic(auth: AuthConfig) -> str:
+def _basic_auth_header(auth: AuthConfig) -> str:
     pair = f"{auth.username}:{str.__str__(auth.password)}"
     return "Basic " + base64.b64encode(pair.encode()).decode("ascii")

@@ -41,7 +41,7 @@ def tls_context(directory: Path, *, verify: bool) -> ssl.SSLContext | bool:
 
 def _add(context: ssl.SSLContext, file: Path) -> None:
     if file.suffix == ".crt":
-        pem.trust(context, file)
+        pem.trust_authorities(context, file)
     elif file.suffix == ".cert":
         key = file.with_suffix(".key")
         if not key.exists():

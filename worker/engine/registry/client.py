@@ -23,7 +23,7 @@ from yarl import URL
 from api.errors import Unauthorized, Upstream
 from api.types.auth import AuthConfig
 from base.http import proxies
-from base.http.urls import same_origin, with_digest
+from base.http.urls import is_same_origin, with_digest
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import ACCEPTED
@@ -32,8 +32,8 @@ from worker.engine.registry.authorization import Authorization, Scopes, first_kn
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.documentcache import Document, DocumentCache
-from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
-from worker.engine.registry.retry import patiently
+from worker.engine.registry.responses import RegistryError, address_of, describe_connection_error, error_of, small_body
+from worker.engine.registry.retry import retry_transient
 
 T = TypeVar("T")
 log = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ class Repository:
     async def __aenter__(self) -> Repository:
         if self.endpoint.certificates is not None and self.endpoint.base.scheme == "https":
             self._tls = await asyncio.to_thread(tls_context, self.endpoint.certificates, verify=self.endpoint.verify)
-        self._session = proxies.session(
+        self._session = proxies.make_session(
             timeout=silence(self._config.response_s),
             socket_factory=_watched_socket,
             auto_decompress=False,
@@ -141,7 +141,7 @@ class Repository:
         redirects = 0
         while True:
             authorization = self._authorization_for(url)
-            used = authorization.header(scopes) if authorization is not None else ""
+            used = authorization.header_for(scopes) if authorization is not None else ""
             body = data() if callable(data) else data
             async with self._send(method, url, headers, body, used) as response:
                 if callable(data) and response.status in _REDIRECT_STATUSES:
@@ -159,7 +159,7 @@ class Repository:
                 is_new = response.url.origin() not in tried and len(tried) < _REDIRECTS_MAX
                 if response.status != 401 or not is_new or response.method != method:
                     raise await error_of(response)
-                if not same_origin(response.url, url):
+                if not is_same_origin(response.url, url):
                     # A redirect drops the header, so the request is repeated where the challenge came from.
                     url = response.url
                     if self._authorization_for(url) is not None and authorization is self.authorization:
@@ -174,7 +174,7 @@ class Repository:
 
     def _authorization_for(self, url: URL) -> Authorization | None:
         """Blob uploads and redirects may lead elsewhere: each origin gets only the tokens that it has asked for."""
-        return self.authorization if same_origin(url, self.endpoint.base) else self._redirected.get(url.origin())
+        return self.authorization if is_same_origin(url, self.endpoint.base) else self._redirected.get(url.origin())
 
     def _authorize_redirect(self, url: URL, challenges: Sequence[str]) -> Authorization | None:
         """Begin with another origin: anonymously, unless the login names it. None if that can't succeed."""
@@ -209,13 +209,13 @@ class Repository:
                 yield response
         except aiohttp.ClientConnectorError as error:
             where = url.origin() / "v2/"  # nothing was asked yet
-            raise Upstream(f'Get "{where}": {no_connection(error)}') from error
+            raise Upstream(f'Get "{where}": {describe_connection_error(error)}') from error
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
             raise Upstream(f'{method.capitalize()} "{url}": {str(error) or type(error).__name__}') from error
 
-    async def retried(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
         """Run `work` until success, a lasting failure, or the last attempt."""
-        return await patiently(work, self._config, lambda: self._responded)
+        return await retry_transient(work, self._config, lambda: self._responded)
 
     # --- for pulls ---
 
@@ -230,7 +230,7 @@ class Repository:
         if self._cache is not None:
             # A HEAD is not counted. It resolves a tag, and proves that this session may read the repository.
             digest = reference if is_digest(reference) and self._is_admitted else await self.digest_of(reference)
-        raw, media_type = await self._cached("manifests/", digest, fetch)
+        raw, media_type = await self._fetch_cached("manifests/", digest, fetch)
         digest = digest_of(raw)
         if reference.startswith("sha256:") and digest != reference:
             raise Upstream(f"manifest verification failed for digest {reference}")
@@ -240,12 +240,12 @@ class Repository:
     def _is_admitted(self) -> bool:
         return any(head.digest for head in self._heads.values())
 
-    async def _cached(self, kind: str, digest: str, fetch: Callable[[], Awaitable[Document]]) -> Document:
+    async def _fetch_cached(self, kind: str, digest: str, fetch: Callable[[], Awaitable[Document]]) -> Document:
         if self._cache is None or not digest or not self._is_admitted:
-            return await self.retried(fetch)
-        return await self._cache.get(str(self.url(kind)), digest, lambda: self.retried(fetch))
+            return await self.run_with_retries(fetch)
+        return await self._cache.get(str(self.url(kind)), digest, lambda: self.run_with_retries(fetch))
 
-    async def head(self, reference: str) -> ManifestHead:
+    async def head_manifest(self, reference: str) -> ManifestHead:
         """Ask about a manifest or index, which costs nothing where pulls are counted. A session asks once."""
 
         async def ask() -> ManifestHead:
@@ -264,12 +264,12 @@ class Repository:
                 return ManifestHead()
 
         if reference not in self._heads:
-            self._heads[reference] = await self.retried(ask)
+            self._heads[reference] = await self.run_with_retries(ask)
         return self._heads[reference]
 
     async def digest_of(self, reference: str) -> str:
-        """The digest of `head`."""
-        return (await self.head(reference)).digest
+        """The digest of `head_manifest`."""
+        return (await self.head_manifest(reference)).digest
 
     async def small_blob(self, digest: str, size_max: int) -> bytes:
         """A small blob, verified."""
@@ -278,7 +278,7 @@ class Repository:
             async with self.request("GET", self.url(f"blobs/{digest}")) as response:
                 return await small_body(response, size_max, "blob"), ""
 
-        raw, _ = await self._cached("blobs/", digest, fetch)
+        raw, _ = await self._fetch_cached("blobs/", digest, fetch)
         if digest_of(raw) != digest:
             raise Upstream(f"filesystem layer verification failed for digest {digest}")
         return raw
@@ -300,7 +300,7 @@ class Repository:
             async with self.request("GET", URL(f"{base}/v2/")):
                 pass
 
-        await self.retried(ask)
+        await self.run_with_retries(ask)
 
     async def has_blob(self, digest: str) -> bool:
         """Whether the repository has a blob already."""
@@ -331,7 +331,7 @@ class Repository:
             async with self.request("PUT", with_digest(where, digest), headers, content):
                 return True
 
-        return await self.retried(send)
+        return await self.run_with_retries(send)
 
     async def _mount(self, digest: str, elsewhere: str) -> URL | None:
         """Ask for a blob of another repository. Returns the address for an upload if the registry refuses, for whatever
@@ -362,7 +362,7 @@ class Repository:
             async with self.request("PUT", self.url(f"manifests/{tag}"), {"Content-Type": media_type}, raw):
                 pass
 
-        await self.retried(send)
+        await self.run_with_retries(send)
         return digest_of(raw)
 
     async def tags(self) -> list[str]:

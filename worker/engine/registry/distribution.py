@@ -16,7 +16,7 @@ from worker.engine.images.reference import Reference
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.documentcache import DocumentCache
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.responses import RegistryError
 
 log = logging.getLogger(__name__)
@@ -38,7 +38,7 @@ class _Index(msgspec.Struct):
     manifests: list[_Entry] = []
 
 
-async def distribution(
+async def inspect_distribution(
     reference: Reference, auth: AuthConfig | None, config: RegistryConfig, cache: DocumentCache, *, platforms: bool
 ) -> Distribution:
     """The digest, from the mirrors first. Without `platforms`, no request counts as a pull.
@@ -46,10 +46,10 @@ async def distribution(
     Raises Unauthorized, Forbidden and NotFound by the registry's response, and Upstream if no endpoint can be reached.
     """
     refused: ShoalError | None = None
-    for endpoint in await endpoints(reference, config):
+    for endpoint in await list_endpoints(reference, config):
         try:
             async with Repository(endpoint, reference.path, auth, config, cache=cache) as repository:
-                if not platforms and (head := await repository.head(reference.digest or reference.tag)).digest:
+                if not platforms and (head := await repository.head_manifest(reference.digest or reference.tag)).digest:
                     descriptor = ContentDescriptor(media_type=head.media_type, digest=head.digest, size=head.size)
                     return Distribution(descriptor=descriptor, platforms=[])
                 return await _ask(repository, reference)
@@ -76,11 +76,11 @@ async def _ask(repository: Repository, reference: Reference) -> Distribution:
     manifest = parse_manifest(raw, media_type)
     return Distribution(
         descriptor=ContentDescriptor(media_type=manifest.mediaType or media_type, digest=digest, size=len(raw)),
-        platforms=await _platforms(repository, manifest, raw),
+        platforms=await _fetch_platforms(repository, manifest, raw),
     )
 
 
-async def _platforms(repository: Repository, manifest: Manifest, document: bytes) -> list[ContentPlatform]:
+async def _fetch_platforms(repository: Repository, manifest: Manifest, document: bytes) -> list[ContentPlatform]:
     if manifest.config is None:
         entries = documents.decode(document, _Index, "manifest").manifests
         return [

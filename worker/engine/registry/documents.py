@@ -35,7 +35,7 @@ async def keep_documents(repository: Repository, ingestion: Ingestion, found: In
     remaining = limits.STATEMENTS_MAX
     for each in found.attached[:_ATTACHED_MAX]:
         try:
-            blobs, size = await _attached(repository, ingestion, each.digest, remaining)
+            blobs, size = await _fetch_attestation_blobs(repository, ingestion, each.digest, remaining)
             stored += blobs
             remaining -= size
         except ShoalError as error:
@@ -43,7 +43,7 @@ async def keep_documents(repository: Repository, ingestion: Ingestion, found: In
     return stored
 
 
-async def _attached(
+async def _fetch_attestation_blobs(
     repository: Repository, ingestion: Ingestion, digest: str, remaining: int
 ) -> tuple[Sequence[str], int]:
     """The blobs of a manifest of statements, and their size. `remaining`: how large they may be."""

@@ -18,7 +18,7 @@ from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.layers import Unpacked, chain_ids
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import LayerRecord
-from worker.engine.images.progress import Report, state, step, throttled
+from worker.engine.images.progress import Report, make_throttled_reporter, progress_message, state_message
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.interfaces import BlobSource, Reader
@@ -47,14 +47,14 @@ class LayerFetcher:
         """Download and unpack missing layers, in parallel. `announced`: report those that are here, too."""
         known = 0
         for layer, diff_id in zip(layers, diff_ids, strict=True):
-            if not ingestion.known_layer(diff_id):
+            if not ingestion.reuse_layer(diff_id):
                 break
             if announced:
-                report(state("Already exists", short_id(layer.digest)))
+                report(state_message("Already exists", short_id(layer.digest)))
             known += 1
         missing = list(zip(layers, diff_ids, strict=True))[known:]
         for layer, _diff_id in missing:
-            report(state("Pulling fs layer", short_id(layer.digest)))
+            report(state_message("Pulling fs layer", short_id(layer.digest)))
         chains = ["", *chain_ids(list(diff_ids))][known:]
         async with self._transfer(content_store, ingestion, report) as transfer:
             for layer, diff_id in missing:
@@ -146,24 +146,24 @@ class _Transfer:
         if download.cancelled() or download.exception() is not None:
             raise asyncio.CancelledError  # the download's own error ends the pull
         key = short_id(layer.digest)
-        progress = throttled(self._report, "Extracting", layer.size, key)
+        progress = make_throttled_reporter(self._report, "Extracting", layer.size, key)
         if layer.digest in self._early:
             await asyncio.wait([self._early[layer.digest]])
         early = self._early.pop(layer.digest, None)  # gone if the image has the same layer twice
         ready = early.result() if early is not None else None
         record = await self._ingestion.unpack(parent, layer.digest, diff_id, progress, ready)
-        self._report(step("Extracting", layer.size, layer.size, key))
-        self._report(state("Pull complete", key))
+        self._report(progress_message("Extracting", layer.size, layer.size, key))
+        self._report(state_message("Pull complete", key))
         return record
 
     async def _download(self, layer: Descriptor, diff_id: str) -> None:
         key = short_id(layer.digest)
         if self._slots.locked():
-            self._report(state("Waiting", key))
+            self._report(state_message("Waiting", key))
         async with self._slots, self._downloading.of(layer.digest):
             if not self._store.blobs.has(layer.digest):
                 await self._fetch(layer, diff_id)
-        self._report(state("Download complete", key))
+        self._report(state_message("Download complete", key))
 
     async def _fetch(self, layer: Descriptor, diff_id: str) -> None:
         disk = self._store.disk
@@ -171,11 +171,11 @@ class _Transfer:
         try:
             await disk.run(writer.expect, layer.size)
             if diff_id and layer.size >= limits.ARRIVING_MIN:
-                arriving = await disk.run(writer.arriving)
+                arriving = await disk.run(writer.as_growing_file)
                 unpacking = self._store.unpacker.prepare_arriving(arriving, layer.digest, diff_id)
                 self._early[layer.digest] = self.group.create_task(unpacking, name=f"follow {short_id(layer.digest)}")
-            await self._content_store.retried(lambda: self._receive(layer, writer))
-            self._report(state("Verifying Checksum", short_id(layer.digest)))
+            await self._content_store.run_with_retries(lambda: self._receive(layer, writer))
+            self._report(state_message("Verifying Checksum", short_id(layer.digest)))
             await disk.run(writer.commit, layer.digest)
         except InvalidArgument as error:
             raise Upstream(error.message) from error
@@ -188,8 +188,8 @@ class _Transfer:
         async with self._content_store.open_blob(layer.digest, writer.size) as (body, start):
             if start != writer.size:
                 writer.restart()
-            progress = throttled(self._report, "Downloading", layer.size, short_id(layer.digest))
-            while data := await _gather(body):
+            progress = make_throttled_reporter(self._report, "Downloading", layer.size, short_id(layer.digest))
+            while data := await _read_chunk(body):
                 if writer.size + len(data) > layer.size:
                     raise RegistryError(416, "", f"layer {layer.digest} is larger than the manifest says")
                 await self._store.disk.run(writer.write, data)
@@ -198,7 +198,7 @@ class _Transfer:
             raise Upstream(f"layer {layer.digest} was cut off after {writer.size} of {layer.size} bytes")
 
 
-async def _gather(body: Reader) -> bytes:
+async def _read_chunk(body: Reader) -> bytes:
     """About a chunk: small reads are joined, so the disk thread is not called for every packet."""
     parts: list[bytes] = []
     size = 0

@@ -18,12 +18,12 @@ _RESOLVE_S = 10
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
-async def endpoints(reference: Reference, config: RegistryConfig) -> list[Endpoint]:
+async def list_endpoints(reference: Reference, config: RegistryConfig) -> list[Endpoint]:
     """Where to ask for a repository, in order. Every request to a registry begins here. Raises Forbidden."""
     if config.admit is not None:
         config.admit(reference)
     if reference.domain == DEFAULT_DOMAIN:
-        mirrors = [await _mirror(URL(mirror), config) for mirror in config.mirrors]
+        mirrors = [await _mirror_endpoint(URL(mirror), config) for mirror in config.mirrors]
         return [*mirrors, Endpoint(_HUB, certificates=config.certificates / DEFAULT_DOMAIN)]
     url = URL(f"https://{reference.domain}")
     own = config.certificates / reference.domain
@@ -33,7 +33,7 @@ async def endpoints(reference: Reference, config: RegistryConfig) -> list[Endpoi
     return [Endpoint(url, certificates=own)]
 
 
-async def _mirror(url: URL, config: RegistryConfig) -> Endpoint:
+async def _mirror_endpoint(url: URL, config: RegistryConfig) -> Endpoint:
     """A mirror keeps its scheme, also if it is insecure."""
     verify = url.scheme != "https" or not await _is_insecure(url, config.insecure)
     return Endpoint(url, mirror=True, verify=verify, certificates=config.certificates / url.authority)
@@ -44,7 +44,7 @@ async def _is_insecure(url: URL, configured: Sequence[str]) -> bool:
     host, port = url.host or "", url.explicit_port
     if host == "localhost" or host in configured or f"{host}:{port}" in configured:
         return True
-    return in_networks(await addresses_of(host), (*_LOOPBACK, *configured))
+    return is_any_in_networks(await addresses_of(host), (*_LOOPBACK, *configured))
 
 
 async def addresses_of(host: str) -> list[Address]:
@@ -61,7 +61,7 @@ async def addresses_of(host: str) -> list[Address]:
     return [ipaddress.ip_address(str(address[0]).partition("%")[0]) for *_, address in found]
 
 
-def in_networks(addresses: Iterable[Address], networks: Iterable[str]) -> bool:
+def is_any_in_networks(addresses: Iterable[Address], networks: Iterable[str]) -> bool:
     """Whether any address is in any of the networks. Malformed networks are ignored."""
     known = []
     for text in networks:

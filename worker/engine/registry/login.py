@@ -9,7 +9,7 @@ from worker.engine.images import reference as references
 from worker.engine.images.reference import DEFAULT_DOMAIN, Reference
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.responses import RegistryError
 
 _HUB_NAMES = ("", "docker.io", "index.docker.io", "registry-1.docker.io")
@@ -37,7 +37,7 @@ async def log_in(auth: AuthConfig, config: RegistryConfig) -> str:
     """
     domain = registry_of(auth.serveraddress)
     refused: ShoalError = Upstream(f"no registry at {domain}")
-    for endpoint in await endpoints(Reference(domain, ""), config):
+    for endpoint in await list_endpoints(Reference(domain, ""), config):
         if endpoint.mirror:
             continue
         try:

@@ -28,7 +28,7 @@ from worker.engine.images.manifest import (
     parse_manifest,
 )
 from worker.engine.images.model import ImageConfig, parse_config, platform_of
-from worker.engine.images.platforms import HOST, Platform, mismatch
+from worker.engine.images.platforms import HOST, Platform, describe_mismatch
 from worker.engine.images.progress import Report
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
@@ -37,7 +37,7 @@ from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.documentcache import DocumentCache
 from worker.engine.registry.documents import Indexed, keep_documents
 from worker.engine.registry.download import LayerFetcher
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import explain
 
@@ -101,10 +101,10 @@ class Puller:
         InvalidArgument (damaged or wrong content). Nothing of the image is left then.
         """
         refused: ShoalError | None = None
-        for endpoint in await endpoints(reference, self._config):
+        for endpoint in await list_endpoints(reference, self._config):
             try:
-                async with self._session(endpoint, reference, auth) as repository:
-                    here = await self._unchanged(repository, reference, platform or HOST)
+                async with self._open_session(endpoint, reference, auth) as repository:
+                    here = await self._find_up_to_date_image(repository, reference, platform or HOST)
                     if here is not None:
                         self._begin(reference, report)
                         return self._finish(reference, *here, "Image is up to date", report)
@@ -116,7 +116,7 @@ class Puller:
                         )
             except Upstream as error:
                 # A mirror's clear "there is no such image" says more than a later "no route to host".
-                refused = self._worse(refused, explain(error, reference))
+                refused = self._choose_error(refused, explain(error, reference))
             except NotFound as error:
                 refused = error
             except ShoalError as error:
@@ -126,7 +126,7 @@ class Puller:
             else:
                 own = platform_of(found.image)
                 if named and platform is not None and platform.rank(own) is None:
-                    raise NotFound(mismatch(reference.familiar(), platform, own))
+                    raise NotFound(describe_mismatch(reference.familiar(), platform, own))
                 return image
         assert refused is not None, "there is always an endpoint"
         raise refused
@@ -141,7 +141,7 @@ class Puller:
             async with opened() as repository:
                 return await self._find(repository, reference.digest or reference.tag, platform)
 
-        return await self.at_any_endpoint(reference, auth, ask)
+        return await self.try_endpoints(reference, auth, ask)
 
     async def exists(self, reference: Reference, auth: AuthConfig | None) -> bool:
         """Whether the registry or a mirror says that it has the name. Costs nothing where pulls are counted."""
@@ -153,20 +153,20 @@ class Puller:
                 return True
 
         try:
-            return await self.at_any_endpoint(reference, auth, ask)
+            return await self.try_endpoints(reference, auth, ask)
         except ShoalError:
             return False
 
-    async def at_any_endpoint(
+    async def try_endpoints(
         self, reference: Reference, auth: AuthConfig | None, ask: Callable[[Callable[[], Repository]], Awaitable[T]]
     ) -> T:
         """Call `ask` for one endpoint of the registry after the other, until it succeeds."""
         refused: ShoalError | None = None
-        for endpoint in await endpoints(reference, self._config):
+        for endpoint in await list_endpoints(reference, self._config):
             try:
-                return await ask(partial(self._session, endpoint, reference, auth))
+                return await ask(partial(self._open_session, endpoint, reference, auth))
             except ShoalError as error:
-                refused = self._worse(refused, explain(error, reference))
+                refused = self._choose_error(refused, explain(error, reference))
         assert refused is not None, "there is always an endpoint"
         raise refused
 
@@ -187,23 +187,23 @@ class Puller:
                 await ingestion.register(found.config, brought=True, later=True)
 
     @staticmethod
-    def _worse(before: ShoalError | None, now: ShoalError) -> ShoalError:
+    def _choose_error(before: ShoalError | None, now: ShoalError) -> ShoalError:
         has_answered = isinstance(before, NotFound) or (before is not None and LIMIT_REACHED in before.message)
         return before if before is not None and has_answered and isinstance(now, Upstream) else now
 
-    def _session(self, endpoint: Endpoint, reference: Reference, auth: AuthConfig | None) -> Repository:
+    def _open_session(self, endpoint: Endpoint, reference: Reference, auth: AuthConfig | None) -> Repository:
         return Repository(endpoint, reference.path, auth, self._config, cache=self._cache)
 
-    async def tags(self, reference: Reference, auth: AuthConfig | None) -> list[str]:
+    async def list_tags(self, reference: Reference, auth: AuthConfig | None) -> list[str]:
         """All tags of a repository, for `pull --all-tags`."""
 
         async def ask(opened: Callable[[], Repository]) -> list[str]:
             async with opened() as repository:
                 return await repository.tags()
 
-        return await self.at_any_endpoint(reference, auth, ask)
+        return await self.try_endpoints(reference, auth, ask)
 
-    async def _unchanged(
+    async def _find_up_to_date_image(
         self, repository: Repository, reference: Reference, platform: Platform
     ) -> tuple[str, str] | None:
         """The image for the platform and the digest behind its name, if both are here; else None."""

@@ -24,16 +24,16 @@ from worker.engine.images.attestations import Attached
 from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
-from worker.engine.images.model import Index, LayerRecord, ReferenceRecord, no_such_image
+from worker.engine.images.model import Index, LayerRecord, ReferenceRecord, no_such_image_error
 from worker.engine.images.originalindex import OriginalManifest, attestations_again, entry_again, index_again
 from worker.engine.images.platformmatch import image_for
-from worker.engine.images.platforms import for_host, parse_platform
-from worker.engine.images.progress import Message, Report, state, throttled
+from worker.engine.images.platforms import choose_for_host, parse_platform
+from worker.engine.images.progress import Message, Report, make_throttled_reporter, state_message
 from worker.engine.images.reference import Reference, digest_of
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import RegistryError
 
@@ -90,8 +90,8 @@ class Pusher:
             )
             raise NotFound(f"tag does not exist: {reference.familiar()}" if others else absent, legacy_message=absent)
 
-        record = self._store.index.reference(str(reference))
-        behind = await self._store.statements.behind(record)
+        record = self._store.index.get_reference(str(reference))
+        behind = await self._store.statements.resolve_tag(record)
         if platform:
             image = image_for(self._store.index, reference.familiar(), platform)
             record, behind = ReferenceRecord(image=image), TagTarget({platform: image}, origin=behind.origin)
@@ -101,8 +101,8 @@ class Pusher:
     async def push_index(self, reference: Reference, auth: AuthConfig | None, report: Report) -> Descriptor:
         """Push a tag as an index of its platforms, with their attestations; returns the index. Raises the errors of
         `push`."""
-        record = self._store.index.reference(str(reference))
-        behind = await self._store.statements.behind(record)
+        record = self._store.index.get_reference(str(reference))
+        behind = await self._store.statements.resolve_tag(record)
         return await self._push(reference, record, behind, auth, report, announced=False, whole=True)
 
     async def push_by_digest(
@@ -111,7 +111,7 @@ class Pusher:
         """Push images without a tag; returns their index or manifest, whose digest is their name here from then on.
         Raises the errors of `push`."""
         made = await self._push(repository, None, behind, auth, report, announced=False, whole=behind.is_index)
-        image, platforms = for_host(behind.images), behind.images if len(behind.images) > 1 else {}
+        image, platforms = choose_for_host(behind.images), behind.images if len(behind.images) > 1 else {}
         await self._store.name(repository.with_digest(made.digest), image, platforms, behind.attestations)
         self._store.publish_transfer("push", repository, image)
         return made
@@ -133,13 +133,13 @@ class Pusher:
         async def send(repository: Repository, pins: Ingestion) -> Descriptor:
             await repository.check()
             if whole:
-                written, media_type = await self._index(
+                written, media_type = await self._push_index(
                     repository, pins, behind, [reference], reference, report, announced=announced
                 )
             else:
                 (image,) = behind.images.values()
-                written, media_type = await self._parts(
-                    repository, pins, image, behind.came(image), reference, report, announced=announced
+                written, media_type = await self._push_parts(
+                    repository, pins, image, behind.original_manifest_of(image), reference, report, announced=announced
                 )
             if record is not None:
                 digest = await self._publish(repository, reference, record, written, media_type, report)
@@ -156,13 +156,17 @@ class Pusher:
         """Write images outside of registries, as an OCI layout has them; returns their index or manifest."""
         async with self._store.ingest() as pins:
             if behind.is_index:
-                raw, kind = await self._index(content_store, pins, behind, references, None, report, announced=True)
+                raw, kind = await self._push_index(
+                    content_store, pins, behind, references, None, report, announced=True
+                )
             else:
                 (image,) = behind.images.values()
-                raw, kind = await self._parts(content_store, pins, image, None, None, report, announced=True, oci=True)
+                raw, kind = await self._push_parts(
+                    content_store, pins, image, None, None, report, announced=True, oci=True
+                )
             return Descriptor(mediaType=kind, digest=await content_store.put_manifest("", raw, kind), size=len(raw))
 
-    async def _index(
+    async def _push_index(
         self,
         repository: ContentStore,
         pins: Ingestion,
@@ -178,8 +182,10 @@ class Pusher:
         manifests: list[Mapping[str, Any]] = []
         attached: list[Mapping[str, Any]] = []
         for number, (name, image) in enumerate(behind.images.items()):
-            heard, came, platform = announced or number > 0, behind.came(image), parse_platform(name)
-            raw, kind = await self._parts(repository, pins, image, came, reference, report, announced=heard, oci=True)
+            heard, came, platform = announced or number > 0, behind.original_manifest_of(image), parse_platform(name)
+            raw, kind = await self._push_parts(
+                repository, pins, image, came, reference, report, announced=heard, oci=True
+            )
             digest = await repository.put_manifest(digest_of(raw), raw, kind)
             manifests.append(entry_again(came, digest, len(raw), platform))
             for more in attestations_again(came, digest, references, platform, behind.attestations.get(image, ())):
@@ -206,11 +212,11 @@ class Pusher:
         index = self._store.index
         for image in images:
             if image not in index.images:
-                raise no_such_image(image)
+                raise no_such_image_error(image)
         chains = {chain: index.layers[chain] for image in images for chain in index.images[image].chains}
         for key in (*images, *chains, *(layer.blob for layer in chains.values())):
             pins.pin(key)
-        written = await self._layers(blobs, pins, list(chains.values()), reference, report)
+        written = await self._push_layers(blobs, pins, list(chains.values()), reference, report)
         layers = {
             chain: Descriptor(
                 mediaType=_OCI_LAYERS[blob.format],
@@ -227,7 +233,7 @@ class Pusher:
     ) -> T:
         """Call `send` with a session that may push, at the first endpoint that can be reached."""
         refused: ShoalError | None = None
-        for endpoint in await endpoints(reference, self._config):
+        for endpoint in await list_endpoints(reference, self._config):
             if endpoint.mirror:
                 continue
             repository = Repository(endpoint, reference.path, auth, self._config, "pull,push")
@@ -237,13 +243,13 @@ class Pusher:
             except RegistryError as error:
                 raise _explain(error, reference) from error
             except Unauthorized as error:
-                raise _denied(error.message) from error
+                raise _denied_error(error.message) from error
             except Upstream as error:
                 refused = error
         assert refused is not None, "there is always an endpoint that is no mirror"
         raise refused
 
-    async def _parts(
+    async def _push_parts(
         self,
         repository: ContentStore,
         pins: Ingestion,
@@ -264,14 +270,14 @@ class Pusher:
             pins.pin(key)
         if not announced and reference is not None:
             report(refers_to(reference))
-        blobs = await self._layers(repository, pins, layers, reference, report)
+        blobs = await self._push_layers(repository, pins, layers, reference, report)
         if not await repository.has_blob(image):
             await repository.upload(image, len(raw), lambda: single_chunk(raw))
         if came is not None and came.names([(blob.digest, blob.size) for blob in blobs]):
             return came.raw, came.kind
-        return _manifest(image, len(raw), blobs, self._artifact, oci=oci)
+        return _build_manifest(image, len(raw), blobs, self._artifact, oci=oci)
 
-    async def _layers(
+    async def _push_layers(
         self,
         content_store: BlobStore,
         pins: Ingestion,
@@ -282,18 +288,18 @@ class Pusher:
         """Push layers, several at a time."""
         index = self._store.index
         for layer in layers:
-            report(state("Preparing", short_id(layer.diff_id)))
+            report(state_message("Preparing", short_id(layer.diff_id)))
         slots = asyncio.Semaphore(self._config.uploads)
         try:
             async with asyncio.TaskGroup() as group:
                 started = [
                     group.create_task(
-                        self._layer(
+                        self._push_layer(
                             slots,
                             content_store,
                             pins,
                             layer,
-                            _elsewhere(index, layer, reference) if reference is not None else "",
+                            _find_mount_source(index, layer, reference) if reference is not None else "",
                             report,
                         ),
                         name=f"push {layer.diff_id}",
@@ -321,7 +327,7 @@ class Pusher:
         self._store.publish_transfer("push", reference, behind.image)
         return digest
 
-    async def _layer(
+    async def _push_layer(
         self,
         slots: asyncio.Semaphore,
         content_store: BlobStore,
@@ -332,20 +338,20 @@ class Pusher:
     ) -> _Blob:
         key = short_id(layer.diff_id)
         if slots.locked():
-            report(state("Waiting", key))
+            report(state_message("Waiting", key))
         async with slots:
-            blob = await self._compressed(pins, layer)
+            blob = await self._ensure_compressed(pins, layer)
             if await content_store.has_blob(blob.digest):
-                report(state("Layer already exists", key))
+                report(state_message("Layer already exists", key))
                 return blob
             content = partial(self._read, blob, key, report)
             if await content_store.upload(blob.digest, blob.size, content, elsewhere):
-                report(state("Pushed", key))
+                report(state_message("Pushed", key))
             else:
-                report(state(f"Mounted from {elsewhere}", key))
+                report(state_message(f"Mounted from {elsewhere}", key))
             return blob
 
-    async def _compressed(self, pins: Ingestion, layer: LayerRecord) -> _Blob:
+    async def _ensure_compressed(self, pins: Ingestion, layer: LayerRecord) -> _Blob:
         """The layer in compressed form, as registries expect; an uncompressed layer is compressed for the push."""
         store = self._store
         path = store.blobs.path(layer.blob)
@@ -363,7 +369,7 @@ class Pusher:
         return _Blob(digest, size, store.blobs.path(digest), "gzip")
 
     async def _read(self, blob: _Blob, key: str, report: Report) -> AsyncIterator[bytes]:
-        at, progress = 0, throttled(report, "Pushing", blob.size, key)
+        at, progress = 0, make_throttled_reporter(report, "Pushing", blob.size, key)
         with open(blob.path, "rb") as file:
             while data := await self._store.disk.run(file.read, limits.CHUNK):
                 yield data
@@ -371,7 +377,7 @@ class Pusher:
                 progress(at)
 
 
-def _elsewhere(index: Index, layer: LayerRecord, reference: Reference) -> str:
+def _find_mount_source(index: Index, layer: LayerRecord, reference: Reference) -> str:
     """Another repository of the same registry known to have this layer; "" for none."""
     for key, image in sorted(index.references.items()):
         other = references.parse(key)
@@ -385,7 +391,7 @@ async def single_chunk(data: bytes) -> AsyncIterator[bytes]:
     yield data
 
 
-def _manifest(image: str, size: int, blobs: list[_Blob], artifact: str, *, oci: bool) -> tuple[bytes, str]:
+def _build_manifest(image: str, size: int, blobs: list[_Blob], artifact: str, *, oci: bool) -> tuple[bytes, str]:
     """Docker's schema 2, or OCI's on request and for layers other than gzip: schema 2 has no name for them."""
     docker = not oci and all(blob.format == "gzip" for blob in blobs)
     kind = manifest.DOCKER_MANIFEST if docker else manifest.OCI_MANIFEST
@@ -402,11 +408,11 @@ def _manifest(image: str, size: int, blobs: list[_Blob], artifact: str, *, oci: 
     return msgspec.json.encode({"schemaVersion": 2, "mediaType": kind, "config": config, "layers": layers}), kind
 
 
-def _denied(why: str) -> NotFound:
+def _denied_error(why: str) -> NotFound:
     return NotFound(f"denied: requested access to the resource is denied: {why}")
 
 
 def _explain(error: RegistryError, reference: Reference) -> ShoalError:
     if error.status in (401, 403):
-        return _denied(error.message)
+        return _denied_error(error.message)
     return Upstream(f"failed to push {reference.familiar()}: {error.message}")

@@ -14,11 +14,11 @@ from base.histogram import LONG_S, DurationHistogram
 from worker.engine.images import reference as image_reference
 from worker.engine.images.model import ImageConfig
 from worker.engine.images.platforms import HOST, Platform, wanted_platform
-from worker.engine.images.progress import Report, silent
+from worker.engine.images.progress import Report, ignore_progress
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.distribution import distribution
+from worker.engine.registry.distribution import inspect_distribution
 from worker.engine.registry.documentcache import DocumentCache
 from worker.engine.registry.login import log_in
 from worker.engine.registry.pull import Prefetch, Puller
@@ -39,7 +39,7 @@ class Registries:
         self.puller = Puller(store, config, cache=self._cache)
         self.pusher = Pusher(store, config)
 
-    def limited(self, admit: Callable[[Reference], None]) -> Registries:
+    def with_admission(self, admit: Callable[[Reference], None]) -> Registries:
         """For one client; see `RegistryConfig.admit`. Metrics, documents and running downloads stay shared."""
         limited = Registries(self.store, replace(self.config, admit=admit), self._cache)
         limited.pulls, limited.puller.fetcher = self.pulls, self.puller.fetcher
@@ -60,11 +60,11 @@ class Registries:
 
         Raises: InvalidArgument, NotFound, Upstream. Cancellation stops the downloads and keeps nothing.
         """
-        return await self._pull(image_reference.parse(reference).tagged(), auth, progress or silent, platform)
+        return await self._pull(image_reference.parse(reference).tagged(), auth, progress or ignore_progress, platform)
 
     async def pull_for_task(self, reference: str, auth: AuthConfig | None, progress: Report, prefetch: Prefetch) -> str:
         """As `pull`, for a task of a swarm; see `Puller.pull`."""
-        with self.pulls.timed():
+        with self.pulls.measure():
             return await self.puller.pull(image_reference.parse(reference).tagged(), auth, progress, task=prefetch)
 
     async def fetch(self, reference: str, auth: AuthConfig | None, progress: Report, platform: Platform) -> str:
@@ -72,7 +72,7 @@ class Registries:
 
         An image that is for a single platform is taken, whatever that is. Raises the errors of `pull`.
         """
-        with self.pulls.timed():
+        with self.pulls.measure():
             return await self.puller.pull(
                 image_reference.parse(reference).tagged(), auth, progress, platform, named=False
             )
@@ -87,7 +87,7 @@ class Registries:
         if tag or reference.tag or reference.digest:
             await self._pull(image_reference.combine(name, tag), auth, report, wanted)
             return
-        tags = await self.puller.tags(reference, auth)
+        tags = await self.puller.list_tags(reference, auth)
         if not tags:
             raise NotFound(f"no tags in repository {reference.familiar_name}")
         for each in tags:
@@ -96,7 +96,7 @@ class Registries:
     async def _pull(
         self, reference: Reference, auth: AuthConfig | None, report: Report, platform: Platform | None
     ) -> str:
-        with self.pulls.timed():
+        with self.pulls.measure():
             image = await self.puller.pull(reference, auth, report, platform)
         await self.store.amend(image, for_tasks=False)
         await self.store.accept_name(reference)
@@ -134,10 +134,10 @@ class Registries:
         for number, one in enumerate(tags):
             await self.pusher.push(one, auth, report, announced=announced or number > 0, platform=platform)
 
-    async def distribution(self, name: str, auth: AuthConfig | None, *, platforms: bool = True) -> Distribution:
-        """ "Get image information from the registry"; see `distribution.distribution`."""
+    async def inspect_distribution(self, name: str, auth: AuthConfig | None, *, platforms: bool = True) -> Distribution:
+        """ "Get image information from the registry"; see `distribution.inspect_distribution`."""
         reference = image_reference.parse(name).tagged()
-        return await distribution(reference, auth, self._lookup_config, self._cache, platforms=platforms)
+        return await inspect_distribution(reference, auth, self._lookup_config, self._cache, platforms=platforms)
 
     async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes:
         """The paths of the image's `VOLUME` instructions, and its health check, without a pull."""

@@ -15,8 +15,8 @@ from yarl import URL
 
 from api.errors import NotFound, ShoalError, Unauthorized, Upstream
 from api.types.auth import LIMIT_REACHED
-from base.http.urls import exact
-from base.text import whole
+from base.http.urls import exact_url
+from base.text import parse_whole_number
 from worker.engine.files import limits
 from worker.engine.images.reference import Reference
 from worker.engine.registry.decoding import decode_json
@@ -43,12 +43,12 @@ class RegistryError(Upstream):
 def address_of(text: str) -> URL:
     """An address from a registry's response. Raises Upstream for a malformed address."""
     try:
-        return exact(text)
+        return exact_url(text)
     except ValueError as error:
         raise Upstream(f"registry names an address that is none: {text!r}") from error
 
 
-def no_connection(error: aiohttp.ClientConnectorError) -> str:
+def describe_connection_error(error: aiohttp.ClientConnectorError) -> str:
     """The reason of a failed connection, in familiar words."""
     if isinstance(error, aiohttp.ClientConnectorDNSError):
         return f"dial tcp: lookup {error.host}: no such host"
@@ -98,7 +98,7 @@ async def _read_reason(response: aiohttp.ClientResponse) -> tuple[str, str]:
 
 def wait_of(text: str, now: datetime) -> float:
     """The seconds that a Retry-After header asks for, as a number or as a time; 0 for none."""
-    seconds = whole(text.strip())
+    seconds = parse_whole_number(text.strip())
     if seconds is not None:
         return seconds
     try:

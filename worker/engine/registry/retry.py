@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from api.errors import Upstream
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.responses import RegistryError
 
@@ -20,7 +20,7 @@ _WAIT_MAX_S = 120
 _TRANSIENT = (408, 429, 500, 502, 503, 504)
 
 
-async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, answered: Callable[[], bool]) -> T:
+async def retry_transient(work: Callable[[], Awaitable[T]], config: RegistryConfig, answered: Callable[[], bool]) -> T:
     """Run `work` until success, a lasting failure, or the last attempt. `answered`: whether the server ever did."""
     attempt = 1
     throttled_s = 0.0
@@ -32,7 +32,7 @@ async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, an
                 raise
             asked_s = error.wait_s
             if error.status == 429:
-                throttled_s += max(asked_s, backoff(attempt, config.retry_delay_s, _RETRY_DELAY_MAX_S))
+                throttled_s += max(asked_s, backoff_delay(attempt, config.retry_delay_s, _RETRY_DELAY_MAX_S))
                 if throttled_s > config.throttled_s:
                     raise
             log.info("registry request failed, retrying status=%d attempt=%d", error.status, attempt)
@@ -41,5 +41,5 @@ async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, an
             if attempt == config.attempts or not answered():
                 raise
             asked_s = 0
-        await asyncio.sleep(max(asked_s, backoff(attempt, config.retry_delay_s, _RETRY_DELAY_MAX_S)))
+        await asyncio.sleep(max(asked_s, backoff_delay(attempt, config.retry_delay_s, _RETRY_DELAY_MAX_S)))
         attempt += 1

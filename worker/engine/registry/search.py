@@ -17,7 +17,7 @@ from worker.engine.images.reference import DEFAULT_DOMAIN, Reference, parse
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import Endpoint, RegistryConfig
 from worker.engine.registry.decoding import decode_json
-from worker.engine.registry.endpoints import endpoints
+from worker.engine.registry.endpoints import list_endpoints
 from worker.engine.registry.responses import RegistryError, small_body
 
 LIMIT_MAX = 100
@@ -102,22 +102,22 @@ async def _ask(domain: str, term: str, limit: int, auth: AuthConfig | None, conf
     refused: ShoalError = Upstream(f"no registry at {domain}")
     candidates = [Endpoint(_INDEX, certificates=config.certificates / DEFAULT_DOMAIN)]
     if domain != DEFAULT_DOMAIN:
-        candidates = await endpoints(Reference(domain, ""), config)
+        candidates = await list_endpoints(Reference(domain, ""), config)
     for endpoint in candidates:
         try:
             async with Repository(endpoint, "", auth, config) as session:
                 try:
-                    return await _index(session, term, limit)
+                    return await _search_index(session, term, limit)
                 except RegistryError as error:
                     if error.status != 404 or domain == DEFAULT_DOMAIN:
                         raise
-                    return await _catalog(session, domain, term)
+                    return await _search_catalog(session, domain, term)
         except ShoalError as error:
             refused = error
     raise refused
 
 
-async def _index(session: Repository, term: str, limit: int) -> Sequence[_Found]:
+async def _search_index(session: Repository, term: str, limit: int) -> Sequence[_Found]:
     url = session.endpoint.base.with_path("/v1/search").with_query(q=term, n=str(limit))
     async with session.request("GET", url) as response:
         raw = await small_body(response, limits.MANIFEST_MAX, "search result")
@@ -127,7 +127,7 @@ async def _index(session: Repository, term: str, limit: int) -> Sequence[_Found]
         raise Upstream(f"{url}: the index gave no list of results: {error}") from error
 
 
-async def _catalog(session: Repository, domain: str, term: str) -> Sequence[_Found]:
+async def _search_catalog(session: Repository, domain: str, term: str) -> Sequence[_Found]:
     """All repositories of a registry with the term in their name, page by page."""
     url: URL | None = session.endpoint.base.with_path("/v2/_catalog")
     found: list[_Found] = []

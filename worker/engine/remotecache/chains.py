@@ -64,12 +64,12 @@ class Record(msgspec.Struct, omit_defaults=True):
     inputs: list[list[Input]] = []
 
 
-def written(results: Mapping[Key, Result]) -> list[Record]:
+def build_records(results: Mapping[Key, Result]) -> list[Record]:
     """The records of steps, with those of all that is below."""
     found = {key.id: result for key, result in results.items()}
     numbers: dict[str, int] = {}
     records: list[Record] = []
-    for key in _ordered(list(results), lambda key: key.id in numbers):
+    for key in _sort_topologically(list(results), lambda key: key.id in numbers):
         numbers[key.id] = len(records)
         inputs = [[Input(numbers[link.key.id], link.selector) for link in links] for links in key.inputs]
         result = found.get(key.id)
@@ -77,7 +77,7 @@ def written(results: Mapping[Key, Result]) -> list[Record]:
     return records
 
 
-def _ordered(keys: Sequence[Key], done: Callable[[Key], bool]) -> Iterator[Key]:
+def _sort_topologically(keys: Sequence[Key], done: Callable[[Key], bool]) -> Iterator[Key]:
     """The keys and all below them, lowest first, without those that are done. A list, not recursion: a stage may have a
     thousand steps."""
     pending = list(reversed(keys))
@@ -107,14 +107,14 @@ class Records:
 
     def find(self, key: Key) -> Result | Chain | None:
         """The newest files of a step; None if the cache has none."""
-        for each in _ordered([key], lambda each: each.id in self._found):
-            self._found[each.id] = frozenset(self._matching(each))
+        for each in _sort_topologically([key], lambda each: each.id in self._found):
+            self._found[each.id] = frozenset(self._find_matching(each))
         records = [self._records[number] for number in sorted(self._found[key.id])]
         results: list[Result | Chain] = [each for record in records for each in record.results]
         results += [each for record in records for each in record.chains]
         return max(results, key=lambda result: result.created, default=None)
 
-    def _matching(self, key: Key) -> Iterator[int]:
+    def _find_matching(self, key: Key) -> Iterator[int]:
         for number in self._numbers.get(key.digest, ()):
             inputs = self._records[number].inputs
             if len(inputs) == len(key.inputs) and all(

@@ -18,7 +18,7 @@ from worker.engine.registry.push import single_chunk
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache.gha import service_of
 from worker.engine.remotecache.ghaclient import open_cache
-from worker.engine.remotecache.manifest import CACHE_CONFIG, MadeStep, artifact, index
+from worker.engine.remotecache.manifest import CACHE_CONFIG, MadeStep, build_artifact, build_index
 
 
 class CacheExporter:
@@ -55,7 +55,7 @@ class CacheExporter:
         NotSupported."""
         async with open_cache(service_of(settings), self._registries.config) as cache, self._store.ingest() as pins:
             layers, documents = await self._registries.pusher.write_layers(cache, pins, images, report)
-            await cache.put_index(index(layers, documents, steps))
+            await cache.put_index(build_index(layers, documents, steps))
 
     async def _write(
         self,
@@ -67,7 +67,7 @@ class CacheExporter:
         reference: Reference | None = None,
     ) -> Descriptor:
         layers, documents = await self._registries.pusher.write_layers(content_store, pins, images, report, reference)
-        raw, described = artifact(layers, documents, steps)
+        raw, described = build_artifact(layers, documents, steps)
         digest = digest_of(raw)
         if not await content_store.has_blob(digest):
             await content_store.upload(digest, len(raw), lambda: single_chunk(raw))

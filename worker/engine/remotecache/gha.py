@@ -82,7 +82,7 @@ def service_of(attributes: Mapping[str, str]) -> ActionsService:
     if not (address == second or version == "2" or _HOSTED in address):
         raise NotSupported("the first version of GitHub's cache service is not offered: the workflow needs the second")
     try:
-        branches = decode_json(_claims(token).access, list[_Branch])
+        branches = decode_json(_parse_claims(token).access, list[_Branch])
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"invalid token of the github actions cache: {error}") from None
     own = next((branch.name for branch in reversed(branches) if branch.permission & _WRITE), "")
@@ -95,7 +95,7 @@ def service_of(attributes: Mapping[str, str]) -> ActionsService:
     )
 
 
-def _claims(token: str) -> _Claims:
+def _parse_claims(token: str) -> _Claims:
     """The claims of a JSON Web Token. The service alone can verify the signature."""
     parts = token.split(".")
     try:

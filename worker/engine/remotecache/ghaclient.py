@@ -27,8 +27,8 @@ from worker.engine.registry.client import silence
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.push import single_chunk
-from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
-from worker.engine.registry.retry import patiently
+from worker.engine.registry.responses import RegistryError, address_of, describe_connection_error, error_of, small_body
+from worker.engine.registry.retry import retry_transient
 from worker.engine.remotecache.gha import VERSION, ActionsService, layer_key, next_key
 
 T = TypeVar("T")
@@ -68,8 +68,8 @@ class ActionsCache:
         self._session = session
         self._responded = False
 
-    async def retried(self, work: Callable[[], Awaitable[T]]) -> T:
-        return await patiently(work, self._config, lambda: self._responded)
+    async def run_with_retries(self, work: Callable[[], Awaitable[T]]) -> T:
+        return await retry_transient(work, self._config, lambda: self._responded)
 
     # --- reading ---
 
@@ -80,7 +80,7 @@ class ActionsCache:
             key = self._service.index_key(branch)
             entry = await self._find(key, f"{key}#")
             if entry is not None:
-                found.append(await self.retried(lambda entry=entry: self._read(entry)))  # type: ignore[misc]
+                found.append(await self.run_with_retries(lambda entry=entry: self._read(entry)))  # type: ignore[misc]
         return found
 
     async def has_blob(self, digest: str) -> bool:
@@ -153,16 +153,20 @@ class ActionsCache:
         """Upload the content of an entry: at once, or as a list of blocks."""
         if size <= _AT_ONCE_BYTES_MAX:
             headers = {**_AZURE, "x-ms-blob-type": "BlockBlob", "Content-Length": str(size)}
-            await self.retried(lambda: self._sent("PUT", address, headers, content))
+            await self.run_with_retries(lambda: self._send_request("PUT", address, headers, content))
             return
         names: list[str] = []
-        async for block in _blocks(content()):
+        async for block in _split_into_blocks(content()):
             names.append(base64.b64encode(b"%08d" % len(names)).decode())
             where = _with_query(address, f"comp=block&blockid={names[-1].replace('=', '%3D')}")
-            await self.retried(lambda where=where, block=block: self._sent("PUT", where, _AZURE, block))  # type: ignore[misc]
+            await self.run_with_retries(
+                lambda where=where, block=block: self._send_request("PUT", where, _AZURE, block)  # type: ignore[misc]
+            )
         listed = "".join(f"<Latest>{escape(name)}</Latest>" for name in names)
         document = f'<?xml version="1.0" encoding="utf-8"?><BlockList>{listed}</BlockList>'.encode()
-        await self.retried(lambda: self._sent("PUT", _with_query(address, "comp=blocklist"), _AZURE, document))
+        await self.run_with_retries(
+            lambda: self._send_request("PUT", _with_query(address, "comp=blocklist"), _AZURE, document)
+        )
 
     # --- requests ---
 
@@ -176,11 +180,11 @@ class ActionsCache:
                 return await small_body(response, _RESPONSE_BYTES_MAX, "answer of the cache service")
 
         try:
-            return decode_json(await self.retried(ask), kind)
+            return decode_json(await self.run_with_retries(ask), kind)
         except msgspec.MsgspecError as error:
             raise Upstream(f"invalid response from the cache service: {error}") from error
 
-    async def _sent(self, method: str, address: URL, headers: Mapping[str, str], data: bytes | Content) -> None:
+    async def _send_request(self, method: str, address: URL, headers: Mapping[str, str], data: bytes | Content) -> None:
         async with self._request(method, address, headers, data):
             pass
 
@@ -202,7 +206,7 @@ class ActionsCache:
                     raise RegistryError(response.status, "", f"{where}: status {response.status}", refused.wait_s)
                 yield response
         except aiohttp.ClientConnectorError as error:
-            raise Upstream(f"{where}: {no_connection(error)}") from None
+            raise Upstream(f"{where}: {describe_connection_error(error)}") from None
         except (aiohttp.ClientError, TimeoutError, UnicodeError) as error:
             raise Upstream(f"{where}: {type(error).__name__}") from None
 
@@ -210,7 +214,7 @@ class ActionsCache:
 @asynccontextmanager
 async def open_cache(service: ActionsService, config: RegistryConfig) -> AsyncIterator[ActionsCache]:
     """The client for the length of a block."""
-    async with proxies.session(
+    async with proxies.make_session(
         timeout=silence(config.response_s),
         auto_decompress=False,
         headers={"Accept-Encoding": "identity", "User-Agent": "shoal"},
@@ -218,7 +222,7 @@ async def open_cache(service: ActionsService, config: RegistryConfig) -> AsyncIt
         yield ActionsCache(service, config, session)
 
 
-async def _blocks(content: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def _split_into_blocks(content: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """The content in blocks of equal size; the last may be smaller."""
     block = bytearray()
     async for data in content:

@@ -11,7 +11,7 @@ from worker.engine.files import limits
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Manifest, parse_manifest
-from worker.engine.images.progress import Report, silent
+from worker.engine.images.progress import Report, ignore_progress
 from worker.engine.registry.client import Repository
 from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.pull import resolved_image
@@ -48,11 +48,11 @@ class CacheImporter:
             repository = await stack.enter_async_context(opened())
             return await self.from_backend(repository, reference.digest or reference.tag, report)
 
-        with self._registries.pulls.timed():
-            return await self._puller.at_any_endpoint(reference, auth, read)
+        with self._registries.pulls.measure():
+            return await self._puller.try_endpoints(reference, auth, read)
 
     async def from_backend(
-        self, content_store: ContentStore, reference: str, report: Report = silent
+        self, content_store: ContentStore, reference: str, report: Report = ignore_progress
     ) -> BuildCache | None:
         """`reference` is the manifest's tag or digest. None if the manifest is no build cache."""
         raw, media_type, digest = await content_store.manifest(reference)
@@ -66,21 +66,21 @@ class CacheImporter:
     async def from_github_actions(self, settings: Mapping[str, str], stack: AsyncExitStack) -> list[BuildCache]:
         """The caches of all branches that a workflow run may read. For `settings` see `gha.service_of`, for `stack`
         `from_registry`. Also raises NotSupported."""
-        with self._registries.pulls.timed():
+        with self._registries.pulls.measure():
             cache = await stack.enter_async_context(open_cache(service_of(settings), self._registries.config))
             configs = (read_config(index) for index in await cache.indexes())
-            return [await self._import(cache, manifest_of(config), config, "", silent) for config in configs]
+            return [await self._import(cache, manifest_of(config), config, "", ignore_progress) for config in configs]
 
     async def fetch_layers(self, steps: KnownSteps, files: KnownFiles, ingestion: Ingestion) -> None:
         """Download the layers of a step into an ingestion."""
-        if all(ingestion.known_layer(layer.diff_id) for layer in files.layers):
+        if all(ingestion.reuse_layer(layer.diff_id) for layer in files.layers):
             return
         ingestion.layers.clear()
         blobs = [layer.blob for layer in files.layers if layer.blob is not None]
         if steps.blobs is None or len(blobs) < len(files.layers) or not all(each.diff_id for each in files.layers):
             raise NotFound("a layer of the build cache is gone")
         diff_ids = [layer.diff_id for layer in files.layers]
-        await self._puller.fetcher.fetch(steps.blobs, ingestion, blobs, diff_ids, silent)
+        await self._puller.fetcher.fetch(steps.blobs, ingestion, blobs, diff_ids, ignore_progress)
 
     async def _import(
         self, blobs: BlobStore, manifest: Manifest, config: CacheConfig, digest: str, report: Report

@@ -20,7 +20,7 @@ from worker.engine.images.model import RootFS
 from worker.engine.images.reference import digest_of
 from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.interfaces import BlobStore
-from worker.engine.remotecache.chains import Chain, Key, Record, Records, Result, written
+from worker.engine.remotecache.chains import Chain, Key, Record, Records, Result, build_records
 
 T = TypeVar("T")
 CACHE_CONFIG = "application/vnd.buildkit.cacheconfig.v0"
@@ -75,7 +75,7 @@ class InlineCache(msgspec.Struct):
     steps: list[MadeStep] = msgspec.field(default_factory=list)
 
 
-def artifact(
+def build_artifact(
     chains: Mapping[str, Descriptor], images: Sequence[tuple[bytes, Sequence[str]]], steps: Sequence[MadeStep] = ()
 ) -> tuple[bytes, list[dict[str, Any]]]:
     """The configuration of a cache, and the layers for its manifest. Pure.
@@ -85,7 +85,7 @@ def artifact(
         images: configurations, with the chain ids of their layers.
         steps: those of other chains are only there to find the others.
     """
-    config = _config(chains, images, steps)
+    config = _build_config(chains, images, steps)
     layers = [
         {"mediaType": each.mediaType, "digest": each.digest, "size": each.size, "annotations": each.annotations}
         for each in chains.values()
@@ -93,17 +93,17 @@ def artifact(
     return msgspec.json.encode(config), layers
 
 
-def index(
+def build_index(
     chains: Mapping[str, Descriptor], images: Sequence[tuple[bytes, Sequence[str]]], steps: Sequence[MadeStep] = ()
 ) -> bytes:
-    """The configuration of a cache that has no manifest, with the arguments of `artifact`. Pure."""
-    config = _config(chains, images, steps)
+    """The configuration of a cache that has no manifest, with the arguments of `build_artifact`. Pure."""
+    config = _build_config(chains, images, steps)
     for layer, each in zip(config.layers, chains.values(), strict=True):
         layer.about = AboutLayer(each.mediaType, (each.annotations or {}).get(DIFF_ID, ""), each.size)
     return msgspec.json.encode(config)
 
 
-def _config(
+def _build_config(
     chains: Mapping[str, Descriptor], images: Sequence[tuple[bytes, Sequence[str]]], steps: Sequence[MadeStep]
 ) -> CacheConfig:
     numbers = {chain: number for number, chain in enumerate(chains)}
@@ -113,19 +113,21 @@ def _config(
             below[chain] = numbers[under] if under else -1
     return CacheConfig(
         layers=[CacheLayer(layer.digest, below[chain]) for chain, layer in chains.items()],
-        records=_records(numbers, steps),
+        records=_build_records(numbers, steps),
         images=[CachedImage(config, [numbers[chain] for chain in own]) for config, own in images],
     )
 
 
-def _records(numbers: Mapping[str, int], steps: Sequence[MadeStep]) -> list[Record]:
-    return written({step.key: Result(numbers[step.chain], step.created) for step in steps if step.chain in numbers})
+def _build_records(numbers: Mapping[str, int], steps: Sequence[MadeStep]) -> list[Record]:
+    return build_records(
+        {step.key: Result(numbers[step.chain], step.created) for step in steps if step.chain in numbers}
+    )
 
 
 def with_steps(config: bytes, chains: Sequence[str], steps: Sequence[MadeStep]) -> bytes:
     """An image's configuration with the records of its steps (`--cache-to type=inline`). Raises InvalidArgument."""
-    document = _decoded(config, dict[str, Any])
-    records = _records({chain: number for number, chain in enumerate(chains)}, steps)
+    document = _decode(config, dict[str, Any])
+    records = _build_records({chain: number for number, chain in enumerate(chains)}, steps)
     return msgspec.json.encode({**document, INLINE: base64.b64encode(msgspec.json.encode(records)).decode()})
 
 
@@ -195,7 +197,7 @@ def config_of(manifest: Manifest) -> Descriptor | None:
 
 def read_config(raw: bytes) -> CacheConfig:
     """Raises InvalidArgument."""
-    return _decoded(raw, CacheConfig)
+    return _decode(raw, CacheConfig)
 
 
 def manifest_of(config: CacheConfig) -> Manifest:
@@ -213,7 +215,7 @@ def manifest_of(config: CacheConfig) -> Manifest:
     return Manifest(layers=found)
 
 
-def _decoded(raw: bytes, kind: type[T]) -> T:
+def _decode(raw: bytes, kind: type[T]) -> T:
     try:
         return decode_json(raw, kind)
     except msgspec.MsgspecError as error:
@@ -241,11 +243,11 @@ class _CachedWithin(msgspec.Struct):
 
 def steps_within(config: bytes) -> KnownSteps | None:
     """The steps in the configuration of an image that is on this host; None for none. Raises InvalidArgument."""
-    image = _decoded(config, _CachedWithin)
+    image = _decode(config, _CachedWithin)
     if not image.records:
         return None
     try:
-        records = _decoded(base64.b64decode(image.records, validate=True), list[Record])
+        records = _decode(base64.b64decode(image.records, validate=True), list[Record])
     except ValueError as error:
         raise InvalidArgument(f"invalid build cache: {error}") from error
     layers = [KnownLayer(diff_id, None, number - 1) for number, diff_id in enumerate(image.rootfs.diff_ids)]

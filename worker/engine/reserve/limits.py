@@ -32,7 +32,7 @@ def default_reserve(host: Capacity) -> int:
     return min(max(DEFAULT_BYTES, int(host.memory_bytes * DEFAULT_SHARE)), host.memory_bytes // 3)
 
 
-def for_containers(host: Capacity, reserve_bytes: int) -> Capacity:
+def capacity_for_containers(host: Capacity, reserve_bytes: int) -> Capacity:
     """The memory is in whole mebibytes, so that the kernel does not round it."""
     memory_bytes = max(host.memory_bytes - reserve_bytes, 0) // MIB * MIB
     return Capacity(memory_bytes, host.pids - min(host.pids // 5, RESERVED_PIDS_MAX))

@@ -49,7 +49,7 @@ class HostReserve:
         if reserve_bytes and host.memory_bytes - reserve_bytes < CONTAINERS_BYTES_MIN:
             self.problem = f"host-reserve leaves containers nothing of this host's {human_size(host.memory_bytes)}"
         elif reserve_bytes:
-            self.containers = limits.for_containers(host, reserve_bytes)
+            self.containers = limits.capacity_for_containers(host, reserve_bytes)
 
     @property
     def task_pids_limit(self) -> int:
@@ -71,7 +71,7 @@ class HostReserve:
         try:
             if self.cgroup:
                 await self._limit_containers()
-            if self.containers is not None and scopes.systemd_runs() and scopes.unified():
+            if self.containers is not None and scopes.is_systemd_running() and scopes.has_cgroup_v2():
                 await _protect_daemon()
         except (OSError, Internal) as error:
             self.problem = f"host-reserve is not in force: {error}"
@@ -89,8 +89,8 @@ class HostReserve:
         if 0 < wanted.memory_bytes <= memory.used:
             raise Internal(f"containers already use {human_size(memory.used)}, which is more than it leaves them")
         new = Capacity(
-            _limit(wanted.memory_bytes, memory.limit, applied.memory_bytes),
-            _limit(wanted.pids, pids.limit, applied.pids),
+            _choose_limit(wanted.memory_bytes, memory.limit, applied.memory_bytes),
+            _choose_limit(wanted.pids, pids.limit, applied.pids),
         )
         # systemd owns a slice, and would overwrite limits that are written to its files.
         if self.cgroup.endswith(".slice"):
@@ -101,7 +101,7 @@ class HostReserve:
         self._applied.write_bytes(msgspec.json.encode(wanted))
 
 
-def _limit(wanted: int, present: int, applied: int) -> int:
+def _choose_limit(wanted: int, present: int, applied: int) -> int:
     """0 is no limit. An administrator's limit is never raised."""
     if present in (0, applied):
         return wanted
@@ -120,5 +120,5 @@ def _write_limits(cgroup: str, new: Capacity) -> None:
 
 async def _protect_daemon() -> None:
     """A unit's `MemoryMin` has an effect only up to that of its slice."""
-    if usage.number(find_groups("/system.slice").directory("memory") / "memory.min") < DAEMON_MEMORY_MIN:
+    if usage.read_number(find_groups("/system.slice").directory("memory") / "memory.min") < DAEMON_MEMORY_MIN:
         await scopes.set_properties("system.slice", {"MemoryMin": DAEMON_MEMORY_MIN})

@@ -27,20 +27,20 @@ def cgroup_memory(groups: Groups) -> Usage:
     """In bytes, without the caches that the kernel can free."""
     directory = groups.directory("memory")
     current, prefix = ("memory.current", "") if groups.version == 2 else ("memory.usage_in_bytes", "total_")
-    stat = dict(line.split() for line in text(directory / "memory.stat").splitlines())
+    stat = dict(line.split() for line in read_text(directory / "memory.stat").splitlines())
     caches = sum(int(stat.get(prefix + name, 0)) for name in ("active_file", "inactive_file", "slab_reclaimable"))
-    limit = number(memory_limit_file(groups))
-    return Usage(max(number(directory / current) - caches, 0), limit if limit < _UNLIMITED else 0)
+    limit = read_number(memory_limit_file(groups))
+    return Usage(max(read_number(directory / current) - caches, 0), limit if limit < _UNLIMITED else 0)
 
 
 def cgroup_pids(groups: Groups) -> Usage:
     directory = groups.directory("pids")
-    return Usage(number(directory / "pids.current"), number(directory / "pids.max"))
+    return Usage(read_number(directory / "pids.current"), read_number(directory / "pids.max"))
 
 
 def host_memory() -> Usage:
     """A host that is itself a container has the limit of its cgroup."""
-    sizes = {words[0]: int(words[1]) * 1024 for words in map(str.split, text("/proc/meminfo").splitlines())}
+    sizes = {words[0]: int(words[1]) * 1024 for words in map(str.split, read_text("/proc/meminfo").splitlines())}
     total = sizes.get("MemTotal:", 0)
     own = cgroup_memory(find_groups("/"))
     return own if 0 < own.limit < total else Usage(total - sizes.get("MemAvailable:", total), total)
@@ -48,22 +48,22 @@ def host_memory() -> Usage:
 
 def host_pids() -> Usage:
     """Likewise."""
-    total = min(number("/proc/sys/kernel/pid_max"), number("/proc/sys/kernel/threads-max"))
+    total = min(read_number("/proc/sys/kernel/pid_max"), read_number("/proc/sys/kernel/threads-max"))
     own = cgroup_pids(find_groups("/"))
     return own if 0 < own.limit < total else Usage(host_threads()[1], total)
 
 
 def host_threads() -> tuple[int, int]:
     """Those that run or wait for a CPU, and all."""
-    words = text("/proc/loadavg").split()
+    words = read_text("/proc/loadavg").split()
     runnable, _, existing = words[3].partition("/") if len(words) > 3 else ("0", "", "0")
     return int(runnable), int(existing)
 
 
 def runnable_threads(groups: Groups) -> int:
     """Those of a cgroup that run or wait for a CPU."""
-    threads = text(groups.directory("cpu") / ("cgroup.threads" if groups.version == 2 else "tasks")).split()
-    return sum(text(f"/proc/{thread}/stat").rpartition(") ")[2].startswith("R") for thread in threads)
+    threads = read_text(groups.directory("cpu") / ("cgroup.threads" if groups.version == 2 else "tasks")).split()
+    return sum(read_text(f"/proc/{thread}/stat").rpartition(") ")[2].startswith("R") for thread in threads)
 
 
 def host_capacity() -> Capacity:
@@ -81,14 +81,14 @@ def is_exhausted(pids: Usage) -> bool:
     return pids.limit > 0 and pids.used >= 0.95 * pids.limit
 
 
-def text(path: str | Path) -> str:
+def read_text(path: str | Path) -> str:
     """Empty if the file cannot be read."""
     with suppress(OSError):
         return Path(path).read_text(errors="replace")
     return ""
 
 
-def number(path: str | Path) -> int:
+def read_number(path: str | Path) -> int:
     """0 for a missing file, and for `max`."""
-    content = text(path).strip()
+    content = read_text(path).strip()
     return int(content) if content.isdecimal() else 0

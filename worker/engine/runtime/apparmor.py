@@ -27,14 +27,14 @@ _CONTAINED = Path("/run/systemd/container")
 PROFILES = Path("/sys/kernel/security/apparmor/profiles")
 
 
-def enabled(switch: Path = Path("/sys/module/apparmor/parameters/enabled")) -> bool:
+def is_enabled(switch: Path = Path("/sys/module/apparmor/parameters/enabled")) -> bool:
     return switch.exists() and switch.read_text().startswith("Y")
 
 
 def parser() -> str | None:
     """The program that loads profiles, if it can do so here: an engine in a container may load none."""
     contained = os.environ.get("container") or _CONTAINED.exists()  # noqa: SIM112 - systemd's name
-    if contained or not enabled() or not PROFILES.exists():
+    if contained or not is_enabled() or not PROFILES.exists():
         return None
     return shutil.which(_PARSER, path=f"{os.environ.get('PATH', '')}:{_SBIN}")
 
@@ -59,7 +59,7 @@ def loaded_profiles(profiles: Path = PROFILES) -> set[str] | None:
         return None
 
 
-def need(profile: str, profiles: Path = PROFILES) -> None:
+def ensure_profile(profile: str, profiles: Path = PROFILES) -> None:
     """Blocking. Make sure that a container can start under this profile.
 
     Raises:

@@ -55,7 +55,7 @@ class Connection:
             return
         if not self._out:
             self._progress = time.monotonic()
-        content = memoryview(frames.frame(kind, payload))
+        content = memoryview(frames.encode_frame(kind, payload))
         self._out.append(content)
         self.lag += len(content)
         self.flush()
@@ -83,7 +83,7 @@ class Connection:
                 written -= len(first)
                 self._out.popleft()
 
-    def stalled_for(self) -> float:
+    def stalled_seconds(self) -> float:
         """Seconds since the peer last took anything while something waits; 0 if nothing waits."""
         return time.monotonic() - self._progress if self._out else 0.0
 

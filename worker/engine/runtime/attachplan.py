@@ -57,7 +57,7 @@ _FLAGS: Final = {
 """With an `r` before it, an option also applies to the mounts below. `rw` is missing: a read-only source stays so."""
 
 
-def divide(spec: Mapping[str, Any]) -> tuple[list[OciMount], list[Attachment]]:
+def divide_mounts(spec: Mapping[str, Any]) -> tuple[list[OciMount], list[Attachment]]:
     """Return the mounts that crun makes, and those that the engine attaches afterwards."""
     mounts: Sequence[OciMount] = spec.get("mounts", ())
     root_propagation = spec.get("linux", {}).get("rootfsPropagation") or "rprivate"

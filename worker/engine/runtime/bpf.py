@@ -59,14 +59,17 @@ def read(program: bytes) -> list[Instruction]:
     return [Instruction(*each) for each in _FORMAT.iter_unpack(program)]
 
 
-def written(program: Sequence[Instruction]) -> bytes:
+def encode_program(program: Sequence[Instruction]) -> bytes:
     return b"".join(_FORMAT.pack(*each) for each in program)
 
 
-def quickened(program: bytes, machine: str) -> bytes:
+def optimize(program: bytes, machine: str) -> bytes:
     """A program that decides alike. The same program for an unknown machine, or if it would get too long."""
     own = read(program)
-    trees = [(each, [_load(_NUMBER), *_tree(decisions(own, each))]) for each in ARCHITECTURES.get(machine, ())]
+    trees = [
+        (each, [_load(_NUMBER), *_build_search_tree(list_decisions(own, each))])
+        for each in ARCHITECTURES.get(machine, ())
+    ]
     head = [_load(_ARCHITECTURE)]
     for architecture, tree in trees:
         # A far jump over the tree, for any other architecture.
@@ -75,10 +78,10 @@ def quickened(program: bytes, machine: str) -> bytes:
     if not trees or total > INSTRUCTIONS_MAX:
         return program
     placed = [_to_program(each, len(head) - position - 1) for position, each in enumerate(head)]
-    return written([*placed, *own])
+    return encode_program([*placed, *own])
 
 
-def decisions(program: Sequence[Instruction], architecture: int) -> list[Decision]:
+def list_decisions(program: Sequence[Instruction], architecture: int) -> list[Decision]:
     """What a program says of all calls of an architecture, in their order."""
     open_ = [_State(0, None, 0, _LAST, frozenset())]
     ranges: dict[int, int | None] = {}
@@ -88,7 +91,7 @@ def decisions(program: Sequence[Instruction], architecture: int) -> list[Decisio
         if not open_:
             break
         state = open_.pop()
-        found = _step(program[state.position], state, architecture) if state.position < len(program) else None
+        found = _simulate_step(program[state.position], state, architecture) if state.position < len(program) else None
         if isinstance(found, list):
             open_ += [each for each in found if each.first <= each.last and not _is_empty(each)]
         elif state.first == state.last:
@@ -97,14 +100,14 @@ def decisions(program: Sequence[Instruction], architecture: int) -> list[Decisio
             ranges[state.first] = found
     if open_:
         return [Decision(0, None)]
-    return _merged(ranges, single)
+    return _merge_decisions(ranges, single)
 
 
 def _is_empty(state: _State) -> bool:
     return state.first == state.last and state.first in state.missing
 
 
-def _merged(ranges: dict[int, int | None], single: dict[int, int | None]) -> list[Decision]:
+def _merge_decisions(ranges: dict[int, int | None], single: dict[int, int | None]) -> list[Decision]:
     """Ranges, with single calls that stand out of them."""
     found: list[Decision] = []
     around: int | None = None
@@ -116,22 +119,22 @@ def _merged(ranges: dict[int, int | None], single: dict[int, int | None]) -> lis
     return found
 
 
-def _step(at: Instruction, state: _State, architecture: int) -> list[_State] | int | None:
+def _simulate_step(at: Instruction, state: _State, architecture: int) -> list[_State] | int | None:
     """What comes next, or the result; None where a program looks at arguments."""
     if at.code == _RETURN:
         return at.value
     if at.code == _LOAD:
-        return None if at.value not in (_NUMBER, _ARCHITECTURE) else [_moved(state, 0, loaded=at.value)]
+        return None if at.value not in (_NUMBER, _ARCHITECTURE) else [_advance_state(state, 0, loaded=at.value)]
     if at.code == _JUMP:
-        return [_moved(state, at.value)]
+        return [_advance_state(state, at.value)]
     if at.code not in (_EQUAL, _ABOVE, _AT_LEAST) or state.loaded is None:
         return None
     if state.loaded == _ARCHITECTURE:
         holds = {_EQUAL: architecture == at.value, _ABOVE: architecture > at.value, _AT_LEAST: architecture >= at.value}
-        return [_moved(state, at.yes if holds[at.code] else at.no)]
+        return [_advance_state(state, at.yes if holds[at.code] else at.no)]
     if at.code == _EQUAL:
         if not state.first <= at.value <= state.last or at.value in state.missing:
-            return [_moved(state, at.no)]
+            return [_advance_state(state, at.no)]
         rest = _State(state.position + 1 + at.no, _NUMBER, state.first, state.last, state.missing | {at.value})
         return [_State(state.position + 1 + at.yes, _NUMBER, at.value, at.value, frozenset()), rest]
     border = at.value + (at.code == _ABOVE)
@@ -139,7 +142,7 @@ def _step(at: Instruction, state: _State, architecture: int) -> list[_State] | i
     return [low, _State(state.position + 1 + at.yes, _NUMBER, max(state.first, border), state.last, state.missing)]
 
 
-def _moved(state: _State, over: int, loaded: int | None = None) -> _State:
+def _advance_state(state: _State, over: int, loaded: int | None = None) -> _State:
     now_loaded = state.loaded if loaded is None else loaded
     return _State(state.position + 1 + over, now_loaded, state.first, state.last, state.missing)
 
@@ -156,11 +159,11 @@ def _to_program(at: Instruction, distance: int) -> Instruction:
     return Instruction(_JUMP, 0, 0, distance) if at == _ASK else at
 
 
-def _tree(found: Sequence[Decision]) -> list[Instruction]:
+def _build_search_tree(found: Sequence[Decision]) -> list[Instruction]:
     if len(found) == 1:
         return [_ASK if found[0].result is None else Instruction(_RETURN, 0, 0, found[0].result)]
     middle = len(found) // 2
-    low, high = _tree(found[:middle]), _tree(found[middle:])
+    low, high = _build_search_tree(found[:middle]), _build_search_tree(found[middle:])
     border = found[middle].first
     if len(low) <= _FAR:
         return [Instruction(_AT_LEAST, len(low), 0, border), *low, *high]

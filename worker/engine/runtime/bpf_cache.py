@@ -17,7 +17,7 @@ import secrets
 from pathlib import Path
 from typing import Any
 
-from worker.engine.runtime.bpf import quickened
+from worker.engine.runtime.bpf import optimize
 
 ANNOTATION = "run.oci.seccomp_bpf_data"
 _STUB = {"defaultAction": "SCMP_ACT_ERRNO", "syscalls": []}
@@ -71,7 +71,7 @@ class BpfCache:
             return
         if not content or len(content) % 8:
             return
-        content = quickened(content, platform.machine())
+        content = optimize(content, platform.machine())
         self._directory.mkdir(parents=True, exist_ok=True)
         temporary = self._directory / f"{key}.{secrets.token_hex(4)}"  # two containers may bring the same program
         temporary.write_bytes(content)

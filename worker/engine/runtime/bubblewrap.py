@@ -115,7 +115,7 @@ async def can_confine(program: str, sandbox: Sandbox) -> bool:
 
 async def _print_version(program: str, sandbox: Sandbox) -> tuple[int, str]:
     """Return the exit code and the standard error."""
-    async with command(program, ["version"], sandbox) as trial:
+    async with sandbox_command(program, ["version"], sandbox) as trial:
         process = await asyncio.create_subprocess_exec(
             *trial.argv,
             pass_fds=trial.descriptors,
@@ -135,11 +135,11 @@ async def _print_version(program: str, sandbox: Sandbox) -> tuple[int, str]:
 
 
 @asynccontextmanager
-async def command(program: str, arguments: Sequence[str], sandbox: Sandbox) -> AsyncIterator[Command]:
+async def sandbox_command(program: str, arguments: Sequence[str], sandbox: Sandbox) -> AsyncIterator[Command]:
     """Provide the command that runs the program at this path in a sandbox. It keeps the working directory that it is
     started in, if the sandbox has that path. Raises Internal."""
     real_program = Path(program).resolve()
-    words = await asyncio.to_thread(_with_own_profile) if apparmor.enabled() else []
+    words = await asyncio.to_thread(_with_own_profile) if apparmor.is_enabled() else []
     words += ["bwrap", "--unshare-ipc", "--cap-drop", "ALL"]
     words += [word for name in sandbox.capabilities for word in ("--cap-add", f"CAP_{name}")]
     if not sandbox.has_network:
@@ -149,7 +149,7 @@ async def command(program: str, arguments: Sequence[str], sandbox: Sandbox) -> A
         launcher = ["setpriv", "--pdeathsig", "INT", "--"]
     else:
         words += ["--die-with-parent", "--unshare-pid"]
-    words += _mounts(real_program, sandbox)
+    words += _mount_arguments(real_program, sandbox)
     with ExitStack() as stack:
         descriptors: list[int] = []
 
@@ -186,8 +186,8 @@ def _with_own_profile() -> list[str]:
     return ["setpriv", f"--apparmor-profile={_PROFILE.stem}", "--"]
 
 
-def _mounts(program: Path, sandbox: Sandbox) -> list[str]:
-    words = [*_programs(program), "--dev-bind", os.devnull, os.devnull]
+def _mount_arguments(program: Path, sandbox: Sandbox) -> list[str]:
+    words = [*_program_arguments(program), "--dev-bind", os.devnull, os.devnull]
     host_files = [*sandbox.host_files]
     if sandbox.knows_users:
         host_files += _USER_FILES
@@ -211,7 +211,7 @@ def _find_linked_certificates() -> list[str]:
     return sorted(target for target in targets if not target.startswith(present) and os.path.isfile(target))
 
 
-def _programs(program: Path) -> list[str]:
+def _program_arguments(program: Path) -> list[str]:
     prefixes = {program.parent.parent, Path(sys.base_prefix).resolve()}
     paths = {Path(path) for path in _SYSTEM}
     paths |= {prefix / part for prefix in prefixes if not prefix.is_relative_to("/usr") for part in _PREFIX_PARTS}
@@ -230,7 +230,7 @@ def _programs(program: Path) -> list[str]:
 def _filter(*, ioctl: bool) -> bytes:
     """Only the system calls of a container without capabilities. Programs that copy volumes have CAP_SYS_ADMIN for
     the extended attributes `trusted.*`, and must not be able to use it for anything else."""
-    allowed = {*seccomp.profile(["CAP_SYS_CHROOT"])["syscalls"][0]["names"], "clone", "socket"}
+    allowed = {*seccomp.build_profile(["CAP_SYS_CHROOT"])["syscalls"][0]["names"], "clone", "socket"}
     allowed -= {"ioctl", *_CALLS_ON_OTHER_PROCESSES}
     library = ctypes.CDLL("libseccomp.so.2")
     library.seccomp_init.restype = ctypes.c_void_p

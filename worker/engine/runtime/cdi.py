@@ -28,23 +28,23 @@ CDI_DIRECTORIES: Final = ("/etc/cdi", "/var/run/cdi")
 """The later ones win."""
 
 
-def edits(requests: Iterable[DeviceRequest], directories: Sequence[str] = CDI_DIRECTORIES) -> list[Edits]:
+def resolve_edits(requests: Iterable[DeviceRequest], directories: Sequence[str] = CDI_DIRECTORIES) -> list[Edits]:
     """What the requests change in a container. Raises InvalidArgument in dockerd's words, Conflict."""
     found: list[Edits] = []
     for request in requests:
         if request.driver == "cdi":
-            found += _cdi(request.device_ids or [], directories)
+            found += _cdi_edits(request.device_ids or [], directories)
             continue
         hook = shutil.which(NVIDIA_HOOK) if request.driver in ("", "nvidia") else None
         capabilities = next((each for each in request.capabilities or [] if _OF_NVIDIA.issuperset(each)), None)
         if hook is None or capabilities is None:
             kinds = " ".join(f"[{' '.join(names)}]" for names in request.capabilities or [])
             raise InvalidArgument(f'could not select device driver "{request.driver}" with capabilities: [{kinds}]')
-        found.append(_nvidia(request, capabilities, hook))
+        found.append(_nvidia_edits(request, capabilities, hook))
     return found
 
 
-def _nvidia(request: DeviceRequest, capabilities: Sequence[str], hook: str) -> Edits:
+def _nvidia_edits(request: DeviceRequest, capabilities: Sequence[str], hook: str) -> Edits:
     if request.count and request.device_ids:
         raise Conflict("cannot set both Count and DeviceIDs on device request")
     chosen = request.device_ids or [str(number) for number in range(request.count)]
@@ -104,10 +104,10 @@ class _Kind(msgspec.Struct, rename="camel", frozen=True):
     container_edits: _Changes = _Changes()
 
 
-def _cdi(names: Sequence[str], directories: Sequence[str]) -> Iterator[Edits]:
+def _cdi_edits(names: Sequence[str], directories: Sequence[str]) -> Iterator[Edits]:
     known: dict[str, tuple[_Kind, _Device]] = {}
     for directory in directories:
-        for kind in _kinds(Path(directory)):
+        for kind in _read_kinds(Path(directory)):
             known |= {f"{kind.kind}={device.name}": (kind, device) for device in kind.devices}
     missing = [name for name in names if name not in known]
     if missing:
@@ -116,11 +116,11 @@ def _cdi(names: Sequence[str], directories: Sequence[str]) -> Iterator[Edits]:
     for name in names:
         kind, device = known[name]
         common[kind.kind] = kind
-        yield _edits(device.container_edits)
-    yield from (_edits(kind.container_edits) for kind in common.values())
+        yield _convert_edits(device.container_edits)
+    yield from (_convert_edits(kind.container_edits) for kind in common.values())
 
 
-def _kinds(directory: Path) -> Iterator[_Kind]:
+def _read_kinds(directory: Path) -> Iterator[_Kind]:
     """Raises InvalidArgument naming a malformed file."""
     paths = sorted(path for suffix in ("json", "yaml") for path in directory.glob(f"*.{suffix}"))
     for path in paths:
@@ -142,10 +142,10 @@ def _read(path: Path) -> Mapping[str, Any]:
         raise ValueError(str(error)) from None
 
 
-def _edits(changes: _Changes) -> Edits:
+def _convert_edits(changes: _Changes) -> Edits:
     return Edits(
         env=changes.env,
-        devices=[_node(node) for node in changes.device_nodes],
+        devices=[_convert_node(node) for node in changes.device_nodes],
         mounts=[
             {
                 "source": mount.host_path,
@@ -160,7 +160,7 @@ def _edits(changes: _Changes) -> Edits:
     )
 
 
-def _node(node: _Node) -> DeviceNode:
+def _convert_node(node: _Node) -> DeviceNode:
     found = device_node(node.host_path or node.path, node.path, node.permissions or "rwm")
     given = {"mode": node.file_mode, "uid": node.uid, "gid": node.gid}
     found = msgspec.structs.replace(found, uid=UNSET_ID, gid=UNSET_ID)

@@ -41,7 +41,10 @@ def apply(spec: dict[str, Any], edits: Iterable[Edits]) -> dict[str, Any]:
         process, linux = spec["process"], spec["linux"]
         names = {variable.partition("=")[0] for variable in each.env}
         process["env"] = [*(one for one in process["env"] if one.partition("=")[0] not in names), *each.env]
-        linux["devices"] = [*linux["devices"], *(device_of(_owned(node, process["user"])) for node in each.devices)]
+        linux["devices"] = [
+            *linux["devices"],
+            *(device_of(_with_default_owner(node, process["user"])) for node in each.devices),
+        ]
         linux["resources"]["devices"] = [*linux["resources"]["devices"], *map(rule_of, each.devices)]
         spec["mounts"] = [*spec["mounts"], *each.mounts]
         if each.groups:
@@ -55,5 +58,5 @@ def apply(spec: dict[str, Any], edits: Iterable[Edits]) -> dict[str, Any]:
     return spec
 
 
-def _owned(node: DeviceNode, user: dict[str, Any]) -> DeviceNode:
+def _with_default_owner(node: DeviceNode, user: dict[str, Any]) -> DeviceNode:
     return msgspec.structs.replace(node, **{key: user[key] for key in ("uid", "gid") if getattr(node, key) == UNSET_ID})

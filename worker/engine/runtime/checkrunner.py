@@ -94,7 +94,7 @@ class CheckRunner:
             os.fchown(theirs, *request["owner"])
             stdio = (self._null, theirs, theirs)
             spawn_scored(
-                self._reactor, request["argv"], stdio, request["oom_score_adj"], lambda s: self._created(check, s)
+                self._reactor, request["argv"], stdio, request["oom_score_adj"], lambda s: self._on_created(check, s)
             )
         except OSError:
             os.close(ours)
@@ -107,7 +107,7 @@ class CheckRunner:
         os.set_blocking(ours, False)
         self._reactor.add(ours, IN, lambda _: self._read(check))
 
-    def _created(self, check: _Check, status: int) -> None:
+    def _on_created(self, check: _Check, status: int) -> None:
         self._starting -= 1
         directory = check.request["directory"]
         if status == 0:
@@ -118,9 +118,9 @@ class CheckRunner:
             self._respond(check, runtime_error(directory, status))
             return
         check.deadline_s = time.monotonic() + check.request["timeout_s"]
-        self._reactor.claim(check.pid, lambda status: self._ended(check, status), more=True)
+        self._reactor.claim(check.pid, lambda status: self._on_ended(check, status), more=True)
 
-    def _ended(self, check: _Check, status: int) -> None:
+    def _on_ended(self, check: _Check, status: int) -> None:
         self._processes -= 1
         check.code, check.deadline_s = exitfile.exit_code(status), time.monotonic() + DRAIN_SECONDS
         if check.pipe < 0:

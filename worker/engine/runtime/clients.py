@@ -65,7 +65,7 @@ class Peers:
     def serve(self, listener: socket.socket) -> None:
         """Take whoever connects."""
 
-        def accepted(_: int) -> None:
+        def accept_client(_: int) -> None:
             try:
                 self.add(listener.accept()[0])
             except (BlockingIOError, ConnectionAbortedError):
@@ -74,15 +74,15 @@ class Peers:
                 # Descriptors or memory are short. The listener stays readable, so without a pause this would spin.
                 time.sleep(ACCEPT_PAUSE_S)
 
-        self._reactor.add(listener.fileno(), IN, accepted)
+        self._reactor.add(listener.fileno(), IN, accept_client)
 
     def add(self, peer: socket.socket) -> Connection:
         connection = Connection(peer)
         self._open[connection.fd] = connection
-        self._reactor.add(connection.fd, IN, lambda events: self._ready(connection, events))
+        self._reactor.add(connection.fd, IN, lambda events: self._on_ready(connection, events))
         return connection
 
-    def _ready(self, connection: Connection, events: int) -> None:
+    def _on_ready(self, connection: Connection, events: int) -> None:
         if events & OUT:
             connection.flush()
         if events & (IN | GONE):
@@ -122,10 +122,10 @@ class Peers:
         process back only at a large amount of kept output."""
         most = MAX_LAG if reading else MAX_LAG // 2
         return not any(
-            each.lag >= (most if each.stalled_for() < HOLD_SECONDS else MAX_SPILL) for each in self._open.values()
+            each.lag >= (most if each.stalled_seconds() < HOLD_SECONDS else MAX_SPILL) for each in self._open.values()
         )
 
     def cut_off_stalled(self) -> None:
         for connection in self:
-            if connection.lag >= MAX_SPILL and connection.stalled_for() > STALL_SECONDS:
+            if connection.lag >= MAX_SPILL and connection.stalled_seconds() > STALL_SECONDS:
                 self.hang_up(connection)

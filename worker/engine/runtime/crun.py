@@ -41,7 +41,7 @@ class Crun:
         self._log_format = "text" if self.is_crun else "json"
         return output
 
-    def suited(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+    def adapt_spec(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """The specification in the form for this program.
 
         crun changes the owner of a container's stdio files to the container's root user, if the mapping is given: the
@@ -56,29 +56,29 @@ class Crun:
     def argv_create(self, container_id: str, bundle: Path, directory: Path, *, tty: bool) -> list[str]:
         console = ["--console-socket", str(directory / "console")] if tty else []
         return [
-            *self._base(directory / "log"),
+            *self._base_command(directory / "log"),
             *("create", "--bundle", str(bundle), "--pid-file", str(directory / "pid"), *console, container_id),
         ]
 
     def argv_start(self, container_id: str, directory: Path) -> list[str]:
-        return [*self._base(directory / "log"), "start", container_id]
+        return [*self._base_command(directory / "log"), "start", container_id]
 
     def argv_exec(self, container_id: str, directory: Path, *, tty: bool) -> list[str]:
         console = ["--console-socket", str(directory / "console")] if tty else []
         return [
-            *self._base(directory / "log"),
+            *self._base_command(directory / "log"),
             *("exec", "--detach", "--process", str(directory / "process.json")),
             *("--pid-file", str(directory / "pid"), *console, container_id),
         ]
 
-    def state(self, container_id: str) -> str:
+    def state_directory(self, container_id: str) -> str:
         """The directory with the program's own files of a container; "" if nobody else may touch them."""
         return str(self.root / container_id) if self.known_release else ""
 
     def argv_delete(self, container_id: str) -> list[str]:
         return [*self._command, "--root", str(self.root), "delete", "--force", container_id]
 
-    def _base(self, log: Path) -> list[str]:
+    def _base_command(self, log: Path) -> list[str]:
         return [*self._command, "--root", str(self.root), "--log", str(log), "--log-format", self._log_format]
 
     async def delete(self, container_id: str) -> None:
@@ -99,7 +99,7 @@ class Crun:
         if code != 0:
             raise Conflict(f"Cannot update container {container_id}: {output}")
 
-    def known(self) -> list[str]:
+    def known_ids(self) -> list[str]:
         """The IDs of the containers with a state. crun also keeps `.cache` and `.empty-directory` there."""
         entries = self.root.iterdir() if self.root.is_dir() else ()
         return [entry.name for entry in entries if entry.is_dir() and not entry.name.startswith(".")]

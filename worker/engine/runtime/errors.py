@@ -28,7 +28,7 @@ _CLIENTS_FAULT = (
 )
 
 
-def failure(action: str, words: str, process: Mapping[str, Any]) -> ShoalError:
+def to_docker_error(action: str, words: str, process: Mapping[str, Any]) -> ShoalError:
     """The error for a failed create (`action` create) or exec.
 
     Docker's texts: the docker CLI maps `executable file not found` to exit code 127, `permission denied` to 126.

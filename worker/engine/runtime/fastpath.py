@@ -37,7 +37,7 @@ def remove(state: str, cgroup: str, root: str = ROOT) -> bool:
     if not cgroup.strip("/"):
         return False
     try:
-        for hierarchy in _hierarchies(root):
+        for hierarchy in _list_hierarchies(root):
             try:
                 os.rmdir(f"{hierarchy}/{cgroup.strip('/')}")
             except FileNotFoundError:
@@ -50,7 +50,7 @@ def remove(state: str, cgroup: str, root: str = ROOT) -> bool:
     return True
 
 
-def _hierarchies(root: str) -> list[str]:
+def _list_hierarchies(root: str) -> list[str]:
     if os.path.exists(f"{root}/cgroup.controllers"):
         return [root]
     unified = [_UNIFIED] if os.path.exists(f"{root}/{_UNIFIED}/cgroup.controllers") else []

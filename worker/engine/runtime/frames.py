@@ -31,7 +31,7 @@ class FrameError(Exception):
     """The other side sent a malformed frame."""
 
 
-def frame(kind: int, payload: bytes = b"") -> bytes:
+def encode_frame(kind: int, payload: bytes = b"") -> bytes:
     """A frame; the payload is at most MAX_PAYLOAD bytes."""
     return HEADER.pack(kind, len(payload)) + payload
 

@@ -20,7 +20,7 @@ async def freeze(cgroup: str, *, frozen: bool) -> None:
         NotFound: the cgroup has gone with its last process.
         Conflict: the kernel took too long; the old state is set again.
     """
-    directory, version = _directory(cgroup)
+    directory, version = _find_directory(cgroup)
     if version == 1:
         file, wanted = directory / "freezer.state", "FROZEN" if frozen else "THAWED"
         state, reached = file, wanted
@@ -43,13 +43,13 @@ async def freeze(cgroup: str, *, frozen: bool) -> None:
 
 def thaw_file(cgroup: str) -> tuple[str, str]:
     """The file that thaws a cgroup, and the value to write. Raises NotFound as `freeze`."""
-    directory, version = _directory(cgroup)
+    directory, version = _find_directory(cgroup)
     return (str(directory / "freezer.state"), "THAWED") if version == 1 else (str(directory / "cgroup.freeze"), "0")
 
 
-def processes(cgroup: str) -> list[int]:
+def list_processes(cgroup: str) -> list[int]:
     """Every process in a cgroup and below, as host pids in ascending order. Raises NotFound as `freeze`."""
-    directory, _ = _directory(cgroup)
+    directory, _ = _find_directory(cgroup)
     found = []
     for folder, _names, files in os.walk(directory):
         if "cgroup.procs" in files:
@@ -73,7 +73,7 @@ def remove_stray_directory(cgroup: str) -> None:
         pass  # missing, or in use by other processes
 
 
-def _directory(cgroup: str) -> tuple[Path, int]:
+def _find_directory(cgroup: str) -> tuple[Path, int]:
     """The cgroup's directory and version, by the cgroup's name and never by /proc/<pid>/cgroup: for a process about to
     end, this file names the root."""
     version = 2 if (ROOT / "cgroup.controllers").exists() else 1

@@ -16,7 +16,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.rules.architectures import architecture_of
-from base.usernamespace import in_user_namespace
+from base.usernamespace import is_in_user_namespace
 from worker.engine.runtime import apparmor, capabilities
 
 RLIMITS: Mapping[str, int] = {
@@ -97,7 +97,7 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         controllers = set((cgroups / "cgroup.controllers").read_text().split())
     else:
         controllers = {name for name in ("memory", "cpu", "cpuset", "pids") if (cgroups / name).exists()}
-    all_ids = not in_user_namespace()
+    all_ids = not is_in_user_namespace()
     minimum = -1000
     if "CAP_SYS_RESOURCE" not in allowed or not all_ids:  # the capability counts only in the host's user namespace
         minimum = _lowest_unprivileged_oom_score()
@@ -115,14 +115,14 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         realtime=version == 1 and (cgroups / "cpu/cpu.rt_period_us").exists(),
         swap_limit=(version == 2 and "memory" in controllers)
         or (cgroups / "memory/memory.memsw.limit_in_bytes").exists(),
-        readonly_below=_kernel() >= (5, 12),
+        readonly_below=_kernel_version() >= (5, 12),
         masked=tuple(map(str, sorted(Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle")))),
         init=next((found for name in INITS if (found := shutil.which(name)) is not None), ""),
         kernel_tcp=version == 1 and (cgroups / "memory/memory.kmem.tcp.limit_in_bytes").exists(),
         all_ids=all_ids,
         architecture=architecture_of(os.uname().machine),
-        kernel=_kernel(),
-        apparmor=apparmor.enabled(),
+        kernel=_kernel_version(),
+        apparmor=apparmor.is_enabled(),
         apparmor_default=apparmor.DEFAULT if all_ids and apparmor.parser() else "",
     )
 
@@ -141,7 +141,7 @@ def _lowest_unprivileged_oom_score() -> int:
     return 0
 
 
-def _kernel() -> tuple[int, ...]:
+def _kernel_version() -> tuple[int, ...]:
     return tuple(int(part) for part in re.findall(r"\d+", os.uname().release)[:2])
 
 

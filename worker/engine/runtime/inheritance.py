@@ -38,7 +38,7 @@ def reset() -> None:
     with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, 0, 0)
     # Only where it differs: the kernel remembers a requested mask, and would keep containers off CPUs added later.
-    if (wanted := cpus.for_containers()) != os.sched_getaffinity(0):
+    if (wanted := cpus.cpus_for_containers()) != os.sched_getaffinity(0):
         with contextlib.suppress(OSError):
             os.sched_setaffinity(0, wanted)
     if call := _IOPRIO_SET.get(os.uname().machine):
@@ -67,10 +67,10 @@ def _default_limits() -> dict[int, int]:
 def _raise_limit(limit: int, floor: int) -> None:
     soft, hard = resource.getrlimit(limit)
     try:
-        resource.setrlimit(limit, (_higher(soft, floor), _higher(hard, floor)))
+        resource.setrlimit(limit, (_higher_limit(soft, floor), _higher_limit(hard, floor)))
     except (OSError, ValueError):  # a higher hard limit needs CAP_SYS_RESOURCE
         resource.setrlimit(limit, (hard, hard))
 
 
-def _higher(one: int, other: int) -> int:
+def _higher_limit(one: int, other: int) -> int:
     return _UNLIMITED if _UNLIMITED in (one, other) else max(one, other)

@@ -118,9 +118,9 @@ class Monitor:
         self._null = null
         self._directory: str = plan["directory"]
         self._reactor = Reactor(program)
-        self._peers = Peers(self._reactor, self._frame, self._heard, self._changed)
+        self._peers = Peers(self._reactor, self._on_frame, self._should_read_from, self._on_clients_changed)
         self._stdio = Stdio(
-            self._reactor, self._output, self._relieved, close_once=plan["stdin_once"] and not plan["tty"]
+            self._reactor, self._on_output, self._on_stdin_drained, close_once=plan["stdin_once"] and not plan["tty"]
         )
         self._log: JsonFileLog | None = None
         self._waiting = False
@@ -150,8 +150,8 @@ class Monitor:
         self._waiting = self._plan["await_attach"] or self._plan.get("await_create", False)
         if not self._waiting:
             self._create()
-        while not self._failure and not self._finished():
-            self._turn()
+        while not self._failure and not self._is_finished():
+            self._run_iteration()
         if self._exit is not None:
             self._report_exit()
         self._leave()
@@ -159,17 +159,17 @@ class Monitor:
     def _path(self, name: str) -> str:
         return f"{self._directory}/{name}"
 
-    def _turn(self) -> None:
+    def _run_iteration(self) -> None:
         self._stdio.turn()
         if self._fence is not None and self._pid and self._exit is None:
             self._fence.check(self._pid)
         oom_expected = self._oom is not None and self._oom.poll()
-        self._reactor.turn(RETRY_SECONDS if oom_expected else self._timeout())
+        self._reactor.turn(RETRY_SECONDS if oom_expected else self._poll_timeout())
         self._peers.cut_off_stalled()
         if not self._stdio.reading:
-            self._pace()
+            self._apply_backpressure()
 
-    def _timeout(self) -> float:
+    def _poll_timeout(self) -> float:
         if self._exit is not None or self._stdio.retrying or not self._stdio.reading:
             return RETRY_SECONDS
         if self._fence is not None:
@@ -185,9 +185,9 @@ class Monitor:
             self._await_console()
         else:
             stdin = None if self._plan["stdin"] else null
-            theirs = self._stdio.pipes(stdin, owner=self._plan["owner"])
+            theirs = self._stdio.open_pipes(stdin, owner=self._plan["owner"])
         try:
-            spawn_scored(self._reactor, self._plan["create"], theirs, self._plan["oom_score_adj"], self._created)
+            spawn_scored(self._reactor, self._plan["create"], theirs, self._plan["oom_score_adj"], self._on_created)
         except OSError as error:
             self._fail(f"{self._plan['create'][0]}: {error.strerror}")
         for fd in {null, *theirs}:
@@ -197,7 +197,7 @@ class Monitor:
         """The runtime sends the terminal's other side to a socket."""
         console = listen(self._path("console"))
 
-        def connected(_: int) -> None:
+        def on_connected(_: int) -> None:
             peer, _address = console.accept()
             peer.setblocking(True)
             _data, descriptors, _flags, _from = socket.recv_fds(peer, 4096, 1)
@@ -205,11 +205,11 @@ class Monitor:
             self._reactor.drop(console.fileno())
             console.close()
             if descriptors:  # without one, the runtime has failed, and says why in its log
-                self._stdio.terminal(descriptors[0])
+                self._stdio.attach_terminal(descriptors[0])
 
-        self._reactor.add(console.fileno(), IN, connected)
+        self._reactor.add(console.fileno(), IN, on_connected)
 
-    def _created(self, status: int) -> None:
+    def _on_created(self, status: int) -> None:
         if status != 0:
             self._fail(runtime_error(self._directory, status))
             return
@@ -219,8 +219,8 @@ class Monitor:
             self._oom.watch(self._reactor, self._report_oom)
         for connection in self._peers:
             if connection.role == frames.CONTROL:
-                self._peers.send(connection, frames.READY, self._ready())
-        self._reactor.claim(self._pid, self._ended)
+                self._peers.send(connection, frames.READY, self._ready_message())
+        self._reactor.claim(self._pid, self._on_exit)
 
     def _report_oom(self) -> None:
         daemons = [connection for connection in self._peers if connection.role == frames.CONTROL]
@@ -229,7 +229,7 @@ class Monitor:
         for connection in daemons:
             self._peers.send(connection, frames.OOM, details)
 
-    def _ready(self, log: dict[str, Any] | None = None) -> bytes:
+    def _ready_message(self, log: dict[str, Any] | None = None) -> bytes:
         return json.dumps({"pid": self._pid, "log": log}).encode()
 
     def _fail(self, message: str) -> None:
@@ -242,13 +242,13 @@ class Monitor:
             self._peers.send(connection, frames.STARTED)
             return
 
-        def started(status: int) -> None:
+        def on_started(status: int) -> None:
             self._starting = False
             message = "" if status == 0 else runtime_error(self._directory, status)
             self._peers.send(connection, frames.STARTED, message.encode())
 
         try:
-            self._reactor.spawn_silent(self._plan["start"], started)
+            self._reactor.spawn_silent(self._plan["start"], on_started)
             self._starting = True
         except OSError as error:
             message = f"{self._plan['start'][0]}: {error.strerror}"
@@ -256,7 +256,7 @@ class Monitor:
 
     # --- between the process and its clients -----------------------------------------------------------------------
 
-    def _output(self, stream: int, data: bytes) -> None:
+    def _on_output(self, stream: int, data: bytes) -> None:
         # Before the process is there, the OCI runtime itself complains: the response to the start has its words.
         if self._log is not None and self._pid:
             self._log.write(stream, data)
@@ -264,7 +264,7 @@ class Monitor:
             if connection.role == frames.ATTACH:
                 self._peers.send(connection, stream, data)
 
-    def _frame(self, connection: Connection, kind: int, payload: bytes) -> None:
+    def _on_frame(self, connection: Connection, kind: int, payload: bytes) -> None:
         if kind in (frames.ATTACH, frames.CONTROL) and connection.role == 0:
             self._greet(connection, kind)
         elif kind == frames.STDIN:
@@ -291,27 +291,27 @@ class Monitor:
             self._peers.send(connection, frames.ENDED)
         elif self._pid or role == frames.ATTACH:
             log = self._log.position() if self._log is not None and role == frames.ATTACH else None
-            self._peers.send(connection, frames.READY, self._ready(log))
+            self._peers.send(connection, frames.READY, self._ready_message(log))
         if self._oom_unreported and role == frames.CONTROL:
             self._report_oom()
         if self._waiting and role == frames.ATTACH and self._plan["await_attach"]:
             self._waiting = False
             self._create()
 
-    def _heard(self, connection: Connection) -> bool:
+    def _should_read_from(self, connection: Connection) -> bool:
         """A full stdin holds back its client, but only while the process can still drain stdin."""
         return not (connection.gave_stdin and self._stdio.full)
 
-    def _relieved(self) -> None:
+    def _on_stdin_drained(self) -> None:
         for connection in self._peers:
             self._peers.update(connection)
 
-    def _changed(self) -> None:
-        self._pace()
+    def _on_clients_changed(self) -> None:
+        self._apply_backpressure()
         if self._waiting and not self._peers:
             self._failure = "the daemon went away before the process was created"
 
-    def _pace(self) -> None:
+    def _apply_backpressure(self) -> None:
         """Stop reading the process while an attacher lags too much: a slow attacher loses nothing. After the end of the
         process nobody holds it back: the rest in its pipes is little."""
         reading = self._exit is not None or self._peers.allow_reading(self._stdio.reading)
@@ -320,20 +320,20 @@ class Monitor:
 
     # --- the end -------------------------------------------------------------------------------------------------
 
-    def _ended(self, status: int) -> None:
+    def _on_exit(self, status: int) -> None:
         if self._oom is not None:
             self._oom.check()
         self._exit = {
             "code": exitfile.exit_code(status),
             "at_ns": time.time_ns(),
-            "oom": self._oom is not None and self._oom.happened(),
+            "oom": self._oom is not None and self._oom.has_happened(),
             "error": fence.REASON if self._fence is not None and self._fence.tripped else "",
         }
         self._drain_until = time.monotonic() + DRAIN_SECONDS
-        self._pace()
+        self._apply_backpressure()
         self._stdio.process_ended()
 
-    def _finished(self) -> bool:
+    def _is_finished(self) -> bool:
         """The process has ended, and all output is read, or other holders of its pipes have been silent long enough."""
         if self._exit is None:
             return False
@@ -374,4 +374,4 @@ class Monitor:
                     self._peers.hang_up(connection)
             if reported and not self._peers:
                 return
-            self._turn()
+            self._run_iteration()

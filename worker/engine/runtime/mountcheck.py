@@ -45,7 +45,7 @@ async def check(spec: Mapping[str, Any], pid: int) -> None:
             content = await _find_content(mount)
             read_only[content] -= 1
             if read_only[content] < 0 and content in writable:
-                raise _refusal(mount)
+                raise _refusal_error(mount)
 
 
 def _has_all_ids(pid: int) -> bool:
@@ -69,7 +69,7 @@ async def _check_kernel_files(mounts: Sequence[OciMount], table: Sequence[MountE
             writable = [entry for entry in table if entry.kind.startswith(mount["type"]) and not entry.is_read_only]
             is_open = any(Path(entry.point).is_relative_to(mount["destination"]) for entry in writable)
             if is_open and not await _binds_kernel_files(mounts):
-                raise _refusal(mount)
+                raise _refusal_error(mount)
 
 
 async def _binds_kernel_files(mounts: Sequence[OciMount]) -> bool:
@@ -90,7 +90,7 @@ def _is_read_only(mount: OciMount) -> bool:
     return not {"ro", "rro"}.isdisjoint(mount.get("options", ()))
 
 
-def _refusal(mount: OciMount) -> InvalidArgument:
+def _refusal_error(mount: OciMount) -> InvalidArgument:
     return InvalidArgument(
         f"{mount['destination']} cannot be mounted read-only: a symbolic link has redirected the destination of a mount"
     )

@@ -19,11 +19,11 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import InvalidArgument, ShoalError
-from base.supervise import alongside
+from base.supervise import run_alongside
 from worker.engine.files import pathcalls
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.runtime import attachplan
-from worker.engine.runtime.errors import failure
+from worker.engine.runtime.errors import to_docker_error
 from worker.engine.syscalls import attach
 
 _SCRIPT: Final = """
@@ -49,11 +49,11 @@ class MountHook:
         """`directory`: the monitor's, for the pipes."""
         self._spec = spec
         self._pipes = (directory / "hook-request", directory / "hook-reply")
-        self._for_runtime, self._attachments = attachplan.divide(spec)
+        self._for_runtime, self._attachments = attachplan.divide_mounts(spec)
         self._error: ShoalError | None = None
         """Why the hook has failed. The runtime knows only that it has."""
 
-    def added_to(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+    def add_to(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Return the specification with this hook in place of the mounts that the engine attaches."""
         hook = {"path": "/bin/sh", "args": ["sh", "-c", _SCRIPT, "sh", *map(str, self._pipes)]}
         hooks = spec.get("hooks", {})
@@ -68,16 +68,18 @@ class MountHook:
         for attachment in self._attachments:
             if attachment.is_staged:
                 words = words.replace(f"{attachment.source.lstrip('/')}`", f"{attachment.destination.lstrip('/')}`")
-        return failure("create", words, self._spec["process"])
+        return to_docker_error("create", words, self._spec["process"])
 
     @contextlib.asynccontextmanager
-    async def serving(self) -> AsyncIterator[None]:
+    async def serve(self) -> AsyncIterator[None]:
         """Respond to the hook for the length of a block, in which the runtime creates the container."""
         with contextlib.ExitStack() as pipes:
             for path in self._pipes:
                 os.mkfifo(path, 0o600)
-            request, reply = (pipes.enter_context(opened(path, os.O_RDWR | os.O_NONBLOCK)) for path in self._pipes)
-            async with alongside(self._serve(request, reply, pipes)) as serving:
+            request, reply = (
+                pipes.enter_context(open_descriptor(path, os.O_RDWR | os.O_NONBLOCK)) for path in self._pipes
+            )
+            async with run_alongside(self._serve(request, reply, pipes)) as serving:
                 yield
                 if serving.done():
                     serving.result()
@@ -93,7 +95,7 @@ class MountHook:
         except attach.ForbiddenDestinationError as error:
             self._error = InvalidArgument(str(error))
         except (attach.MountError, OSError) as error:
-            self._error = failure("create", str(error), self._spec["process"])
+            self._error = to_docker_error("create", str(error), self._spec["process"])
         except ShoalError as error:
             self._error = error
         except BaseException:
@@ -108,7 +110,7 @@ class MountHook:
 async def _read_container_pid(request: int) -> int:
     hook_pid = int(await _read(request))  # a short line arrives in one piece
     state = bytearray()
-    with opened(f"/proc/{hook_pid}/fd/6", os.O_RDONLY | os.O_NONBLOCK) as standard_input:
+    with open_descriptor(f"/proc/{hook_pid}/fd/6", os.O_RDONLY | os.O_NONBLOCK) as standard_input:
         while data := await _read(standard_input):
             state += data
     return msgspec.json.decode(state, type=_State).pid

@@ -23,7 +23,7 @@ _PATH = b"/sys"
 """Every host has this directory. The namespace sees another one there."""
 
 
-def opened() -> int:
+def open_null_device() -> int:
     """A descriptor of the device: of the bare one on a host that allows no mounts."""
     with contextlib.suppress(OSError):
         if os.stat("/dev/null").st_uid != 0:  # an earlier release has given it away

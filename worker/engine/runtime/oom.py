@@ -32,7 +32,7 @@ class Oom:
             return  # the process has ended already: no cgroup, no count
         self._before = self._seen = self._count()
 
-    def happened(self) -> bool:
+    def has_happened(self) -> bool:
         """True if the kernel killed a process here since this object was made; must be asked before the cgroup goes."""
         return max(self._seen, self._count()) > self._before
 
@@ -49,17 +49,17 @@ class Oom:
             self._watch_v1(reactor, counter)
 
     def _watch_v2(self, reactor: Reactor, counter: int) -> None:
-        def changed(_: int) -> None:
+        def on_changed(_: int) -> None:
             try:
                 os.pread(counter, 4096, 0)  # acknowledges the notification
             except OSError:  # the cgroup is gone
                 reactor.drop(counter)
             self.check()
 
-        reactor.add(counter, select.EPOLLPRI, changed)
+        reactor.add(counter, select.EPOLLPRI, on_changed)
 
     def _watch_v1(self, reactor: Reactor, counter: int) -> None:
-        def notified(_: int) -> None:
+        def on_notified(_: int) -> None:
             os.read(event, 8)
             self._poll_until = time.monotonic() + KILL_SECONDS
 
@@ -70,7 +70,7 @@ class Oom:
             return  # real-time kernels have no such notifications: the kill is reported at the container's end
         finally:
             os.close(counter)
-        reactor.add(event, IN, notified)
+        reactor.add(event, IN, on_notified)
 
     def poll(self) -> bool:
         """Look at the count if a kill is expected. Returns whether to call again soon."""
@@ -91,11 +91,11 @@ class Oom:
         """The fields of `interfaces.OomKill`."""
         if self._path.endswith("memory.events"):
             # `oom` counts only how often this cgroup's own limit was the cause.
-            return {"by_host": not self._count("oom"), "peak_bytes": self._number("memory.peak")}
-        peak, limit = self._number("memory.max_usage_in_bytes"), self._number("memory.limit_in_bytes")
+            return {"by_host": not self._count("oom"), "peak_bytes": self._read_number("memory.peak")}
+        peak, limit = self._read_number("memory.max_usage_in_bytes"), self._read_number("memory.limit_in_bytes")
         return {"by_host": peak < 0.98 * limit, "peak_bytes": peak}
 
-    def _number(self, name: str) -> int:
+    def _read_number(self, name: str) -> int:
         try:
             return int(smallfiles.read(f"{os.path.dirname(self._path)}/{name}"))
         except (OSError, ValueError):

@@ -95,7 +95,7 @@ class MonitoredProcess(asyncio.Protocol):
                 self._oom_pending = msgspec.json.decode(payload or b"{}", type=OomKill)
                 self._oom_or_exit.set()
             elif kind == frames.EXIT:
-                self._ended(parse_exit(payload))
+                self._on_exit(parse_exit(payload))
 
     def connection_lost(self, error: Exception | None) -> None:
         _resolve(self._listening, None)
@@ -106,7 +106,7 @@ class MonitoredProcess(asyncio.Protocol):
         if self.pid and not self._exit.done():
             found = read_exit(self._exit_file)
             if found is not None:
-                self._ended(found)
+                self._on_exit(found)
             else:
                 self._on_lost(self)
         _resolve(self._left, None)
@@ -121,7 +121,7 @@ class MonitoredProcess(asyncio.Protocol):
             pass  # the process has ended already; the exit is on its way
         _resolve(self._ready, "")
 
-    def _ended(self, exit: Exit) -> None:
+    def _on_exit(self, exit: Exit) -> None:
         if self._pidfd >= 0:
             os.close(self._pidfd)
             self._pidfd = -1
@@ -179,7 +179,7 @@ class MonitoredProcess(asyncio.Protocol):
     def create(self) -> None:
         """Let a monitor with `await_create` go on."""
         if self._transport is not None and not self._transport.is_closing():
-            self._transport.write(frames.frame(frames.CREATE))
+            self._transport.write(frames.encode_frame(frames.CREATE))
 
     async def start(self) -> str:
         """Let the created process run; returns the error, or ""."""
@@ -187,10 +187,10 @@ class MonitoredProcess(asyncio.Protocol):
             return "its monitor died"
         started: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._started.append(started)
-        self._transport.write(frames.frame(frames.START))
+        self._transport.write(frames.encode_frame(frames.START))
         return await asyncio.shield(started)
 
-    async def left(self) -> None:
+    async def wait_for_monitor_exit(self) -> None:
         """Wait until the monitor has left its directory."""
         await asyncio.shield(self._left)
 
@@ -209,7 +209,7 @@ class MonitoredProcess(asyncio.Protocol):
 
     def give_up(self, exit: Exit) -> None:
         """The monitor died, and the true exit is lost: report this exit instead."""
-        self._ended(exit)
+        self._on_exit(exit)
 
     def close(self) -> None:
         """Forget the monitor. Monitor and process go on."""
@@ -258,7 +258,7 @@ class MonitoredProcess(asyncio.Protocol):
         if self._transport is None or self._exit.done():
             raise Conflict("the process has ended")
         size = frames.SIZE.pack(min(max(height, 0), 65535), min(max(width, 0), 65535))
-        self._transport.write(frames.frame(frames.RESIZE, size))
+        self._transport.write(frames.encode_frame(frames.RESIZE, size))
 
 
 class MonitorStream(asyncio.Protocol):
@@ -282,7 +282,7 @@ class MonitorStream(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.write(frames.frame(frames.ATTACH))
+        self._transport.write(frames.encode_frame(frames.ATTACH))
 
     def data_received(self, data: bytes) -> None:
         assert self._transport is not None
@@ -349,19 +349,19 @@ class MonitorStream(asyncio.Protocol):
             await self._writable.wait()
             if self._lost or self._transport is None:
                 return  # like a pipe without a reader: clients hear of the process's end elsewhere
-            self._transport.write(frames.frame(frames.STDIN, data[start : start + frames.MAX_PAYLOAD]))
+            self._transport.write(frames.encode_frame(frames.STDIN, data[start : start + frames.MAX_PAYLOAD]))
         await self._writable.wait()
 
     async def close_stdin(self) -> None:
         if self._transport is not None and not self._lost:
-            self._transport.write(frames.frame(frames.CLOSE_STDIN))
+            self._transport.write(frames.encode_frame(frames.CLOSE_STDIN))
 
     async def close(self) -> None:
         if self._transport is None or self._transport.is_closing():
             return
         # Said, not only done: when the daemon dies instead, stdin stays open for the next attacher.
         if not self._lost:
-            self._transport.write(frames.frame(frames.DETACH))
+            self._transport.write(frames.encode_frame(frames.DETACH))
         self._transport.close()
 
     def abort(self) -> None:
@@ -386,7 +386,7 @@ async def connect(
         await loop.create_unix_connection(lambda: process, sock=existing)
     else:
         transport, _ = await loop.create_unix_connection(lambda: process, sock=await _dial(directory / "sock"))
-        transport.write(frames.frame(frames.CONTROL))
+        transport.write(frames.encode_frame(frames.CONTROL))
     return process
 
 

@@ -24,14 +24,14 @@ import msgspec
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, Unavailable
 from base import faultpoint, smallfiles, taskhealth
 from base.clock import Clock, SystemClock
-from base.supervise import OnFailure, TaskOwner, alongside, to_its_end
+from base.supervise import OnFailure, TaskOwner, run_alongside, to_its_end
 from worker.engine.interfaces import CheckLimits, CheckResult, ContainerPlan, Exit, Process, ProcessIO
 from worker.engine.runtime import freezer, mountcheck, scopes
 from worker.engine.runtime.bpf_cache import BpfCache
 from worker.engine.runtime.cgroupwarmup import CgroupWarmup
 from worker.engine.runtime.checks import CheckClient
 from worker.engine.runtime.crun import Crun
-from worker.engine.runtime.errors import failure
+from worker.engine.runtime.errors import to_docker_error
 from worker.engine.runtime.mounthook import MountHook
 from worker.engine.runtime.process import EndedProcess, MonitoredProcess, connect, read_exit
 from worker.engine.runtime.zygote_link import ZygoteLink
@@ -78,7 +78,7 @@ class MonitorRuntime:
         self._clock = clock or SystemClock()
         self._zygote = ZygoteLink(binary, exec_root / "warmup", self._move_zygote_to_scope)
         self._checks = CheckClient(self._zygote)
-        self._systemd = scopes.systemd_runs()
+        self._systemd = scopes.is_systemd_running()
         self._always_scope = always_scope
         self._shared_scope = False
         """The zygote is in `scopes.SHARED`."""
@@ -128,7 +128,7 @@ class MonitorRuntime:
 
     async def _move_zygote_to_scope(self, pid: int) -> None:
         self._shared_scope = False
-        if self._systemd and scopes.unified():
+        if self._systemd and scopes.has_cgroup_v2():
             try:
                 await scopes.enter(scopes.SHARED, pid)
                 self._shared_scope = True
@@ -146,11 +146,11 @@ class MonitorRuntime:
 
     def has(self, container_id: str) -> bool:
         """Whether the container belongs to this runtime."""
-        return bool(self._directories(container_id)) or (self._crun.root / container_id).exists()
+        return bool(self._monitor_directories(container_id)) or (self._crun.root / container_id).exists()
 
-    def _directories(self, container_id: str) -> list[Path]:
+    def _monitor_directories(self, container_id: str) -> list[Path]:
         """All that exist of the container's monitor and of its execs' monitors."""
-        own, prefix = self._directory(container_id), f"{container_id[:SHORT]}."
+        own, prefix = self._monitor_directory(container_id), f"{container_id[:SHORT]}."
         execs = [self._execs / name for name in os.listdir(self._execs) if name.startswith(prefix)]
         return [own, *execs] if own.exists() else execs
 
@@ -167,7 +167,7 @@ class MonitorRuntime:
         """A creation that is called off ends first, and is deleted then. A `crun delete` beside `crun create` would
         take away half of the state, and leave the process."""
         try:
-            async with alongside(self._create(plan)) as creating:
+            async with run_alongside(self._create(plan)) as creating:
                 try:
                     return await asyncio.shield(creating)
                 except asyncio.CancelledError:
@@ -193,7 +193,7 @@ class MonitorRuntime:
         if self._systemd:
             await self._zygote.start()
             cgroup, scope = scopes.choose_cgroup(cgroup, shared=self._shared_scope, always_scope=self._always_scope)
-        directory = self._directory(plan.id)
+        directory = self._monitor_directory(plan.id)
         directory.mkdir(mode=0o700)
         faultpoint.reach("monitor.directory")
         try:
@@ -201,16 +201,16 @@ class MonitorRuntime:
             smallfiles.write(f"{directory}/cgroup", cgroup)
             plan.exit_file.unlink(missing_ok=True)
             assert self._bpf is not None, "the runtime is not open"
-            spec = self._crun.suited(plan.spec)
+            spec = self._crun.adapt_spec(plan.spec)
             if cgroup:
                 spec["linux"] = spec["linux"] | {"cgroupsPath": cgroup}
             key = self._bpf.apply(spec)
             hook = MountHook(directory, plan.spec) if self._attaches_mounts else None
             if hook is not None:
-                spec = hook.added_to(spec)
+                spec = hook.add_to(spec)
             smallfiles.write(f"{plan.bundle}/config.json", msgspec.json.encode(spec))
             crun = self._crun
-            async with contextlib.nullcontext() if hook is None else hook.serving():
+            async with contextlib.nullcontext() if hook is None else hook.serve():
                 process = await self._fork(
                     directory,
                     plan.io,
@@ -219,7 +219,9 @@ class MonitorRuntime:
                     start=crun.argv_start(plan.id, directory),
                     cleanup=crun.argv_delete(plan.id),
                     # The fast path replaces the two calls of the OCI runtime that run these hooks.
-                    state="" if {"poststart", "poststop"} & spec.get("hooks", {}).keys() else crun.state(plan.id),
+                    state=""
+                    if {"poststart", "poststop"} & spec.get("hooks", {}).keys()
+                    else crun.state_directory(plan.id),
                     cgroup=cgroup,
                     scope=scope,
                     oom_score_adj=plan.spec["process"].get("oomScoreAdj"),
@@ -227,8 +229,12 @@ class MonitorRuntime:
                 faultpoint.reach("monitor.forked")
                 words = await process.ready()
             if words:
-                await process.left()
-                raise failure("create", words, plan.spec["process"]) if hook is None else hook.explain_failure(words)
+                await process.wait_for_monitor_exit()
+                raise (
+                    to_docker_error("create", words, plan.spec["process"])
+                    if hook is None
+                    else hook.explain_failure(words)
+                )
         except BaseException:
             await asyncio.shield(self._sweep(plan.id))
             raise
@@ -247,24 +253,24 @@ class MonitorRuntime:
 
     async def start(self, container_id: str) -> None:
         faultpoint.reach("monitor.starting")
-        words = await self._process(container_id).start()
+        words = await self._get_process(container_id).start()
         faultpoint.reach("monitor.started")
         if words:
             spec = {"args": [container_id]}
-            raise failure("start", words, spec)
+            raise to_docker_error("start", words, spec)
 
     async def adopt(self, container_id: str, io: ProcessIO, exit_file: Path) -> Process | None:
-        directory = self._directory(container_id)
+        directory = self._monitor_directory(container_id)
         try:
-            process = await connect(directory, exit_file, self._lost(container_id))
+            process = await connect(directory, exit_file, self._make_loss_handler(container_id))
         except OSError:
             return await self._adopt_ended(container_id, directory, exit_file)
-        words = await _ready(process)
+        words = await _wait_until_ready(process)
         if words and not process.ended:
             # The monitor went meanwhile, and has left its exit file; or the monitor was killed.
             return await self._adopt_ended(container_id, directory, exit_file)
         self._running[container_id] = process
-        self._cgroups[process.pid] = _cgroup(process)
+        self._cgroups[process.pid] = _cgroup_of(process)
         return process
 
     async def _adopt_ended(self, container_id: str, directory: Path, exit_file: Path) -> Process | None:
@@ -272,7 +278,7 @@ class MonitorRuntime:
         found = read_exit(exit_file)
         if found is not None:
             return EndedProcess(pid, found)
-        if not directory.exists() and container_id not in self._crun.known():
+        if not directory.exists() and container_id not in self._crun.known_ids():
             return None
         # The monitor died before its process: without stdio and exit code the process is of no use.
         await self._sweep(container_id)
@@ -281,7 +287,7 @@ class MonitorRuntime:
     async def delete(self, container_id: str) -> None:
         process = self._running.pop(container_id, None) or await self._find(container_id)
         if process is not None:
-            if self.cgroup(process.pid) == _cgroup(process):  # else another container has this pid by now
+            if self.cgroup(process.pid) == _cgroup_of(process):  # else another container has this pid by now
                 self._cgroups.pop(process.pid, None)
             if not process.ended:
                 try:
@@ -290,7 +296,7 @@ class MonitorRuntime:
                     pass  # the process has just ended
             try:
                 async with asyncio.timeout(LEAVE_SECONDS):
-                    await process.left()
+                    await process.wait_for_monitor_exit()
             except TimeoutError:
                 raise Internal(f"the monitor of {container_id} does not leave") from None
         await self._sweep(container_id)
@@ -298,24 +304,26 @@ class MonitorRuntime:
     async def _find(self, container_id: str) -> MonitoredProcess | None:
         """The live monitor of a container not adopted yet."""
         try:
-            process = await connect(self._directory(container_id), Path("/nonexistent"), self._lost(container_id))
+            process = await connect(
+                self._monitor_directory(container_id), Path("/nonexistent"), self._make_loss_handler(container_id)
+            )
         except OSError:
             return None
-        await _ready(process)
+        await _wait_until_ready(process)
         return process
 
     async def _sweep(self, container_id: str) -> None:
         """Remove all traces of the container."""
         await self._crun.delete(container_id)
-        cgroup = _read(self._directory(container_id) / "cgroup")
+        cgroup = _read(self._monitor_directory(container_id) / "cgroup")
         freezer.remove_stray_directory(cgroup)
         scopes.remove_v1_directories(cgroup)
-        for directory in self._directories(container_id):
+        for directory in self._monitor_directories(container_id):
             self._exec_processes.pop(directory, None)
             _remove(directory)
 
     async def exec(self, container_id: str, exec_id: str, process: dict[str, Any], io: ProcessIO) -> Process:
-        self._process(container_id)
+        self._get_process(container_id)
         directory = self._exec_directory(container_id, exec_id)
         try:
             directory.mkdir(mode=0o700)
@@ -332,8 +340,8 @@ class MonitorRuntime:
             )
             words = await created.ready()
             if words:
-                await created.left()
-                raise failure("exec", words, process)
+                await created.wait_for_monitor_exit()
+                raise to_docker_error("exec", words, process)
         except BaseException:
             _remove(directory)
             raise
@@ -343,7 +351,7 @@ class MonitorRuntime:
         return created
 
     async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
-        self._process(container_id)
+        self._get_process(container_id)
         directory = self._exec_directory(container_id, secrets.token_hex(SHORT // 2))
         try:
             directory.mkdir(mode=0o700)
@@ -359,7 +367,7 @@ class MonitorRuntime:
         finally:
             _remove(directory)
         if response["error"]:
-            raise failure("exec", response["error"], process)
+            raise to_docker_error("exec", response["error"], process)
         return CheckResult(response["code"], bytes.fromhex(response["output"]))
 
     async def adopt_exec(self, container_id: str, exec_id: str) -> Process | None:
@@ -367,7 +375,7 @@ class MonitorRuntime:
         exit_file = directory / "exit"
         try:
             process = await connect(directory, exit_file, self._exec_lost)
-            if not await _ready(process) or process.ended:
+            if not await _wait_until_ready(process) or process.ended:
                 self._exec_processes[directory] = process
                 return process
         except OSError:
@@ -386,7 +394,7 @@ class MonitorRuntime:
             _remove(directory)
 
     async def _forget_exec(self, directory: Path, process: MonitoredProcess) -> None:
-        await process.left()
+        await process.wait_for_monitor_exit()
         self._exec_processes.pop(directory, None)
         _remove(directory)
 
@@ -428,14 +436,14 @@ class MonitorRuntime:
         }
         control = await self._zygote.fork_monitor(plan)
         container_id = "" if start is None else start[-1]
-        on_lost = self._lost(container_id) if container_id else self._exec_lost
+        on_lost = self._make_loss_handler(container_id) if container_id else self._exec_lost
         process = await connect(directory, exit_file, on_lost, control)
         if plan["await_attach"]:
             try:
                 await process.attach_first()
             except (OSError, Conflict) as error:
                 process.close()
-                raise Internal(f"the monitor failed: {_trace(directory)}") from error
+                raise Internal(f"the monitor failed: {_read_crash_message(directory)}") from error
         if scope is not None:
             try:
                 await scopes.enter(scope, await process.monitor_pid())
@@ -447,21 +455,27 @@ class MonitorRuntime:
 
     # --- dead monitors -------------------------------------------------------------------------------------------
 
-    def _lost(self, container_id: str) -> Any:
-        def lost(process: MonitoredProcess) -> None:
-            self._owner.spawn(self._bury(container_id, process), name=f"bury {container_id[:SHORT]}")
+    def _make_loss_handler(self, container_id: str) -> Any:
+        def on_lost(process: MonitoredProcess) -> None:
+            self._owner.spawn(self._clean_up_lost(container_id, process), name=f"bury {container_id[:SHORT]}")
 
-        return lost
+        return on_lost
 
-    async def _bury(self, container_id: str, process: MonitoredProcess) -> None:
-        log.error("monitor died, ending its container container=%s trace=%s", container_id, _trace(process.directory))
+    async def _clean_up_lost(self, container_id: str, process: MonitoredProcess) -> None:
+        log.error(
+            "monitor died, ending its container container=%s trace=%s",
+            container_id,
+            _read_crash_message(process.directory),
+        )
         try:
             await self._crun.delete(container_id)
         finally:
             process.give_up(self._lost_exit())
 
     def _exec_lost(self, process: MonitoredProcess) -> None:
-        log.error("monitor of an exec died directory=%s trace=%s", process.directory, _trace(process.directory))
+        log.error(
+            "monitor of an exec died directory=%s trace=%s", process.directory, _read_crash_message(process.directory)
+        )
         try:
             process.kill(signal.SIGKILL)
         except NotFound:
@@ -474,7 +488,7 @@ class MonitorRuntime:
     # --- running containers --------------------------------------------------------------------------------------
 
     async def kill(self, container_id: str, signal: int) -> None:
-        await self._kill(self._process(container_id), signal)
+        await self._kill(self._get_process(container_id), signal)
 
     async def _kill(self, process: MonitoredProcess, number: int) -> None:
         process.kill(number)
@@ -482,25 +496,25 @@ class MonitorRuntime:
             await _thaw(process)  # cgroup v1: a frozen process does not even die
 
     async def pause(self, container_id: str) -> None:
-        await freezer.freeze(_cgroup(self._process(container_id)), frozen=True)
+        await freezer.freeze(_cgroup_of(self._get_process(container_id)), frozen=True)
 
     async def resume(self, container_id: str) -> None:
         if process := self._running.get(container_id):  # a signal that came during the pause may have ended it
             await _thaw(process)
 
     async def pids(self, container_id: str) -> list[int]:
-        return freezer.processes(_cgroup(self._process(container_id)))
+        return freezer.list_processes(_cgroup_of(self._get_process(container_id)))
 
     def cgroup(self, pid: int) -> str:
         return self._cgroups.get(pid, "") if pid else ""
 
     async def update(self, container_id: str, resources: dict[str, Any]) -> None:
-        file = self._process(container_id).directory / "resources.json"
+        file = self._get_process(container_id).directory / "resources.json"
         file.write_text(json.dumps(resources))
         await self._crun.update(container_id, file)
 
-    async def known(self) -> list[str]:
-        found = set(self._crun.known())
+    async def known_ids(self) -> list[str]:
+        found = set(self._crun.known_ids())
         for directory in self._monitors.iterdir():
             container_id = _read(directory / "id")
             # An empty directory, because the daemon was killed: the short id is enough to delete it.
@@ -509,13 +523,13 @@ class MonitorRuntime:
 
     # --- small things --------------------------------------------------------------------------------------------
 
-    def _process(self, container_id: str) -> MonitoredProcess:
+    def _get_process(self, container_id: str) -> MonitoredProcess:
         process = self._running.get(container_id)
         if process is None or process.ended:
             raise NotFound(f"container {container_id} is not running")
         return process
 
-    def _directory(self, container_id: str) -> Path:
+    def _monitor_directory(self, container_id: str) -> Path:
         assert container_id, "without an id this is the directory of all"
         return self._monitors / container_id[:SHORT]
 
@@ -543,10 +557,10 @@ def _read(file: Path) -> str:
 async def _thaw(process: MonitoredProcess) -> None:
     """Let a process run on after a pause, or end."""
     with contextlib.suppress(NotFound):  # it has ended
-        await freezer.freeze(_cgroup(process), frozen=False)
+        await freezer.freeze(_cgroup_of(process), frozen=False)
 
 
-def _cgroup(process: MonitoredProcess) -> str:
+def _cgroup_of(process: MonitoredProcess) -> str:
     return _read(process.directory / "cgroup")
 
 
@@ -554,11 +568,11 @@ def _read_pid(directory: Path) -> int:
     return int(_read(directory / "pid") or 0)
 
 
-def _trace(directory: Path) -> str:
+def _read_crash_message(directory: Path) -> str:
     return _read(directory / "monitor.err") or "none (it was killed)"
 
 
-async def _ready(process: MonitoredProcess) -> str:
+async def _wait_until_ready(process: MonitoredProcess) -> str:
     """`process.ready()` for a monitor that may hang. A running process is adopted without its monitor's response; a
     silent monitor without a process is killed."""
     for limit_s in (ADOPT_S, SILENT_MONITOR_S):

@@ -49,14 +49,14 @@ class Runtimes:
         await self._default.open()
         for name in self._others:
             if (self._root / name).exists():
-                await self._opened(name)
+                await self._open_runtime(name)
 
     async def close(self) -> None:
         for name in self._open:
             await self._others[name].close()
         await self._default.close()
 
-    async def _opened(self, name: str) -> MonitorRuntime:
+    async def _open_runtime(self, name: str) -> MonitorRuntime:
         async with self._opening:
             if name not in self._open:
                 directory = self._root / name
@@ -66,7 +66,7 @@ class Runtimes:
                 self._open.add(name)
         return self._others[name]
 
-    def _of(self, container_id: str) -> MonitorRuntime:
+    def _runtime_of(self, container_id: str) -> MonitorRuntime:
         return next((self._others[name] for name in self._open if self._others[name].has(container_id)), self._default)
 
     def expect(self) -> None:
@@ -78,52 +78,52 @@ class Runtimes:
     async def create(self, plan: ContainerPlan) -> Process:
         """Also raises InvalidArgument for a runtime no longer in the daemon's settings."""
         if plan.runtime in self._offered:
-            return await (await self._opened(plan.runtime)).create(plan)
+            return await (await self._open_runtime(plan.runtime)).create(plan)
         if plan.runtime not in ("", *OWN_RUNTIMES):
             raise InvalidArgument(f"unknown or invalid runtime name: {plan.runtime}")
         return await self._default.create(plan)
 
     async def start(self, container_id: str) -> None:
-        await self._of(container_id).start(container_id)
+        await self._runtime_of(container_id).start(container_id)
 
     async def adopt(self, container_id: str, io: ProcessIO, exit_file: Path) -> Process | None:
-        return await self._of(container_id).adopt(container_id, io, exit_file)
+        return await self._runtime_of(container_id).adopt(container_id, io, exit_file)
 
     async def kill(self, container_id: str, signal: int) -> None:
-        await self._of(container_id).kill(container_id, signal)
+        await self._runtime_of(container_id).kill(container_id, signal)
 
     async def pause(self, container_id: str) -> None:
-        await self._of(container_id).pause(container_id)
+        await self._runtime_of(container_id).pause(container_id)
 
     async def resume(self, container_id: str) -> None:
-        await self._of(container_id).resume(container_id)
+        await self._runtime_of(container_id).resume(container_id)
 
     async def pids(self, container_id: str) -> list[int]:
-        return await self._of(container_id).pids(container_id)
+        return await self._runtime_of(container_id).pids(container_id)
 
     def cgroup(self, pid: int) -> str:
         return next(filter(None, (each.cgroup(pid) for each in (self._default, *self._others.values()))), "")
 
     async def update(self, container_id: str, resources: dict[str, Any]) -> None:
-        await self._of(container_id).update(container_id, resources)
+        await self._runtime_of(container_id).update(container_id, resources)
 
     async def delete(self, container_id: str) -> None:
-        await self._of(container_id).delete(container_id)
+        await self._runtime_of(container_id).delete(container_id)
 
     async def exec(self, container_id: str, exec_id: str, process: dict[str, Any], io: ProcessIO) -> Process:
-        return await self._of(container_id).exec(container_id, exec_id, process, io)
+        return await self._runtime_of(container_id).exec(container_id, exec_id, process, io)
 
     async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
-        return await self._of(container_id).run_check(container_id, process, limits)
+        return await self._runtime_of(container_id).run_check(container_id, process, limits)
 
     async def adopt_exec(self, container_id: str, exec_id: str) -> Process | None:
-        return await self._of(container_id).adopt_exec(container_id, exec_id)
+        return await self._runtime_of(container_id).adopt_exec(container_id, exec_id)
 
     async def forget_exec(self, container_id: str, exec_id: str) -> None:
-        await self._of(container_id).forget_exec(container_id, exec_id)
+        await self._runtime_of(container_id).forget_exec(container_id, exec_id)
 
-    async def known(self) -> list[str]:
-        found = await self._default.known()
+    async def known_ids(self) -> list[str]:
+        found = await self._default.known_ids()
         for name in self._open:
-            found += await self._others[name].known()
+            found += await self._others[name].known_ids()
         return found

@@ -95,7 +95,7 @@ def choose_cgroup(cgroup: str, *, shared: bool, always_scope: bool) -> tuple[str
     return f"{scope.cgroup}/container", scope
 
 
-def systemd_runs() -> bool:
+def is_systemd_running() -> bool:
     """Whether systemd is process 1 here, and not only on a machine whose /run is visible."""
     try:
         return Path("/run/systemd/system").is_dir() and Path("/proc/1/comm").read_text() == "systemd\n"
@@ -103,7 +103,7 @@ def systemd_runs() -> bool:
         return False
 
 
-def unified() -> bool:
+def has_cgroup_v2() -> bool:
     """Whether the host has cgroup v2."""
     return (CGROUPS / "cgroup.controllers").exists()
 
@@ -133,29 +133,29 @@ async def _enter(systemd: dbus.Connection, scope: Scope, pid: int) -> bool:
     """False if an earlier scope of this name is just ending."""
     try:
         await systemd.call(
-            _MANAGER, "StartTransientUnit", "ssa(sv)a(sa(sv))", scope.name, "fail", _settings(scope, pid), []
+            _MANAGER, "StartTransientUnit", "ssa(sv)a(sa(sv))", scope.name, "fail", _unit_properties(scope, pid), []
         )
         started = True
     except dbus.CallError as error:
         if error.name != f"{_SERVICE}.UnitExists":
             raise
         started = False
-    if not await _active(systemd, scope):
+    if not await _is_active(systemd, scope):
         if started:
             raise dbus.CallError("", f"the unit failed; see journalctl -u {scope.name} -u {scope.slice}")
         return False
     try:
-        if unified():
+        if has_cgroup_v2():
             (CGROUPS / scope.cgroup.lstrip("/") / _MONITORS).mkdir(exist_ok=True)
             await systemd.call(_MANAGER, "AttachProcessesToUnit", "ssau", scope.name, f"/{_MONITORS}", [pid])
             _favor_monitors(CGROUPS / scope.cgroup.lstrip("/"))
         elif not started:
             await systemd.call(_MANAGER, "AttachProcessesToUnit", "ssau", scope.name, "", [pid])
     except (OSError, dbus.CallError):
-        if started or await _active(systemd, scope):
+        if started or await _is_active(systemd, scope):
             raise
         return False
-    return started or await _active(systemd, scope)
+    return started or await _is_active(systemd, scope)
 
 
 def _favor_monitors(scope: Path) -> None:
@@ -175,7 +175,7 @@ async def set_properties(unit: str, properties: Mapping[str, int]) -> None:
         raise Internal(f"systemd cannot change {unit}: {str(error) or 'no response'}") from None
 
 
-def _settings(scope: Scope, pid: int) -> list[tuple[str, tuple[str, object]]]:
+def _unit_properties(scope: Scope, pid: int) -> list[tuple[str, tuple[str, object]]]:
     return [
         ("Description", ("s", scope.description)),
         ("Slice", ("s", scope.slice)),
@@ -194,7 +194,7 @@ def own_service(membership: str) -> str:
     return found[1] if found else "shoald.service"
 
 
-async def _active(systemd: dbus.Connection, scope: Scope) -> bool:
+async def _is_active(systemd: dbus.Connection, scope: Scope) -> bool:
     """Whether the unit is active once it has no job."""
     try:
         (path,) = await systemd.call(_MANAGER, "GetUnit", "s", scope.name)
@@ -214,7 +214,7 @@ async def _active(systemd: dbus.Connection, scope: Scope) -> bool:
 def remove_v1_directories(cgroup: str) -> None:
     """With cgroup v1, the OCI runtime creates the scope's directory in hierarchies that systemd does not manage."""
     parent = posixpath.dirname(cgroup)
-    if cgroup.endswith(".scope/container") and not unified():
+    if cgroup.endswith(".scope/container") and not has_cgroup_v2():
         for directory in CGROUPS.glob(f"*{parent}"):
             with contextlib.suppress(OSError):  # the monitor is still there, and systemd will remove it
                 directory.rmdir()

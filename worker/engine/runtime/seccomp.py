@@ -38,25 +38,27 @@ _NO_RANDOM_ADDRESSES = 0x0040000
 
 
 @cache
-def _table() -> tuple[tuple[str, ...], tuple[str, ...], Mapping[str, tuple[str, ...]]]:
+def _load_syscall_table() -> tuple[tuple[str, ...], tuple[str, ...], Mapping[str, tuple[str, ...]]]:
     """(calls for everybody, calls for nobody, calls by capability)."""
     content = json.loads(Path(__file__).with_name("seccomp.json").read_text())
     gated = {name: tuple(calls) for name, calls in content["by_capability"].items()}
     return tuple(content["allow"]), tuple(content["refuse"]), gated
 
 
-def profile(capabilities: Collection[str], *, socketcall: bool = False, architecture: str = "amd64") -> dict[str, Any]:
+def build_profile(
+    capabilities: Collection[str], *, socketcall: bool = False, architecture: str = "amd64"
+) -> dict[str, Any]:
     """The OCI `linux.seccomp` object for a process with these capabilities (`CAP_...` names).
 
     `socketcall`: old 32-bit programs may make sockets. A filter can't see the family, so something else must refuse
     AF_ALG.
     """
-    return _profile(frozenset(capabilities), socketcall, architecture)
+    return _build_profile(frozenset(capabilities), socketcall, architecture)
 
 
 @cache
-def _profile(capabilities: frozenset[str], socketcall: bool, architecture: str) -> dict[str, Any]:
-    always, never, gated = _table()
+def _build_profile(capabilities: frozenset[str], socketcall: bool, architecture: str) -> dict[str, Any]:
+    always, never, gated = _load_syscall_table()
     names = {*always, *(["socketcall"] if socketcall else []), *(_ARM_CALLS if architecture == "arm64" else ())}
     for capability, calls in gated.items():
         if capability in capabilities:

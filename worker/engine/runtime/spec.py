@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from api.errors import InvalidArgument
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.idmap import SAME, IdMap, Range
 from worker.engine.runtime import apparmor, seccomp
 from worker.engine.runtime import capabilities as caps
@@ -84,7 +84,7 @@ class ProcessSettings(msgspec.Struct, frozen=True):
 
     args: Sequence[str]
     env: Sequence[str] = ()
-    """The complete environment; see `environment` for Docker's defaults."""
+    """The complete environment; see `build_environment` for Docker's defaults."""
     cwd: str = "/"
     user: User = User()
     tty: bool = False
@@ -184,7 +184,7 @@ class ContainerSettings(msgspec.Struct, frozen=True):
     annotations: Mapping[str, str] = msgspec.field(default_factory=dict)
 
 
-def environment(env: Sequence[str], *, hostname: str = "", tty: bool = False) -> list[str]:
+def build_environment(env: Sequence[str], *, hostname: str = "", tty: bool = False) -> list[str]:
     """Docker's PATH, HOSTNAME and TERM (with a tty), then `env`. A later entry replaces an earlier entry of the same
     name."""
     merged: dict[str, str] = {}
@@ -206,7 +206,7 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
     """
     own_uts = settings.uts_ns == ""
     linux: dict[str, Any] = {
-        "namespaces": _namespaces(settings, host),
+        "namespaces": _build_namespaces(settings, host),
         "cgroupsPath": cgroup_path(settings.id, settings.cgroup_parent),
         "resources": oci_resources(settings.resources, host) | {"devices": _device_rules(settings)},
         "devices": [device_of(node) for node in settings.devices if not _is_bound(node, host)],
@@ -223,7 +223,7 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
         masked, readonly = settings.masked_paths, settings.readonly_paths
         linux["maskedPaths"] = [*MASKED_PATHS, *host.masked] if masked is None else list(masked)
         linux["readonlyPaths"] = list(READONLY_PATHS if readonly is None else readonly)
-    profile = _seccomp(settings, host)
+    profile = _resolve_seccomp(settings, host)
     if profile is not None:
         linux["seccomp"] = profile
     propagation = _root_propagation(settings.mounts)
@@ -231,9 +231,9 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
         linux["rootfsPropagation"] = propagation
     spec: dict[str, Any] = {
         "ociVersion": "1.0.2",
-        "process": process(settings.process, host),
+        "process": build_process(settings.process, host),
         "root": {"path": str(settings.rootfs), "readonly": settings.readonly_rootfs},
-        "mounts": _mounts(settings, host),
+        "mounts": _build_mounts(settings, host),
         "linux": linux,
         "annotations": dict(settings.annotations),
     }
@@ -245,7 +245,7 @@ def build(settings: ContainerSettings, host: Host) -> dict[str, Any]:
     return spec
 
 
-def process(settings: ProcessSettings, host: Host) -> dict[str, Any]:
+def build_process(settings: ProcessSettings, host: Host) -> dict[str, Any]:
     """The OCI `process` object, for `build` and for an exec.
 
     Raises:
@@ -270,7 +270,7 @@ def process(settings: ProcessSettings, host: Host) -> dict[str, Any]:
         "cwd": settings.cwd,
         "capabilities": {"bounding": bounding, "effective": effective, "permitted": effective},
         "noNewPrivileges": settings.no_new_privileges,
-        "rlimits": [_rlimit(limit, host) for limit in settings.rlimits],
+        "rlimits": [_build_rlimit(limit, host) for limit in settings.rlimits],
     }
     height, width = settings.console_size or (0, 0)
     if settings.tty and (height or width):
@@ -289,7 +289,7 @@ def cgroup_path(container_id: str, parent: str = "") -> str:
 
 def oci_resources(resources: Resources, host: Host) -> dict[str, Any]:
     """The OCI `linux.resources` object without device rules. Limits beyond the machine are left out (see
-    `warnings`)."""
+    `resource_warnings`)."""
     memory: dict[str, Any] = {}
     if host.memory:
         memory |= {"limit": resources.memory, "reservation": resources.memory_reservation}
@@ -310,7 +310,7 @@ def oci_resources(resources: Resources, host: Host) -> dict[str, Any]:
         cpu |= {"shares": resources.cpu_shares, "quota": resources.cpu_quota, "period": resources.cpu_period}
     if host.cpuset:
         cpu |= {"cpus": resources.cpuset_cpus or None, "mems": resources.cpuset_mems or None}
-    result: dict[str, Any] = {"memory": _present(memory), "cpu": _present(cpu)}
+    result: dict[str, Any] = {"memory": _omit_unset(memory), "cpu": _omit_unset(cpu)}
     # A new cgroup has no limit by default, and crun has no word for "no limit".
     if resources.pids_limit is not None and resources.pids_limit > 0 and host.pids:
         result["pids"] = {"limit": resources.pids_limit}
@@ -334,7 +334,7 @@ def throttles_devices(name: str, host: Host) -> bool:
     return host.blkio_weight if name == "weightDevice" else host.blkio_throttle
 
 
-def warnings(resources: Resources, host: Host) -> list[str]:
+def resource_warnings(resources: Resources, host: Host) -> list[str]:
     """Docker's warnings for limits beyond this machine, which `oci_resources` leaves out."""
     found = []
     if resources.blkio_weight and not host.blkio_weight:
@@ -380,11 +380,11 @@ def warnings(resources: Resources, host: Host) -> list[str]:
     return found
 
 
-def _present(values: Mapping[str, Any]) -> dict[str, Any]:
+def _omit_unset(values: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in values.items() if value is not None}
 
 
-def _namespaces(settings: ContainerSettings, host: Host) -> list[dict[str, str]]:
+def _build_namespaces(settings: ContainerSettings, host: Host) -> list[dict[str, str]]:
     result: list[dict[str, str]] = [{"type": "mount"}]
     for kind, requested in (("pid", settings.pid_ns), ("ipc", settings.ipc_ns), ("uts", settings.uts_ns)):
         if requested == "":
@@ -409,7 +409,7 @@ def _id_mappings(ranges: Sequence[Range]) -> list[dict[str, int]]:
     return [{"containerID": each.inside, "hostID": each.outside, "size": each.size} for each in ranges]
 
 
-def _mounts(settings: ContainerSettings, host: Host) -> list[dict[str, Any]]:
+def _build_mounts(settings: ContainerSettings, host: Host) -> list[dict[str, Any]]:
     rights = "rw" if settings.privileged else "ro"
     cgroups = "rw" if settings.writable_cgroups else rights
     default = [
@@ -418,11 +418,11 @@ def _mounts(settings: ContainerSettings, host: Host) -> list[dict[str, Any]]:
         Mount(
             "/dev/pts", "devpts", "devpts", ("nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5")
         ),
-        _sysfs(settings, rights),
+        _sysfs_mount(settings, rights),
         Mount("/sys/fs/cgroup", "cgroup", "cgroup", (cgroups, "nosuid", "noexec", "nodev")),
         *_closed_cgroups(settings, host),
-        *_mqueue(settings),
-        *_shm(settings),
+        *_mqueue_mounts(settings),
+        *_shm_mounts(settings),
         *(Mount(node.path, node.source, "bind", ("nosuid",)) for node in settings.devices if _is_bound(node, host)),
     ]
     wanted = {mount.target for mount in settings.mounts}
@@ -448,7 +448,7 @@ def _closed_cgroups(settings: ContainerSettings, host: Host) -> list[Mount]:
     return [Mount("/sys/fs/cgroup", "none", "tmpfs", ("remount", "ro", "nosuid", "noexec", "nodev"))]
 
 
-def _sysfs(settings: ContainerSettings, rights: str) -> Mount:
+def _sysfs_mount(settings: ContainerSettings, rights: str) -> Mount:
     if settings.netns is None and not settings.new_netns and settings.userns is not None:
         # Only the user namespace that owns a network namespace may mount its sysfs. Elsewhere a bind would needlessly
         # expose the host's mounts below /sys, such as bpffs and debugfs.
@@ -456,13 +456,13 @@ def _sysfs(settings: ContainerSettings, rights: str) -> Mount:
     return Mount("/sys", "sysfs", "sysfs", (rights, "nosuid", "noexec", "nodev"))
 
 
-def _mqueue(settings: ContainerSettings) -> list[Mount]:
+def _mqueue_mounts(settings: ContainerSettings) -> list[Mount]:
     if settings.ipc_ns == "host" and settings.userns is not None:
         return []  # the root user of another user namespace may use the host's queues, but not mount them
     return [Mount("/dev/mqueue", "mqueue", "mqueue", ("nosuid", "noexec", "nodev"))]
 
 
-def _shm(settings: ContainerSettings) -> list[Mount]:
+def _shm_mounts(settings: ContainerSettings) -> list[Mount]:
     if settings.ipc_ns == "host":
         return [Mount("/dev/shm", "/dev/shm", "bind", ("nosuid", "nodev"))]  # as hosts have it
     rights = ("nosuid", "noexec", "nodev")
@@ -499,7 +499,7 @@ def _device_rules(settings: ContainerSettings) -> list[dict[str, Any]]:
         rules.append({"allow": True, "type": kind, "access": "m"})
     for major, minor in ((1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 2), (136, None), (10, 200)):
         rule = {"allow": True, "type": "c", "major": major, "minor": minor, "access": "rwm"}
-        rules.append(_present(rule))
+        rules.append(_omit_unset(rule))
     rules += map(rule_of, settings.devices)
     rules += [parse_device_rule(rule) for rule in settings.device_rules]
     return rules
@@ -513,7 +513,7 @@ def parse_device_rule(text: str) -> dict[str, Any]:
     numbers = {}
     for name, number in zip(("major", "minor"), parts[1].split(":", 1), strict=True):
         if number != "*":
-            found = whole(number)
+            found = parse_whole_number(number)
             if found is None or found >= 2**32:
                 raise InvalidArgument(f"invalid device cgroup rule format: '{text}'")
             numbers[name] = found
@@ -537,7 +537,7 @@ def device_of(node: DeviceNode) -> dict[str, Any]:
     }
 
 
-def _rlimit(limit: Rlimit, host: Host) -> dict[str, Any]:
+def _build_rlimit(limit: Rlimit, host: Host) -> dict[str, Any]:
     if limit.name not in RLIMITS:
         raise InvalidArgument(f"invalid ulimit type: {limit.name}")
     if limit.hard != -1 and (limit.soft > limit.hard or limit.soft == -1):
@@ -561,7 +561,7 @@ def _clamp(value: int, ceiling: int) -> int:
     return ceiling if value == -1 else min(value, ceiling)
 
 
-def _seccomp(settings: ContainerSettings, host: Host) -> dict[str, Any] | None:
+def _resolve_seccomp(settings: ContainerSettings, host: Host) -> dict[str, Any] | None:
     requested = settings.seccomp_profile
     if not isinstance(requested, str):
         return dict(requested)
@@ -569,7 +569,7 @@ def _seccomp(settings: ContainerSettings, host: Host) -> dict[str, Any] | None:
         guarded = settings.process.apparmor == apparmor.DEFAULT  # refuses AF_ALG in every way
         if settings.privileged:
             return None
-        return seccomp.profile(settings.process.capabilities, socketcall=guarded, architecture=host.architecture)
+        return seccomp.build_profile(settings.process.capabilities, socketcall=guarded, architecture=host.architecture)
     if requested == "unconfined":
         return None
     raise InvalidArgument(f"invalid seccomp profile: {requested!r}")

@@ -68,7 +68,7 @@ class Stdio:
         """More waits for the process's stdin than should."""
         return len(self._stdin_buffer) > MAX_STDIN
 
-    def pipes(self, stdin: int | None, *, owner: tuple[int, int]) -> tuple[int, int, int]:
+    def open_pipes(self, stdin: int | None, *, owner: tuple[int, int]) -> tuple[int, int, int]:
         """New pipes of `owner` (uid, gid); returns the process's ends. The caller closes these once the process has
         them. `stdin`: what the process reads instead of a pipe."""
         if stdin is None:
@@ -77,19 +77,19 @@ class Stdio:
             os.fchown(theirs, *owner)
         else:
             theirs = stdin
-        outputs = self._output(frames.STDOUT), self._output(frames.STDERR)
+        outputs = self._open_output_pipe(frames.STDOUT), self._open_output_pipe(frames.STDERR)
         for fd in outputs:
             os.fchown(fd, *owner)
         return theirs, *outputs
 
-    def _output(self, stream: int) -> int:
+    def _open_output_pipe(self, stream: int) -> int:
         ours, theirs = os.pipe()
         os.set_blocking(ours, False)
         self._outputs[ours] = stream
         self._reactor.add(ours, IN, lambda events: self._output_ready(ours, events))
         return theirs
 
-    def terminal(self, master: int) -> None:
+    def attach_terminal(self, master: int) -> None:
         """The process has a terminal; `master` is its other side."""
         self._master = self._stdin = master
         os.set_blocking(master, False)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.runtime.spec import User
 
 MAX_ID = 2**31 - 1
@@ -46,8 +46,8 @@ def resolve(requested: str, passwd: str, group: str, extra_groups: Sequence[str]
     """
     user_part, colon, group_part = requested.partition(":")
     user_part = user_part or "0"
-    account = _find_account(user_part, list(_accounts(passwd)))
-    groups = list(_groups(group))
+    account = _find_account(user_part, list(_parse_accounts(passwd)))
+    groups = list(_parse_groups(group))
     if colon and group_part:
         gid = _find_gid(group_part, groups)
         additional: list[int] = []
@@ -61,18 +61,18 @@ def resolve(requested: str, passwd: str, group: str, extra_groups: Sequence[str]
     return Identity(User(account.uid, gid, unique), account.home or "/")
 
 
-def owner(requested: str, passwd: str, group: str) -> tuple[int, int]:
+def resolve_owner(requested: str, passwd: str, group: str) -> tuple[int, int]:
     """The uid and gid of files that are copied in for this user. Raises InvalidArgument with the words of dockerd's
     `cp`, which are not those of a start."""
     user_part, _, group_part = requested.partition(":")
-    with _looking_up("user", user_part, "passwd"):
-        account = _find_account(user_part or "0", list(_accounts(passwd)))
-    with _looking_up("group", group_part, "group"):
-        return account.uid, _find_gid(group_part, list(_groups(group))) if group_part else account.gid
+    with _translate_lookup_errors("user", user_part, "passwd"):
+        account = _find_account(user_part or "0", list(_parse_accounts(passwd)))
+    with _translate_lookup_errors("group", group_part, "group"):
+        return account.uid, _find_gid(group_part, list(_parse_groups(group))) if group_part else account.gid
 
 
 @contextlib.contextmanager
-def _looking_up(kind: str, name: str, file: str) -> Iterator[None]:
+def _translate_lookup_errors(kind: str, name: str, file: str) -> Iterator[None]:
     try:
         yield
     except InvalidArgument as error:
@@ -84,7 +84,7 @@ def _find_account(name: str, accounts: Sequence[_Account]) -> _Account:
     for account in accounts:
         if account.name == name:
             return account
-    number = _number(name)
+    number = _parse_id(name)
     if number is None:
         raise InvalidArgument(f"unable to find user {name}: no matching entries in passwd file")
     for account in accounts:
@@ -97,13 +97,13 @@ def _find_gid(name: str, groups: Sequence[_Group]) -> int:
     for entry in groups:
         if entry.name == name:
             return entry.gid
-    number = _number(name)
+    number = _parse_id(name)
     if number is None:
         raise InvalidArgument(f"unable to find group {name}: no matching entries in group file")
     return number
 
 
-def _number(text: str) -> int | None:
+def _parse_id(text: str) -> int | None:
     """An id, None if `text` is a name.
 
     Raises:
@@ -111,30 +111,30 @@ def _number(text: str) -> int | None:
     """
     if not (text.isascii() and text.removeprefix("-").isdecimal()):
         return None
-    number = whole(text)
+    number = parse_whole_number(text)
     if number is None or number > MAX_ID:
         raise InvalidArgument(f"uids and gids must be in range 0-{MAX_ID}")
     return number
 
 
-def _rows(text: str) -> Iterator[list[str]]:
+def _parse_rows(text: str) -> Iterator[list[str]]:
     for line in text.splitlines():
         stripped = line.strip()
         if stripped and not stripped.startswith("#"):
             yield stripped.split(":")
 
 
-def _accounts(text: str) -> Iterator[_Account]:
+def _parse_accounts(text: str) -> Iterator[_Account]:
     """name:password:uid:gid:comment:home:shell; malformed lines are passed over, as the C library does."""
-    for row in _rows(text):
-        ids = [whole(field) for field in row[2:4]]
+    for row in _parse_rows(text):
+        ids = [parse_whole_number(field) for field in row[2:4]]
         if len(ids) == 2 and ids[0] is not None and ids[1] is not None:
             yield _Account(row[0], ids[0], ids[1], row[5] if len(row) > 5 else "")
 
 
-def _groups(text: str) -> Iterator[_Group]:
-    for row in _rows(text):
-        number = whole(row[2]) if len(row) > 2 else None
+def _parse_groups(text: str) -> Iterator[_Group]:
+    for row in _parse_rows(text):
+        number = parse_whole_number(row[2]) if len(row) > 2 else None
         if number is not None:
             members = row[3].split(",") if len(row) > 3 else []
             yield _Group(row[0], number, [name.strip() for name in members if name.strip()])

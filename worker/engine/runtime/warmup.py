@@ -31,7 +31,7 @@ def run(directory: str) -> None:
     gc.collect()
     gc.freeze()  # the collections below skip the modules
     for _ in range(ROUNDS):
-        before = _descriptors()
+        before = _list_open_descriptors()
         try:
             os.makedirs(directory, 0o700, exist_ok=True)
             _monitor_a_process(directory)
@@ -40,7 +40,7 @@ def run(directory: str) -> None:
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         gc.collect()  # objects close their own descriptors; a monitor leaves the others to its exit
-        for fd in _descriptors() - before:
+        for fd in _list_open_descriptors() - before:
             os.close(fd)
         with contextlib.suppress(OSError):
             for name in os.listdir(directory):
@@ -48,7 +48,7 @@ def run(directory: str) -> None:
             os.rmdir(directory)
 
 
-def _descriptors() -> set[int]:
+def _list_open_descriptors() -> set[int]:
     return {int(name) for name in os.listdir("/proc/self/fd") if os.path.lexists(f"/proc/self/fd/{name}")}
 
 
@@ -78,6 +78,6 @@ def _monitor_a_process(directory: str) -> None:
     Oom(os.getpid()).watch(Reactor(_PROGRAM), lambda: None)
     daemon, connection = socket.socketpair()
     with daemon, connection:
-        daemon.sendall(frames.frame(frames.CONTROL) + frames.frame(frames.START))
+        daemon.sendall(frames.encode_frame(frames.CONTROL) + frames.encode_frame(frames.START))
         smallfiles.write(f"{directory}/pid", str(os.posix_spawnp(_PROGRAM, [_PROGRAM], {})))
         Monitor(read_plan(json.dumps(plan).encode()), _PROGRAM, connection, os.open("/dev/null", os.O_RDONLY)).run()

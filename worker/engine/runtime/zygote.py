@@ -26,7 +26,7 @@ MAX_MESSAGE = 64 * 1024
 
 def serve(daemon: socket.socket, program: str) -> None:
     """Fork monitors with the runtime `program` until the daemon hangs up."""
-    null = nulldevice.opened()
+    null = nulldevice.open_null_device()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps ended monitors
     monitor.adopt_orphans()  # children of a runtime whose monitor has left
     # Ctrl-C in the daemon's terminal reaches its whole process group; the zygote ends only when the daemon hangs up.

@@ -85,7 +85,7 @@ class ZygoteLink:
                     str(SCRIPT),
                     str(theirs.fileno()),
                     self._runtime,
-                    str(openfiles.inherited()),
+                    str(openfiles.inherited_limit()),
                     str(self._scratch),
                     pass_fds=[theirs.fileno()],
                     stdin=asyncio.subprocess.DEVNULL,

@@ -21,13 +21,13 @@ from typing import Final, TypeVar
 import msgspec
 
 from base.libc import check, libc, syscall
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.directories import make_mount_point
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.pathcalls import DISCONNECTED
 from worker.engine.syscalls import userns
 from worker.engine.syscalls.mounts import MountAttr, umount
-from worker.engine.syscalls.threads import in_new_thread
+from worker.engine.syscalls.threads import run_in_new_thread
 
 T = TypeVar("T")
 
@@ -123,11 +123,11 @@ def attach_all(
     Raises: MountError, OSError. The mounts that were attached go away with the namespace.
     """
     with contextlib.ExitStack() as stack:
-        namespace = stack.enter_context(opened(f"/proc/{pid}/ns/mnt"))
+        namespace = stack.enter_context(open_descriptor(f"/proc/{pid}/ns/mnt"))
         # The mount table lists mounts in the order in which they were cloned, so all are cloned in their order.
         trees = []
         for attachment in attachments:
-            with _naming(attachment):
+            with _name_mount_in_errors(attachment):
                 if attachment.is_staged:
                     tree = _run_inside(namespace, partial(_take_staged, root, attachment.source))
                 elif owner is None:
@@ -143,11 +143,11 @@ def attach_all(
         clones = list(zip(attachments, trees, strict=True))
         for path in devices:
             device = Attachment(path, path, is_device=True)
-            with _naming(device):
+            with _name_mount_in_errors(device):
                 node = _run_inside(namespace, partial(_clone_device, root, path))
             if node is not None:
                 clones.append((device, stack.enter_context(closing_fd(node))))
-        host_proc = stack.enter_context(opened("/proc/self/fd", os.O_PATH))
+        host_proc = stack.enter_context(open_descriptor("/proc/self/fd", os.O_PATH))
         _run_inside(namespace, partial(_attach, root, clones, owner, host_proc))
 
 
@@ -160,13 +160,13 @@ def _run_inside(namespace: int, work: Callable[[], T]) -> T:
         os.umask(0o022)
         return work()
 
-    return in_new_thread("attach", enter_and_work)
+    return run_in_new_thread("attach", enter_and_work)
 
 
 def _take_staged(root: str, path: str) -> int:
     """Return a clone of a staged mount, and remove the original. Nothing covers the runtime's own /dev yet."""
     above, name = posixpath.split(path)
-    with opened(root, os.O_PATH | os.O_DIRECTORY) as top, closing_fd(open_directory(top, above)) as directory:
+    with open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top, closing_fd(open_directory(top, above)) as directory:
         os.fchdir(directory)
     tree = _clone(name, is_recursive=True)
     try:
@@ -181,7 +181,7 @@ def _take_staged(root: str, path: str) -> int:
 def _clone_device(root: str, path: str) -> int | None:
     """Return None if the image has another entry at this path, so that the runtime has made no node."""
     with (
-        opened(root, os.O_PATH | os.O_DIRECTORY) as top,
+        open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top,
         closing_fd(open_in_root(top, path, os.O_PATH | os.O_NOFOLLOW)) as node,
     ):
         if not _is_device(node):
@@ -193,10 +193,10 @@ def _attach(root: str, clones: Sequence[tuple[Attachment, int]], owner: tuple[in
     """`host_proc`: the daemon's /proc/self/fd, which this mount namespace may lack."""
     # The file systems of a user namespace accept no files of the host's root.
     as_container_root = contextlib.nullcontext() if owner is None else userns.making_files_as(*owner)
-    with as_container_root, opened(root, os.O_PATH | os.O_DIRECTORY) as top:
+    with as_container_root, open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top:
         top_path = os.readlink(str(top), dir_fd=host_proc)
         for attachment, tree in clones:
-            with _naming(attachment), closing_fd(_open_destination(top, attachment, tree)) as target:
+            with _name_mount_in_errors(attachment), closing_fd(_open_destination(top, attachment, tree)) as target:
                 if attachment.is_device and _is_device(target):
                     continue
                 path = os.readlink(str(target), dir_fd=host_proc).removeprefix(top_path)
@@ -204,7 +204,7 @@ def _attach(root: str, clones: Sequence[tuple[Attachment, int]], owner: tuple[in
                 _move(tree, target)
     for attachment, tree in clones:
         if attachment.is_read_only_at_last:
-            with _naming(attachment):
+            with _name_mount_in_errors(attachment):
                 _change(tree, Flags(added=READ_ONLY))
 
 
@@ -259,7 +259,7 @@ def _is_device(fd: int) -> bool:
 
 
 @contextlib.contextmanager
-def _naming(attachment: Attachment) -> Iterator[None]:
+def _name_mount_in_errors(attachment: Attachment) -> Iterator[None]:
     try:
         yield
     except OSError as error:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import os
 
 from base.libc import check, libc, syscall
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.syscalls.mounts import MNT_DETACH, make_readonly
-from worker.engine.syscalls.threads import in_new_thread
+from worker.engine.syscalls.threads import run_in_new_thread
 
 CLONE_FS, CLONE_NEWNS = 0x00000200, 0x00020000
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
@@ -30,11 +30,11 @@ def share_mount(owner: int, other: int, path: str, at: str = "", *, readonly: bo
     Raises: OSError; nothing has changed then.
     """
     # A thread of its own: the thread never returns from the new namespaces.
-    in_new_thread("sharing", lambda: _share(owner, other, path, at, readonly=readonly))
+    run_in_new_thread("sharing", lambda: _share(owner, other, path, at, readonly=readonly))
 
 
 def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> None:
-    with opened(f"/proc/{owner}/ns/mnt") as source, opened(f"/proc/{other}/ns/mnt") as target:
+    with open_descriptor(f"/proc/{owner}/ns/mnt") as source, open_descriptor(f"/proc/{other}/ns/mnt") as target:
         check(libc.unshare(CLONE_FS), "unshare(CLONE_FS)")
         check(libc.setns(source, CLONE_NEWNS), "setns")
         name = os.fsencode(path)

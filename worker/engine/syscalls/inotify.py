@@ -78,14 +78,14 @@ class Directories:
         finally:
             self._remove(directory, event)
 
-    def watched(self) -> int:
+    def count_watched(self) -> int:
         """How many directories, for leak checks."""
         return len(self._watches)
 
     def _add(self, directory: Path, event: asyncio.Event) -> None:
         if self._fd < 0:
             self._fd = check(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
-            asyncio.get_running_loop().add_reader(self._fd, self._changed)
+            asyncio.get_running_loop().add_reader(self._fd, self._on_change)
         if directory not in self._watches:
             try:
                 mask = _MODIFY | _MOVED_TO | _CREATE
@@ -110,7 +110,7 @@ class Directories:
             os.close(self._fd)
             self._fd = -1
 
-    def _changed(self) -> None:
+    def _on_change(self) -> None:
         numbers = {number for number, _ in _read_events(self._fd)}
         for watch in self._watches.values():
             if watch.number in numbers or -1 in numbers:  # -1: the queue was full, and some events were dropped

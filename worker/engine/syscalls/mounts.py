@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from base.libc import last_error, libc, syscall
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.overlayxattrs import USERXATTR
-from worker.engine.syscalls.threads import in_new_thread
+from worker.engine.syscalls.threads import run_in_new_thread
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
 MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 0x20, 0x1000, 0x4000, 0x40000
@@ -47,7 +47,7 @@ class MountAttr(ctypes.Structure):
     _fields_ = [(name, ctypes.c_uint64) for name in ("attr_set", "attr_clr", "propagation", "userns_fd")]
 
 
-def overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, target: Path) -> None:
+def mount_overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, target: Path) -> None:
     """Mount an overlay at `target`; `lower` is lowest first, at most 500 directories (the kernel's limit). Without an
     upper directory the overlay is read-only, and needs two lower ones.
 
@@ -67,7 +67,7 @@ def overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, target
                 raise
         else:
             return
-    in_new_thread("old-mount", lambda: _overlay_by_mount(top_first, upper, work, target))
+    run_in_new_thread("old-mount", lambda: _overlay_by_mount(top_first, upper, work, target))
 
 
 def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
@@ -106,7 +106,9 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
         raise last_error("unshare(CLONE_FS)")
     with ExitStack() as stack:
         changes = [os.fspath(path) for path in (upper, work) if path is not None]
-        directories = [stack.enter_context(opened(path, os.O_PATH | os.O_DIRECTORY)) for path in (*top_first, *changes)]
+        directories = [
+            stack.enter_context(open_descriptor(path, os.O_PATH | os.O_DIRECTORY)) for path in (*top_first, *changes)
+        ]
         mountpoint = os.path.abspath(target)
         os.chdir("/proc/self/fd")
         names = list(map(str, directories))
@@ -134,7 +136,7 @@ def bind(source: Path, target: Path, *, recursive: bool = True) -> None:
     mount(source, target, None, MS_BIND | (MS_REC if recursive else 0))
 
 
-def tmpfs(target: Path, options: str = "mode=1777", flags: int = MS_NOSUID | MS_NODEV | MS_NOEXEC) -> None:
+def mount_tmpfs(target: Path, options: str = "mode=1777", flags: int = MS_NOSUID | MS_NODEV | MS_NOEXEC) -> None:
     """Mount a fresh tmpfs: `size=...`, `mode=...`."""
     mount("tmpfs", target, "tmpfs", flags, options)
 
@@ -203,7 +205,7 @@ class MountEntry(NamedTuple):
 
 
 def _parse_entry(line: bytes) -> MountEntry:
-    device, root, point, options = (os.fsdecode(_unescaped(field)) for field in line.split(b" ")[2:6])
+    device, root, point, options = (os.fsdecode(_unescape(field)) for field in line.split(b" ")[2:6])
     kind = line.partition(b" - ")[2].partition(b" ")[0]
     return MountEntry((device, root), point, options.startswith("ro"), os.fsdecode(kind))
 
@@ -215,7 +217,7 @@ def read_mount_table(process: str) -> list[MountEntry]:
 
 def find_content(path: Path) -> tuple[str, str]:
     """Return the `MountEntry.content` of a bind of this path. It is empty for a path in another mount namespace."""
-    with opened(path, os.O_PATH) as fd:
+    with open_descriptor(path, os.O_PATH) as fd:
         real = os.readlink(f"/proc/self/fd/{fd}")
         mount_id = Path(f"/proc/self/fdinfo/{fd}").read_bytes().partition(b"mnt_id:")[2].split()[0]
         with open("/proc/thread-self/mountinfo", "rb") as table:
@@ -231,14 +233,14 @@ def mount_points() -> list[Path]:
     """The mount points of this mount namespace, in the order of mounting, without symbolic links. Includes binds within
     a file system, unseen by `Path.is_mount`, which compares devices."""
     table = Path("/proc/thread-self/mountinfo").read_bytes()
-    return [Path(os.fsdecode(_unescaped(line.split(b" ", 5)[4]))) for line in table.split(b"\n")[:-1]]
+    return [Path(os.fsdecode(_unescape(line.split(b" ", 5)[4]))) for line in table.split(b"\n")[:-1]]
 
 
 def propagation_of(path: Path) -> tuple[Path, str]:
     """The mount point above `path`, and how mounts spread there: `shared`, `slave` or `private`."""
     real, best, spreads = path.resolve(), Path("/"), "private"
     for line in Path("/proc/thread-self/mountinfo").read_bytes().split(b"\n")[:-1]:
-        point = Path(os.fsdecode(_unescaped(line.split(b" ", 5)[4])))
+        point = Path(os.fsdecode(_unescape(line.split(b" ", 5)[4])))
         if real.is_relative_to(point) and point.is_relative_to(best):
             peers = line.partition(b" - ")[0]
             spreads = "shared" if b" shared:" in peers else ("slave" if b" master:" in peers else "private")
@@ -246,5 +248,5 @@ def propagation_of(path: Path) -> tuple[Path, str]:
     return best, spreads
 
 
-def _unescaped(field: bytes) -> bytes:
+def _unescape(field: bytes) -> bytes:
     return re.sub(rb"\\([0-7]{3})", lambda match: bytes([int(match[1], 8)]), field)

@@ -14,10 +14,10 @@ from pathlib import Path
 import msgspec
 
 from base.libc import check, last_error, libc, syscall
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
-from worker.engine.syscalls.threads import in_new_thread
+from worker.engine.syscalls.threads import run_in_new_thread
 
 CLONE_NEWNS = 0x00020000
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
@@ -58,7 +58,7 @@ def open_view(root: Path, grafts: Sequence[Graft], *, readonly: bool = False) ->
     """
     outer_first = sorted(grafts, key=lambda graft: graft.target.count("/"))
     # A thread of its own: the thread never returns from the new namespace.
-    return in_new_thread("mountview", lambda: _make(root, outer_first, readonly))
+    return run_in_new_thread("mountview", lambda: _make(root, outer_first, readonly))
 
 
 def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
@@ -68,7 +68,7 @@ def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
     try:
         mounts.make_private(Path("/"), recursive=True)
         mounts.bind(root, root, recursive=False)
-        with opened(root, os.O_PATH | os.O_DIRECTORY) as top:
+        with open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top:
             mounted = frozenset(filter(None, [_attach(top, graft) for graft in grafts]))
             if readonly:
                 mounts.make_readonly(top)

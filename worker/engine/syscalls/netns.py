@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import BinaryIO, TypeVar
 
 from base.libc import libc
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.syscalls import userns
-from worker.engine.syscalls.threads import in_new_thread
+from worker.engine.syscalls.threads import run_in_new_thread
 
 T = TypeVar("T")
 
@@ -45,9 +45,9 @@ def create(path: Path, owner: Path | None = None) -> None:
 
     try:
         if owner is None:
-            in_new_thread("netns", make)
+            run_in_new_thread("netns", make)
         else:
-            with userns.network(owner) as pid:
+            with userns.hold_network_namespace(owner) as pid:
                 _bind(f"/proc/{pid}/ns/net".encode(), path)
     except BaseException:
         path.unlink(missing_ok=True)
@@ -92,7 +92,7 @@ def is_namespace(path: Path) -> bool:
     return int(ctypes.c_long.from_buffer(buffer).value) == _NSFS_MAGIC
 
 
-def identity(path: Path) -> int:
+def inode_of(path: Path) -> int:
     """The namespace's inode: unique while the namespace lives."""
     return path.stat().st_ino
 
@@ -117,7 +117,7 @@ def call(path: Path, work: Callable[[], T]) -> T:
         _enter(path)
         return work()
 
-    return in_new_thread("netns", body)
+    return run_in_new_thread("netns", body)
 
 
 def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
@@ -131,19 +131,19 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
                 continue
             work()
 
-    in_new_thread("netns", body)
+    run_in_new_thread("netns", body)
 
 
 def _enter(path: Path) -> None:
-    with opened(path) as descriptor:
+    with open_descriptor(path) as descriptor:
         _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
 
 
-def in_new(work: Callable[[], T]) -> T:
+def run_in_new_namespace(work: Callable[[], T]) -> T:
     """Run `work` in a new namespace, which lasts as long as its sockets and threads."""
 
     def body() -> T:
         _check(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
         return work()
 
-    return in_new_thread("netns", body)
+    return run_in_new_thread("netns", body)

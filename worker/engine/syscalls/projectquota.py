@@ -13,7 +13,7 @@ import struct
 from pathlib import Path
 
 from base.libc import syscall
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 
 _QUOTACTL_FD = 443  # the same on every architecture; Linux 5.14
 _PRJQUOTA = 2
@@ -37,7 +37,7 @@ class _Quota(ctypes.Structure):
     ]
 
 
-def enforced(directory: Path) -> bool:
+def is_enforced(directory: Path) -> bool:
     """Whether the directory's file system enforces project quotas, and this process may set them."""
     state = ctypes.create_string_buffer(b"\x01", 256)  # struct fs_quota_statv begins with its version
     try:
@@ -74,18 +74,18 @@ def get_limit(directory: Path, project: int) -> int:
 
 def project_of(directory: Path) -> int:
     """Raises OSError, also on a file system without projects."""
-    with opened(directory, os.O_DIRECTORY) as fd:
+    with open_descriptor(directory, os.O_DIRECTORY) as fd:
         return int(_FSXATTR.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_FSXATTR.size)))[3])
 
 
 def assign(directory: Path, project: int) -> None:
     """Put an empty directory, and all that is created in it later, into a project. Raises OSError."""
-    with opened(directory, os.O_DIRECTORY) as fd:
+    with open_descriptor(directory, os.O_DIRECTORY) as fd:
         flags, extent, extents, _, cow = _FSXATTR.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_FSXATTR.size)))
         fcntl.ioctl(fd, _FS_IOC_FSSETXATTR, _FSXATTR.pack(flags | _FS_XFLAG_PROJINHERIT, extent, extents, project, cow))
 
 
 def _quotactl(directory: Path, command: int, project: int, data: object) -> None:
-    with opened(directory, os.O_DIRECTORY) as fd:
+    with open_descriptor(directory, os.O_DIRECTORY) as fd:
         arguments = (fd, ctypes.c_uint(command << 8 | _PRJQUOTA), ctypes.c_uint(project), data)
         syscall(f"project quota at {directory}", _QUOTACTL_FD, *arguments)

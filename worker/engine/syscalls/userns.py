@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from base.libc import last_error, libc, syscall
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.idmap import IdMap, Range
 from worker.engine.syscalls import mounts
 
@@ -30,28 +30,28 @@ def create(path: Path, ids: IdMap) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(mode=0o444)
     try:
-        with _inside(["unshare", "--user"]) as pid:
+        with _spawn_in_namespaces(["unshare", "--user"]) as pid:
             for name, ranges in (("uid_map", ids.uids), ("gid_map", ids.gids)):
-                Path(f"/proc/{pid}/{name}").write_text(_text(ranges))
+                Path(f"/proc/{pid}/{name}").write_text(_format_id_map(ranges))
             mounts.mount(f"/proc/{pid}/ns/user", path, None, mounts.MS_BIND)
     except BaseException:
         path.unlink(missing_ok=True)
         raise
 
 
-def _text(ranges: Sequence[Range]) -> str:
+def _format_id_map(ranges: Sequence[Range]) -> str:
     return "".join(f"{each.inside} {each.outside} {each.size}\n" for each in ranges)
 
 
 @contextlib.contextmanager
-def network(namespace: Path) -> Iterator[int]:
+def hold_network_namespace(namespace: Path) -> Iterator[int]:
     """A process in a new network namespace of the given user namespace, for the length of a block. Raises OSError."""
-    with _inside(["nsenter", f"--user={namespace}", "unshare", "--net"]) as pid:
+    with _spawn_in_namespaces(["nsenter", f"--user={namespace}", "unshare", "--net"]) as pid:
         yield pid
 
 
 @contextlib.contextmanager
-def _inside(command: Sequence[str]) -> Iterator[int]:
+def _spawn_in_namespaces(command: Sequence[str]) -> Iterator[int]:
     """The process of a command, once the command has entered its namespaces."""
     with subprocess.Popen(
         [*command, "cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
@@ -73,7 +73,7 @@ def _inside(command: Sequence[str]) -> Iterator[int]:
 def show_mapped(source: Path, target: Path, namespace: Path) -> None:
     """Mount the directory `source`, without mounts inside, at `target`, with mapped owners: the disk's root user
     appears as the namespace's root user, and so on. Raises OSError, EINVAL for an unsuitable file system."""
-    with opened(namespace) as descriptor:
+    with open_descriptor(namespace) as descriptor:
         flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
         with closing_fd(syscall(f"open_tree {source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(source), flags)) as tree:
             attributes = mounts.MountAttr(attr_set=_MOUNT_ATTR_IDMAP, userns_fd=descriptor)

@@ -10,7 +10,7 @@ from worker.engine.volumes.model import VolumeRecord
 FILTERS = ("name", "dangling", "driver", "label")
 
 
-def matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[VolumeRecord], bool]:
+def make_matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[VolumeRecord], bool]:
     """A predicate for the filters of `GET /volumes`. Raises InvalidArgument for an impossible name or value."""
     for key in filters:
         if key not in FILTERS:

@@ -57,9 +57,9 @@ class LocalDirectories:
                     log.info("removal of a volume finished directory=%s", entry.name)
             elif entry.name not in known and whole:
                 self.unmake(entry.name)
-        return sorted(entry.name for entry in self._root.iterdir() if self._unknown(entry.name, known))
+        return sorted(entry.name for entry in self._root.iterdir() if self._is_unknown(entry.name, known))
 
-    def _unknown(self, name: str, known: Collection[str]) -> bool:
+    def _is_unknown(self, name: str, known: Collection[str]) -> bool:
         data = self.data(name)
         return name not in known and not name.startswith(_DOOMED) and data.is_dir() and any(data.iterdir())
 
@@ -71,7 +71,7 @@ class LocalDirectories:
         """Put back volumes whose removal failed after they were set aside: no client heard of a removal."""
         if entry.name.startswith(_DOOMED):
             for name in known:
-                if entry.name.startswith(_doomed(name)) and not (self._root / name).exists():
+                if entry.name.startswith(_trash_prefix(name)) and not (self._root / name).exists():
                     self.put_back(name, entry)
                     log.info("volume put back that was about to be removed volume=%s", name)
                     return
@@ -107,7 +107,7 @@ class LocalDirectories:
             return
         failed = f"error while mounting volume '{target}': "
         try:
-            plan = with_address(plan, _address)
+            plan = with_address(plan, _resolve_address)
         except OSError as error:
             raise InvalidArgument(
                 f"{failed}error resolving passed in network volume address: {error.strerror}"
@@ -133,7 +133,7 @@ class LocalDirectories:
         decides by the record how far the removal had come."""
         if _is_mounted(self.data(name)):
             raise Internal(f"remove {name}: something is still mounted on the volume")
-        doomed = self._root / f"{_doomed(name)}{short_id(hex_id())}"
+        doomed = self._root / f"{_trash_prefix(name)}{short_id(hex_id())}"
         (self._root / name).rename(doomed)
         return doomed
 
@@ -142,7 +142,7 @@ class LocalDirectories:
         doomed.rename(self._root / name)
 
 
-def _doomed(name: str) -> str:
+def _trash_prefix(name: str) -> str:
     """The first part of the name for a volume set aside. The volume's own name may have the maximal length."""
     return f"{_DOOMED}{hashlib.sha256(name.encode()).hexdigest()[:32]}-"
 
@@ -164,7 +164,7 @@ def _unmount(target: Path) -> None:
             raise Internal(f"unmount {target}: {os.strerror(error.errno or 0).lower()}") from error
 
 
-def _address(name: str) -> str:
+def _resolve_address(name: str) -> str:
     """An address of a host, of IPv4 where there is one. Raises OSError."""
     found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])

@@ -64,7 +64,7 @@ class VolumeDriver:
         """The plugin's facts about a volume; None for an unknown volume (the protocol has only an error for this).
         Raises Internal without a response."""
         try:
-            return self._placed((await self._call("Get", {"Name": volume}, ASK_S)).volume)
+            return self._with_host_mountpoint((await self._call("Get", {"Name": volume}, ASK_S)).volume)
         except Refused:
             return None
 
@@ -77,9 +77,9 @@ class VolumeDriver:
 
     async def list(self) -> Sequence[Known]:
         found = (await self._call("List", {}, ASK_S)).volumes or []
-        return [placed for each in found if (placed := self._placed(each)) is not None]
+        return [placed for each in found if (placed := self._with_host_mountpoint(each)) is not None]
 
-    def _placed(self, known: Known | None) -> Known | None:
+    def _with_host_mountpoint(self, known: Known | None) -> Known | None:
         """The same facts, with the mountpoint in the host's form."""
         if known is not None:
             known.mountpoint = self._plugin.on_host(known.mountpoint or "")

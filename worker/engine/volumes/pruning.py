@@ -39,9 +39,13 @@ class VolumePruning(msgspec.Struct, frozen=True):
         labels = record.all_labels
         if (record.claim is not None and record.claim.in_use) or OLD_COPY_LABEL in labels:
             return False  # the data of a service, or a copy that may be its last one
-        return plain(record) and (self.named or ANONYMOUS in labels) and self.labels.takes(record.created_ns, labels)
+        return (
+            is_plain_directory(record)
+            and (self.named or ANONYMOUS in labels)
+            and self.labels.takes(record.created_ns, labels)
+        )
 
 
-def plain(record: VolumeRecord) -> bool:
+def is_plain_directory(record: VolumeRecord) -> bool:
     """Whether all data is in a directory of this engine, not with a plugin or in a mount from options."""
     return record.local and not record.options

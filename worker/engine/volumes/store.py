@@ -34,14 +34,14 @@ from worker.engine.files.tree import remove_tree
 from worker.engine.interfaces import FILLING, Events, VolumeView
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.pluginclient.protocol import Refused
-from worker.engine.volumes.filters import matcher
+from worker.engine.volumes.filters import make_matcher
 from worker.engine.volumes.local import LocalDirectories
 from worker.engine.volumes.model import TABLE, VolumeRecord
 from worker.engine.volumes.options import LOCAL, MountPlan, check_name, check_options, mount_plan
 from worker.engine.volumes.plugins import VolumeDriver
-from worker.engine.volumes.pruning import VolumePruning, plain
+from worker.engine.volumes.pruning import VolumePruning, is_plain_directory
 from worker.engine.volumes.removals import Removals
-from worker.engine.volumes.views import add_known, foreign
+from worker.engine.volumes.views import add_known, plugin_volume_view
 
 log = logging.getLogger(__name__)
 
@@ -127,7 +127,7 @@ class VolumeStore:
                         f'create {name}: conflict: volume name must be unique: volume "{name}" exists with '
                         f'driver "{known.driver}"'
                     )
-                return self._view(known, created=False)
+                return self._to_view(known, created=False)
             record = VolumeRecord(
                 name=name,
                 driver=driver or LOCAL,
@@ -139,7 +139,7 @@ class VolumeStore:
             if record.local:
                 check_name(name)
                 check_options(name, options)
-                return self._view(await self._create_local(record), created=True)
+                return self._to_view(await self._create_local(record), created=True)
             return await self._create_by_plugin(record)
 
     async def _create_local(self, record: VolumeRecord) -> VolumeRecord:
@@ -160,7 +160,7 @@ class VolumeStore:
         the volume exists, too."""
         name, driver = record.name, record.driver
         try:
-            plugin = await self._driver(driver, patient=True)
+            plugin = await self._get_driver(driver, patient=True)
             known = await plugin.get(name)
             if known is None:
                 await plugin.create(name, record.options)
@@ -173,19 +173,21 @@ class VolumeStore:
             raise type(error)(f"create {name}: {error.message}") from None
         await self._save(record)
         self._events.publish("volume", "create", name, {"driver": driver})
-        return self._view(record, created=known is None)
+        return self._to_view(record, created=known is None)
 
-    async def _driver(self, name: str, *, patient: bool = False) -> VolumeDriver:
+    async def _get_driver(self, name: str, *, patient: bool = False) -> VolumeDriver:
         """`patient`: wait for the plugin to appear."""
-        plugin = VolumeDriver(await (self._plugins.awaited(name) if patient else self._plugins.driver(name)))
+        plugin = VolumeDriver(
+            await (self._plugins.wait_for_driver(name) if patient else self._plugins.get_driver(name))
+        )
         if name not in self._plugins.managed_names():
             self._active.add(name)
         return plugin
 
-    def _view(self, record: VolumeRecord, *, created: bool) -> VolumeView:
-        return VolumeView(record.name, record.driver, self._mountpoint(record), created)
+    def _to_view(self, record: VolumeRecord, *, created: bool) -> VolumeView:
+        return VolumeView(record.name, record.driver, self._mountpoint_of(record), created)
 
-    def _mountpoint(self, record: VolumeRecord) -> Path | None:
+    def _mountpoint_of(self, record: VolumeRecord) -> Path | None:
         if record.local:
             return self._local.data(record.name)
         return Path(record.mountpoint) if record.mountpoint else None
@@ -202,7 +204,7 @@ class VolumeStore:
                 record = await self._start_use(record, holder, {*users, holder})
                 self._mounted.setdefault(name, set()).add(holder)
                 self._emit("mount", record, holder, how or {})
-            path = self._mountpoint(record)
+            path = self._mountpoint_of(record)
             if path is None:
                 raise Internal(f"volume {name}: plugin {record.driver} does not say where it is mounted")
             return path
@@ -210,7 +212,7 @@ class VolumeStore:
     def _emit(self, action: str, record: VolumeRecord, holder: str, how: Mapping[str, str]) -> None:
         """An event, but for who only fills the volume."""
         if FILLING not in holder:
-            attributes = {"container": _container(holder), "driver": record.driver} | dict(how)
+            attributes = {"container": _container_of(holder), "driver": record.driver} | dict(how)
             self._events.publish("volume", action, record.name, attributes)
 
     async def _start_use(self, record: VolumeRecord, holder: str, users: set[str]) -> VolumeRecord:
@@ -237,7 +239,7 @@ class VolumeStore:
     async def _start_use_by_plugin(self, record: VolumeRecord, holder: str, mounted: tuple[str, ...]) -> VolumeRecord:
         """Write the user down before the call to the plugin. After a crash, the next daemon unmounts volumes of
         containers that never ran."""
-        plugin = await self._driver(record.driver, patient=True)
+        plugin = await self._get_driver(record.driver, patient=True)
         begun = await self._save(replace(record, mounted=mounted))
         try:
             path = await plugin.mount(record.name, holder)
@@ -278,7 +280,7 @@ class VolumeStore:
 
     async def _unmount_by_plugin(self, record: VolumeRecord, holder: str) -> None:
         try:
-            await (await self._driver(record.driver)).unmount(record.name, holder)
+            await (await self._get_driver(record.driver)).unmount(record.name, holder)
         except ShoalError as error:
             log.warning("plugin did not unmount volume=%s driver=%s error=%s", record.name, record.driver, error)
 
@@ -323,7 +325,9 @@ class VolumeStore:
     def identity(self, name: str) -> VolumeIdentity | None:
         """None also for a volume whose directory is gone, or whose data is not in the data root."""
         record = self._volumes.get(name)
-        return record.identity if record is not None and plain(record) and self.data(name).is_dir() else None
+        return (
+            record.identity if record is not None and is_plain_directory(record) and self.data(name).is_dir() else None
+        )
 
     def require_identities(self, expected: Mapping[str, VolumeIdentity]) -> None:
         """See `interfaces.Volumes.require_identities`."""
@@ -396,10 +400,10 @@ class VolumeStore:
         record = self._volumes.get(name)
         if record is None:
             return await self._inspect_foreign(name)
-        shown = self._shown(record)
+        shown = self._to_api_volume(record)
         if not record.local:
             try:
-                known = await (await self._driver(record.driver)).get(name)
+                known = await (await self._get_driver(record.driver)).get(name)
             except ShoalError as error:
                 # Docker's way, too: the volume is still ours to show and to remove.
                 log.warning(
@@ -413,17 +417,17 @@ class VolumeStore:
         """A volume known only to a plugin."""
         for driver in await self._pool.run(self._plugins.names):
             with contextlib.suppress(ShoalError):
-                plugin = await self._driver(driver)
+                plugin = await self._get_driver(driver)
                 known = await plugin.get(name)
                 if known is not None:
-                    return foreign(driver, known)
+                    return plugin_volume_view(driver, known)
         raise NotFound(f"get {name}: no such volume")
 
-    def _shown(self, record: VolumeRecord) -> Volume:
+    def _to_api_volume(self, record: VolumeRecord) -> Volume:
         return Volume(
             name=record.name,
             driver=record.driver,
-            mountpoint=str(self._mountpoint(record) or ""),
+            mountpoint=str(self._mountpoint_of(record) or ""),
             labels=record.all_labels or None,
             options=record.options or None,
             scope=record.scope,
@@ -433,8 +437,8 @@ class VolumeStore:
     async def list(self, filters: Mapping[str, Sequence[str]]) -> VolumeList:
         """The volumes selected by all filters (values of a filter are alternatives), by name: ours, and volumes known
         only to plugins. A silent plugin causes a warning."""
-        wanted = matcher(filters)
-        found = {name: self._shown(record) for name, record in self._volumes.items() if wanted(record)}
+        wanted = make_matcher(filters)
+        found = {name: self._to_api_volume(record) for name, record in self._volumes.items() if wanted(record)}
         warnings: list[str] = []
         for driver in await self._pool.run(self._plugins.names):
             try:
@@ -447,7 +451,7 @@ class VolumeStore:
                 continue
             for each in known:
                 if each.name not in self._volumes and wanted(VolumeRecord(name=each.name, driver=driver)):
-                    found[each.name] = foreign(driver, each)
+                    found[each.name] = plugin_volume_view(driver, each)
         return VolumeList(volumes=[found[name] for name in sorted(found)], warnings=warnings)
 
     async def remove(self, name: str, *, force: bool = False, keep_claimed: bool = False) -> None:
@@ -457,7 +461,7 @@ class VolumeStore:
             if force and name not in self._volumes:
                 return
             record = self._get(name)
-            users = sorted(set(map(_container, (*record.holders, *self._mounted.get(name, ())))))
+            users = sorted(set(map(_container_of, (*record.holders, *self._mounted.get(name, ())))))
             if users:
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
             if keep_claimed and record.claim is not None and record.claim.in_use:
@@ -472,7 +476,7 @@ class VolumeStore:
     async def _remove_local(self, name: str) -> None:
         """First the data, then the record: a crash in between leaves both, and a later crash leaves nothing like a
         volume."""
-        if pathcalls.in_progress(self._mount_label(name)):  # the removal would delete the files of a late mount
+        if pathcalls.is_in_progress(self._mount_label(name)):  # the removal would delete the files of a late mount
             raise Conflict(f"remove {name}: a mount of the volume is still in progress")
         await self._unmount_local(name)
         doomed = await self._pool.run(self._local.set_aside, name)
@@ -497,7 +501,7 @@ class VolumeStore:
     async def _remove_by_plugin(self, record: VolumeRecord, *, force: bool) -> None:
         """`force`: the record may go although the plugin is gone or unwilling."""
         try:
-            plugin = await self._driver(record.driver)
+            plugin = await self._get_driver(record.driver)
             try:
                 await plugin.remove(record.name)
             except Refused:
@@ -526,7 +530,7 @@ class VolumeStore:
         for record in list(self._volumes.values()):
             if record.holders or not wanted.takes(record):
                 continue
-            size = await self._size(record)
+            size = await self._measure_size(record)
             try:
                 await self.remove(record.name, keep_claimed=True)
             except (Conflict, NotFound):
@@ -538,14 +542,14 @@ class VolumeStore:
 
     async def with_usage(self) -> Sequence[Volume]:
         """The volumes stored by this engine, by name, each with its size and number of users (`GET /system/df`)."""
-        records = [self._volumes[name] for name in sorted(self._volumes) if plain(self._volumes[name])]
-        sizes = await asyncio.gather(*map(self._size, records))
-        volumes = [self._shown(record) for record in records]
+        records = [self._volumes[name] for name in sorted(self._volumes) if is_plain_directory(self._volumes[name])]
+        sizes = await asyncio.gather(*map(self._measure_size, records))
+        volumes = [self._to_api_volume(record) for record in records]
         for volume, record, size in zip(volumes, records, sizes, strict=True):
             volume.usage_data = VolumeUsage(ref_count=len(record.holders), size=size)
         return volumes
 
-    async def _size(self, record: VolumeRecord) -> int:
+    async def _measure_size(self, record: VolumeRecord) -> int:
         data = self._local.data(record.name)
         async with self._measuring:
             try:
@@ -566,6 +570,6 @@ def _check_within(path: Path, plugin: VolumeDriver) -> None:
         raise Internal(f"VolumeDriver.Mount: plugin {plugin.name}: the mountpoint leads out of the plugin's own root")
 
 
-def _container(holder: str) -> str:
+def _container_of(holder: str) -> str:
     """The container behind a holder: a copy in or out of it has more words after a colon."""
     return holder.partition(":")[0]

@@ -6,7 +6,7 @@ from api.types.volume import Volume
 from worker.engine.volumes.plugins import Known
 
 
-def foreign(driver: str, known: Known) -> Volume:
+def plugin_volume_view(driver: str, known: Known) -> Volume:
     """A volume known only to a plugin."""
     volume = Volume(name=known.name, driver=driver, mountpoint="", labels=None)
     add_known(volume, known)

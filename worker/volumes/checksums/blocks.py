@@ -9,7 +9,7 @@ import stat
 import struct
 from io import BufferedIOBase
 
-from worker.volumes.checksums.index import BLOCK, BLOCK_BYTES, Entry, joined, read_exactly
+from worker.volumes.checksums.index import BLOCK, BLOCK_BYTES, Entry, join_sorted, read_exactly
 from worker.volumes.checksums.scan import OPEN_FLAGS, REPLACED
 
 _FRAME = struct.Struct("!QI")
@@ -25,7 +25,7 @@ def send(entry: Entry | None, theirs: bytes, output: BufferedIOBase) -> None:
     descriptor = open_regular(b"/" + entry.path) if entry is not None else None
     if entry is not None and descriptor is not None:
         try:
-            for mine, other in joined(
+            for mine, other in join_sorted(
                 BLOCK.iter_unpack(entry.blocks), BLOCK.iter_unpack(theirs), lambda block: block[0]
             ):
                 if mine != other:
@@ -67,7 +67,7 @@ def receive(descriptor: int, size: int, source: BufferedIOBase) -> None:
 
 
 def _write(descriptor: int, offset: int, data: bytes, length: int) -> None:
-    if (len(data) < length or _PAGE in data) and _punch(descriptor, offset):
+    if (len(data) < length or _PAGE in data) and _punch_hole(descriptor, offset):
         pages = ((offset + at, data[at : at + len(_PAGE)]) for at in range(0, len(data), len(_PAGE)))
         pieces = [(at, page) for at, page in pages if not _PAGE.startswith(page)]
     else:
@@ -77,6 +77,6 @@ def _write(descriptor: int, offset: int, data: bytes, length: int) -> None:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def _punch(descriptor: int, offset: int) -> bool:
+def _punch_hole(descriptor: int, offset: int) -> bool:
     """False on a file system without holes."""
     return not _fallocate(descriptor, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(BLOCK_BYTES))

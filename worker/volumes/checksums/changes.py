@@ -8,7 +8,7 @@ from __future__ import annotations
 import stat
 from collections.abc import Iterator
 
-from worker.volumes.checksums.index import Entry, Row, has_link, order
+from worker.volumes.checksums.index import Entry, Row, has_link, sort_key
 
 Pair = tuple[Entry | None, Entry | None]
 """One path on the source and in the copy."""
@@ -17,12 +17,12 @@ LISTED_MAX = 20_000
 """The list is kept in memory, whereas rsync's own walk needs little for any number of files."""
 
 
-def candidates(source: Iterator[Row], own: Iterator[Row]) -> Iterator[tuple[Row | None, Row | None]]:
+def find_candidates(source: Iterator[Row], own: Iterator[Row]) -> Iterator[tuple[Row | None, Row | None]]:
     """Pairs the rows by path. Equal ones are left out, except for hard links, which depend on their other names."""
     found = next(own, None)
     for wanted in source:
         path, record, _, _ = wanted
-        while found is not None and found[0] != path and order(found[0]) < order(path):
+        while found is not None and found[0] != path and sort_key(found[0]) < sort_key(path):
             yield None, found
             found = next(own, None)
         if found is None or found[0] != path:
@@ -63,4 +63,4 @@ def file_list(paths: set[bytes], pairs: Iterator[Pair]) -> bytes:
     if len(listed) > LISTED_MAX:
         return b""
     # With `./` rsync sets the root's attributes without listing its content, and takes no name for a comment.
-    return b"".join(b"./%b\0" % path for path in sorted(listed, key=order))
+    return b"".join(b"./%b\0" % path for path in sorted(listed, key=sort_key))

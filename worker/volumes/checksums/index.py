@@ -101,7 +101,7 @@ def end(file: BufferedIOBase) -> None:
     file.flush()
 
 
-def heartbeat(file: BufferedIOBase) -> Callable[[], None]:
+def make_heartbeat(file: BufferedIOBase) -> Callable[[], None]:
     """A function to call during long work. Once a second it shows the reader of an index that there is progress."""
     due = time.monotonic() + 1
 
@@ -115,12 +115,14 @@ def heartbeat(file: BufferedIOBase) -> Callable[[], None]:
     return beat
 
 
-def order(path: bytes) -> bytes:
+def sort_key(path: bytes) -> bytes:
     """Sorts a directory's content before its next sibling."""
     return path.replace(b"/", b"\0")
 
 
-def joined(first: Iterator[T], second: Iterator[T], key: Callable[[T], Any]) -> Iterator[tuple[T | None, T | None]]:
+def join_sorted(
+    first: Iterator[T], second: Iterator[T], key: Callable[[T], Any]
+) -> Iterator[tuple[T | None, T | None]]:
     """Pairs the items of two sorted streams that have the same key."""
     one, other = next(first, None), next(second, None)
     while one is not None or other is not None:
@@ -143,7 +145,7 @@ class Cursor:
         self._next = next(rows, None)
 
     def find(self, path: bytes) -> Row | None:
-        while (row := self._next) is not None and (row[0] == path or order(row[0]) < order(path)):
+        while (row := self._next) is not None and (row[0] == path or sort_key(row[0]) < sort_key(path)):
             self._next = next(self._rows, None)
             if row[0] == path:
                 return row

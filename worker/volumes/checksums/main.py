@@ -21,22 +21,22 @@ _DEPTH_MAX = 4096
 """More than the directories of any path. Python 3.11 removes trees recursively."""
 
 
-def _file(descriptor: int, mode: str) -> BufferedIOBase:
+def _open_file(descriptor: int, mode: str) -> BufferedIOBase:
     file = open(descriptor, mode, buffering=_BUFFER, closefd=False)  # noqa: SIM115 - open until the process ends
     assert isinstance(file, BufferedIOBase)
     return file
 
 
-def _rows(descriptor: int | None) -> Iterator[Row]:
-    return iter(()) if descriptor is None else stored.rows(_file(descriptor, "rb"))
+def _read_rows(descriptor: int | None) -> Iterator[Row]:
+    return iter(()) if descriptor is None else stored.read_rows(_open_file(descriptor, "rb"))
 
 
-def _entry(row: Row | None) -> Entry | None:
+def _decode_entry(row: Row | None) -> Entry | None:
     return None if row is None else index.decode(row)
 
 
 def _scan(given: Mapping[str, int], output: BufferedIOBase) -> Scan:
-    earlier, beat = _rows(given.get("index")), index.heartbeat(output)
+    earlier, beat = _read_rows(given.get("index")), index.make_heartbeat(output)
     scan = Scan(earlier, beat, settled_before=given["settled_before"], live=bool(given.get("live")))
     scan.reread, scan.skip_large = bool(given.get("reread")), bool(given.get("skip_large"))
     return scan
@@ -44,37 +44,37 @@ def _scan(given: Mapping[str, int], output: BufferedIOBase) -> Scan:
 
 def serve(given: Mapping[str, int]) -> None:
     """On the source: send the index, and then the blocks that the target requests."""
-    output = _file(1, "wb")
+    output = _open_file(1, "wb")
     scan = _scan(given, output)
-    for _, record, _, _ in stored.tee(scan.rows(), _file(given["new_index"], "wb")):
+    for _, record, _, _ in stored.tee(scan.rows(), _open_file(given["new_index"], "wb")):
         output.write(record)
     index.end(output)
-    own = index.Cursor(_rows(given["new_index"]))
-    for path, _, _, theirs in index.read(_file(0, "rb")):
-        blocks.send(_entry(own.find(path)), theirs, output)
+    own = index.Cursor(_read_rows(given["new_index"]))
+    for path, _, _, theirs in index.read(_open_file(0, "rb")):
+        blocks.send(_decode_entry(own.find(path)), theirs, output)
     _report(given, {"altered": scan.altered})
 
 
 def prepare(given: Mapping[str, int]) -> None:
     """On the target: store the source's index, remove outdated files, update the large ones, and list rsync's work."""
-    responses, requests, candidates = _file(0, "rb"), _file(1, "wb"), _file(given["candidates"], "r+b")
-    beat = index.heartbeat(requests)
+    responses, requests, candidates = _open_file(0, "rb"), _open_file(1, "wb"), _open_file(given["candidates"], "r+b")
+    beat = index.make_heartbeat(requests)
 
-    def received() -> Iterator[changes.Pair]:
-        source = stored.tee(index.read(responses), _file(given["source_index"], "wb"))
-        for wanted, found in changes.candidates(source, _rows(given.get("index"))):
+    def receive_pairs() -> Iterator[changes.Pair]:
+        source = stored.tee(index.read(responses), _open_file(given["source_index"], "wb"))
+        for wanted, found in changes.find_candidates(source, _read_rows(given.get("index"))):
             stored.write(candidates, (wanted, found))
-            yield _entry(wanted), _entry(found)
+            yield _decode_entry(wanted), _decode_entry(found)
         stored.end(candidates)
 
     def pairs() -> Iterator[changes.Pair]:
-        for wanted, found in stored.batches(candidates):
+        for wanted, found in stored.read_batches(candidates):
             beat()
-            yield _entry(wanted), _entry(found)
+            yield _decode_entry(wanted), _decode_entry(found)
 
-    update.remove_outdated(received(), beat)
+    update.remove_outdated(receive_pairs(), beat)
     size = 0
-    for wanted, local_blocks in update.outdated(pairs()):
+    for wanted, local_blocks in update.find_outdated(pairs()):
         size += wanted.size
         if "original" in given:
             update.clone(wanted, given["original"])
@@ -82,8 +82,8 @@ def prepare(given: Mapping[str, int]) -> None:
             update.fetch(wanted, local_blocks, requests, responses)
     if (paths := changes.changed_paths(pairs())) is not None:
         # rsync reaches the root only through a path below it, so the first one is always listed.
-        paths.update(path for path, _, _, _ in islice(_rows(given["source_index"]), 2))
-        with _file(given["file_list"], "wb") as file:
+        paths.update(path for path, _, _, _ in islice(_read_rows(given["source_index"]), 2))
+        with _open_file(given["file_list"], "wb") as file:
             file.write(changes.file_list(paths, pairs()))
     index.end(requests)
     _report(given, {"size": [b"%d" % size]})
@@ -107,18 +107,22 @@ class _Totals:
 
 def check(given: Mapping[str, int]) -> None:
     """On the target: make the index of the whole copy, and compare it with the source's, if that is given."""
-    scan, totals = _scan(given, _file(1, "wb")), _Totals()
+    scan, totals = _scan(given, _open_file(1, "wb")), _Totals()
     different: list[bytes] = []
-    own = stored.tee(map(totals.add, scan.rows()), _file(given["new_index"], "wb"))
-    for wanted, found in changes.candidates(_rows(given.get("source_index")), own):
-        if "source_index" in given and len(different) < 10 and not _agree(_entry(wanted), _entry(found)):
+    own = stored.tee(map(totals.add, scan.rows()), _open_file(given["new_index"], "wb"))
+    for wanted, found in changes.find_candidates(_read_rows(given.get("source_index")), own):
+        if (
+            "source_index" in given
+            and len(different) < 10
+            and not _is_same_entry(_decode_entry(wanted), _decode_entry(found))
+        ):
             different += [row[0] for row in (wanted, found) if row is not None][:1]
     paths = {"different": different, "altered": scan.altered, "binary_links": totals.binary_links}
     numbers = {"files": [b"%d" % totals.files], "size": [b"%d" % totals.size]}
     _report(given, {**paths, **numbers, "digest": [totals.content.hexdigest().encode()]})
 
 
-def _agree(wanted: Entry | None, found: Entry | None) -> bool:
+def _is_same_entry(wanted: Entry | None, found: Entry | None) -> bool:
     if wanted is None or found is None:
         return False
     if wanted.is_large and not wanted.digest:  # a reflink: both files have the same blocks on the disk

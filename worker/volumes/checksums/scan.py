@@ -83,7 +83,7 @@ class Scan:
             stamp = self._add_checksums(entry, info)
             return path, entry.record(), stamp, entry.blocks
         # These are read by their path, which may lead to another inode by now. So they get no stamp.
-        entry.xattrs = _xattrs(b"/" + path)
+        entry.xattrs = _digest_xattrs(b"/" + path)
         if stat.S_ISLNK(mode):
             entry.digest = os.readlink(b"/" + path)
         elif stat.S_ISCHR(mode) or stat.S_ISBLK(mode):
@@ -103,8 +103,8 @@ class Scan:
         try:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
                 raise OSError(errno.EINVAL, "it was replaced during the copy")
-            blocks = self._blocks(descriptor, entry.size)
-            entry.xattrs = _xattrs(descriptor)
+            blocks = self._hash_blocks(descriptor, entry.size)
+            entry.xattrs = _digest_xattrs(descriptor)
             unchanged = _stamp(os.fstat(descriptor)) == stamp
         finally:
             os.close(descriptor)
@@ -114,7 +114,7 @@ class Scan:
         latest = info.st_ctime_ns + (0 if info.st_ctime_ns % 1_000_000_000 else 1_000_000_000)
         return stamp if unchanged and latest < self._settled_before else ()
 
-    def _blocks(self, descriptor: int, size: int) -> bytes:
+    def _hash_blocks(self, descriptor: int, size: int) -> bytes:
         blocks = bytearray()
         for number in _numbers_with_data(descriptor, size):
             self._beat()
@@ -124,7 +124,7 @@ class Scan:
         return bytes(blocks)
 
 
-def _xattrs(file: int | bytes) -> bytes:
+def _digest_xattrs(file: int | bytes) -> bytes:
     """If they cannot be read, the result equals no other, which leaves the file to rsync."""
     follow = isinstance(file, int)  # Python requires that for a descriptor
     try:

@@ -31,15 +31,15 @@ def end(file: BufferedIOBase) -> None:
     file.flush()
 
 
-def batches(file: BufferedIOBase) -> Iterator[Any]:
+def read_batches(file: BufferedIOBase) -> Iterator[Any]:
     """Raises EOFError for a file without its end."""
     file.seek(0)
     while length := _LENGTH.unpack(read_exactly(file, _LENGTH.size))[0]:
         yield marshal.loads(read_exactly(file, length))
 
 
-def rows(file: BufferedIOBase) -> Iterator[Row]:
-    return chain.from_iterable(batches(file))
+def read_rows(file: BufferedIOBase) -> Iterator[Row]:
+    return chain.from_iterable(read_batches(file))
 
 
 def tee(source: Iterator[Row], file: BufferedIOBase) -> Iterator[Row]:

@@ -36,7 +36,7 @@ def _is_reusable(found: Entry, wanted: Entry | None) -> bool:
     return found.has_content_of(wanted) or (found.is_large and wanted.is_large and found.link == wanted.link)
 
 
-def outdated(pairs: Iterator[Pair]) -> Iterator[tuple[Entry, bytes]]:
+def find_outdated(pairs: Iterator[Pair]) -> Iterator[tuple[Entry, bytes]]:
     """The regular files to write, each with the blocks that the copy has kept."""
     for wanted, found in pairs:
         if wanted is None or not stat.S_ISREG(wanted.mode) or wanted.link:
@@ -50,7 +50,7 @@ def outdated(pairs: Iterator[Pair]) -> Iterator[tuple[Entry, bytes]]:
 def fetch(wanted: Entry, local_blocks: bytes, requests: BufferedIOBase, responses: BufferedIOBase) -> None:
     requests.write(wanted.record(local_blocks))
     requests.flush()
-    with _written(wanted) as descriptor:
+    with _open_for_writing(wanted) as descriptor:
         blocks.receive(descriptor, wanted.size, responses)
 
 
@@ -59,7 +59,7 @@ def clone(wanted: Entry, source_directory: int) -> None:
     if (original := blocks.open_regular(wanted.path, source_directory)) is None:
         return
     try:
-        with _written(wanted) as descriptor:
+        with _open_for_writing(wanted) as descriptor:
             os.ftruncate(descriptor, 0)
             fcntl.ioctl(descriptor, FICLONE, original)
     finally:
@@ -67,7 +67,7 @@ def clone(wanted: Entry, source_directory: int) -> None:
 
 
 @contextlib.contextmanager
-def _written(wanted: Entry) -> Iterator[int]:
+def _open_for_writing(wanted: Entry) -> Iterator[int]:
     """Sets the attributes too: if rsync changed them, the file would have to be read again."""
     *parents, name = wanted.path.split(b"/")
     path = b""

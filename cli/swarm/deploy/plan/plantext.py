@@ -12,7 +12,7 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data
 from api.types.swarm import Mount, PortConfig, ServiceSpec, UpdateConfig
 from api.types.swarm_views import NodeView
-from base.text import whole
+from base.text import parse_whole_number
 from cli.swarm.deploy.model import IMAGE, StackService, mounts_of
 from cli.swarm.deploy.nodes import possible_nodes
 from cli.swarm.deploy.swarm import replicas_of
@@ -51,7 +51,7 @@ def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[
     else:
         replicas_before = replicas_of(before, None)
         tasks = min(replicas_before, _replicas_or(after, replicas_before))
-    at_once = min(config.parallelism or tasks, whole(after.labels.get(CANARY, "")) or tasks)
+    at_once = min(config.parallelism or tasks, parse_whole_number(after.labels.get(CANARY, "")) or tasks)
     if config.order == "start-first" or not 0 < tasks <= at_once:
         return ""
     addresses = [address for address in _addresses_of(after) if address in _addresses_of(before)]

@@ -7,7 +7,7 @@ from typing import Any
 
 from api.errors import InvalidArgument
 from base.clock import parse_duration
-from base.text import size
+from base.text import parse_byte_size
 
 
 class Findings:
@@ -75,7 +75,7 @@ class Section:
 
     def size(self, key: str) -> int:
         text = self.text(key, "0")
-        if (found := -1 if text == "-1" else size(text)) is None:
+        if (found := -1 if text == "-1" else parse_byte_size(text)) is None:
             raise self.invalid_key_error(key, "it must be a size such as 64m")
         return found
 

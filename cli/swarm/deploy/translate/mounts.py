@@ -18,7 +18,7 @@ from api.types.swarm import (
     TmpfsOptions,
     VolumeOptions,
 )
-from base.text import size
+from base.text import parse_byte_size
 from cli.swarm.deploy.model import STACK, Copy, Workstation
 from cli.swarm.deploy.translate.document import Section
 from cli.swarm.deploy.translate.files import Files
@@ -181,7 +181,7 @@ def _short_tmpfs(service: Section, text: str) -> Mount:
     size_bytes, mode, flags, words = 0, 0, [], rest.split(",")
     for word in words:
         name, _, value = word.partition("=")
-        if name == "size" and (found := size(value)) is not None:
+        if name == "size" and (found := parse_byte_size(value)) is not None:
             size_bytes = found
         elif name == "mode" and value and set(value) <= set("01234567"):
             mode = int(value, 8)

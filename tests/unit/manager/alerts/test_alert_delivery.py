@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.alerts import TEST, Destination, ReceiverBody, SettingsBody, SilenceBody
 from api.types.swarm import Placement
-from base.supervise import alongside
+from base.supervise import run_alongside
 from manager.alerts import decide, loop, senders
 from manager.alerts.api import AlertsApi
 from manager.problems import starttimes
@@ -274,7 +274,7 @@ async def test_silent_mail_servers_do_not_hold_up_other_blocking_work() -> None:
     async with await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0) as server:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
         to = Destination(type="smtp", url=f"smtp+plain://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        async with alongside(senders.send(to, MESSAGE)) as sending:
+        async with run_alongside(senders.send(to, MESSAGE)) as sending:
             while not writers:
                 await asyncio.sleep(0.01)
             await asyncio.to_thread(int)

@@ -22,7 +22,7 @@ from api.types.swarm import RaftConfig as Wished
 from base.clock import NS, Clock
 from ca import certificates
 from ca.client import renew
-from ca.tls import channel
+from ca.tls import open_channel
 from manager import operations as ops
 from manager.cluster.bootstrap import own_identity
 from manager.cluster.raftconfig import DEFAULT, raft_settings
@@ -94,7 +94,7 @@ async def test_a_demoted_managers_certificate_is_no_managers_any_more(tmp_path: 
         second = await swarm.add_manager("m2")
         old = second.identity
         request = ForwardRequest(method="GetMembers", arguments=msgspec.msgpack.encode(ops.GetMembers()))
-        way = Exchanges(channel(swarm.first.addr, old, old.root_pem), CONTROL_CALL)
+        way = Exchanges(open_channel(swarm.first.addr, old, old.root_pem), CONTROL_CALL)
         await way.call(request, timeout=5)
         node = await swarm.first.control().get_node(old.node_id)
         spec = replace(node.spec, role="worker")

@@ -67,7 +67,7 @@ async def test_root_rotation_survives_a_leader_change_at_every_step() -> None:
     await RootKeeper(store).begin(ops.RotateRoot())
     with pytest.raises(Conflict, match="already"):
         await RootKeeper(store).begin(ops.RotateRoot())
-    new = rotation.signer(cluster_of(store))
+    new = rotation.current_signer(cluster_of(store))
     for name in NAMES:
         await leads_for_a_moment(store)
         assert cluster_of(store).root_rotation is not None
@@ -83,7 +83,7 @@ async def test_root_rotation_survives_a_leader_change_at_every_step() -> None:
 async def test_a_node_that_is_removed_is_waited_for_no_more() -> None:
     store = await new_store()
     await RootKeeper(store).begin(ops.RotateRoot())
-    new = rotation.signer(cluster_of(store))
+    new = rotation.current_signer(cluster_of(store))
     for name in NAMES[1:]:
         await follow(store, name, root_digest(new.certificate_pem))
     await leads_for_a_moment(store)

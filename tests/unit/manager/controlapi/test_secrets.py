@@ -34,7 +34,7 @@ from manager.store.tables import SECRETS, TABLES
 from tests.support.controlapi import api
 from tests.support.manager_store import new_store
 from tests.unit.manager import make
-from worker.agent.assignments import joined
+from worker.agent.assignments import join_parts
 
 DATA = b"SHOAL-SECRET-hunter2"
 
@@ -240,5 +240,5 @@ def test_chunked_assignments_deliver_each_secret_once(sizes: list[int]) -> None:
         remove_dependencies=["gone"],
     )
     cut = list(split_message(whole, 2000))
-    assert joined(cut) == whole
+    assert join_parts(cut) == whole
     assert all(len(msgspec.msgpack.encode(part)) < 2000 + 3500 for part in cut)

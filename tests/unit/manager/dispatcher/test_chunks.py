@@ -10,7 +10,7 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.swarm import ContainerSpec, TaskSpec
 from manager.dispatcher.chunks import split_message
 from tests.unit.manager import make
-from worker.agent.assignments import joined
+from worker.agent.assignments import join_parts
 
 
 def message(count: int, size: int) -> AssignmentsMessage:
@@ -23,7 +23,7 @@ def message(count: int, size: int) -> AssignmentsMessage:
 def test_a_message_is_split_into_small_chunks_and_reassembled(count: int, size: int) -> None:
     whole = message(count, size)
     cut = list(split_message(whole, 10_000))
-    assert joined(cut) == whole
+    assert join_parts(cut) == whole
     assert [part.more for part in cut] == [True] * (len(cut) - 1) + [False]
     largest = max((len(msgspec.msgpack.encode(task)) for task in whole.update_tasks), default=0)
     assert all(len(msgspec.msgpack.encode(part)) < 10_500 + largest for part in cut)
@@ -33,4 +33,4 @@ def test_a_message_is_split_into_small_chunks_and_reassembled(count: int, size: 
 def test_parts_of_different_messages_do_not_join() -> None:
     first = next(iter(split_message(message(40, 1_000), 10_000)))
     with pytest.raises(Internal, match="several messages"):
-        joined([first, AssignmentsMessage(complete=False, sequence=1, index=8)])
+        join_parts([first, AssignmentsMessage(complete=False, sequence=1, index=8)])

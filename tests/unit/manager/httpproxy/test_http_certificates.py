@@ -19,7 +19,7 @@ from api.types.objects import Service
 from api.types.secret import DependencySpec
 from api.types.swarm import ServiceSpec
 from base.clock import NS, SystemClock
-from base.supervise import alongside
+from base.supervise import run_alongside
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.httpproxy import acmeclient, renewal, x509
@@ -52,7 +52,7 @@ def routed(tls: str, hosts: str = HOST) -> ServiceSpec:
 async def leader(tls: str, hosts: str = HOST) -> AsyncIterator[Store]:
     store = Store(ShiftedClock()).copy()
     await fill(store, Service(id="web", spec=routed(tls, hosts)))
-    async with alongside(CertificateLoop(store, lambda index: True).run()) as loop:
+    async with run_alongside(CertificateLoop(store, lambda index: True).run()) as loop:
         yield store
         assert not loop.done()
 

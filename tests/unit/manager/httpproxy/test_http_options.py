@@ -14,7 +14,7 @@ from api.types.httpproxy import HttpAccessControl, HttpBackend, RateLimit
 from api.types.objects import NodeDescription, Service
 from api.types.secret import DependencySpec, Kind, Secret
 from api.types.swarm import ServiceSpec
-from base.supervise import alongside
+from base.supervise import run_alongside
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState
@@ -158,7 +158,7 @@ async def test_what_a_route_names_must_be_usable_and_stays(
 async def test_a_table_that_older_managers_cannot_read_exists_while_a_route_is_protected() -> None:
     store, _ = new_store()
     await nets.fill(store, Service(id="web", spec=routed({})))
-    async with alongside(CertificateLoop(store, lambda _: True).run()):
+    async with run_alongside(CertificateLoop(store, lambda _: True).run()):
         for options, expected in (({"allow": "::1"}, True), ({"compress": "true"}, False)):
             async with asyncio.timeout(DEADLINE_S), store.watch(("http_access_control",)) as watch:
                 await nets.fill(store, replace(store.view().get(Service, "web"), spec=routed(options)))

@@ -82,20 +82,24 @@ class BuildArguments:
 
     def meta_value(self, name: str) -> str | None:
         """The value of an argument in FROM."""
-        return self._value(name, None) if name in self._meta or name in self._automatic or name in PREDEFINED else None
+        return (
+            self._resolve_value(name, None)
+            if name in self._meta or name in self._automatic or name in PREDEFINED
+            else None
+        )
 
-    def value(self, name: str) -> str | None:
+    def value_of(self, name: str) -> str | None:
         """The value of an argument in this stage."""
         if name in self._stage:
-            return self._value(name, self._stage[name])
+            return self._resolve_value(name, self._stage[name])
         # Only the request's proxy settings need no ARG. A default before the first FROM does not reach a stage.
         return self._given.get(name) if name in PREDEFINED else None
 
-    def allowed(self, env: Collection[str]) -> dict[str, str]:
+    def visible_to_steps(self, env: Collection[str]) -> dict[str, str]:
         """The arguments for steps of this stage, except those that `env` contains."""
         self.budget.spend(len(self._stage) // 2)
         names = sorted(name for name in {*self._stage, *PREDEFINED} if name not in env)
-        return {name: value for name in names if (value := self.value(name)) is not None}
+        return {name: value for name in names if (value := self.value_of(name)) is not None}
 
     def proxies(self) -> dict[str, str]:
         """The request's proxy settings in upper and lower case: programs read either."""
@@ -106,23 +110,23 @@ class BuildArguments:
         """Whether this stage has an ARG with this name."""
         return name in self._stage
 
-    def in_history(self, name: str) -> bool:
+    def is_in_history(self, name: str) -> bool:
         """False for predefined arguments without an ARG."""
         return name in self._known or name not in PREDEFINED
 
-    def unused(self) -> list[str]:
+    def unused_names(self) -> list[str]:
         """Given, and never declared."""
         known = self._known | PREDEFINED | self._automatic.keys()
         return sorted(name for name in self._given if name not in known)
 
-    def _value(self, name: str, default: str | None) -> str | None:
+    def _resolve_value(self, name: str, default: str | None) -> str | None:
         if name in self._given:
             return self._given[name]
         candidates = (default, self._meta.get(name), self._automatic.get(name))
         return next((value for value in candidates if value is not None), None)
 
 
-def automatic(build: Platform, target: Platform, stage: str) -> dict[str, str]:
+def automatic_arguments(build: Platform, target: Platform, stage: str) -> dict[str, str]:
     """The arguments that every build defines itself. `stage`: the name of the target stage; "" if it has none."""
     found = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("BUILD", build), ("TARGET", target)):

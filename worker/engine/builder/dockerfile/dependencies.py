@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from api.errors import InvalidArgument
 from worker.engine.builder.dockerfile import shell
 from worker.engine.builder.dockerfile.arguments import BuildArguments
-from worker.engine.builder.dockerfile.heredocs import announced
-from worker.engine.builder.dockerfile.mountflags import origins, parse_mounts
+from worker.engine.builder.dockerfile.heredocs import parse_opening
+from worker.engine.builder.dockerfile.mountflags import list_origins, parse_mounts
 from worker.engine.builder.dockerfile.parser import Instruction
 from worker.engine.builder.dockerfile.stages import Plan, Stage
 
@@ -33,14 +33,14 @@ def stages_for(
             other = plan.find(name, stage.index) if not replaced(name) else None
             if other is not None:
                 pending.append(other)
-        base = _base(stage, arguments, plan.escape)
+        base = _expand_base(stage, arguments, plan.escape)
         other = plan.find(base, stage.index, by_name_only=True) if not replaced(base) else None
         if other is not None:
             pending.append(other)
     return [found[index] for index in sorted(found)]
 
 
-def _base(stage: Stage, arguments: BuildArguments, escape: str) -> str:
+def _expand_base(stage: Stage, arguments: BuildArguments, escape: str) -> str:
     try:
         return arguments.expand_meta(stage.start.args[0], escape)
     except InvalidArgument:
@@ -49,7 +49,7 @@ def _base(stage: Stage, arguments: BuildArguments, escape: str) -> str:
 
 def origins_of(step: Instruction) -> list[str]:
     """The stages, images and contexts from which a step takes files, with variables still in them."""
-    return [*([step.flags["from"]] if "from" in step.flags else []), *origins(step.many.get("mount", ()))]
+    return [*([step.flags["from"]] if "from" in step.flags else []), *list_origins(step.many.get("mount", ()))]
 
 
 def context_paths(stages: Sequence[Stage], escape: str = "\\") -> list[str]:
@@ -57,7 +57,7 @@ def context_paths(stages: Sequence[Stage], escape: str = "\\") -> list[str]:
     found: dict[str, None] = {}
     for stage in stages:
         for step in stage.steps:
-            for path in _paths(step, escape):
+            for path in _source_paths(step, escape):
                 cleaned = posixpath.normpath(f"/{path}").lstrip("/") or "."
                 if cleaned == "." or any(mark in cleaned for mark in ("$", "**", "\\")):
                     return []  # clients read the last two differently
@@ -67,12 +67,12 @@ def context_paths(stages: Sequence[Stage], escape: str = "\\") -> list[str]:
 
 def takes_files(stages: Sequence[Stage], escape: str = "\\") -> bool:
     """Whether any step uses files of the build context."""
-    return any(_paths(step, escape) for stage in stages for step in stage.steps)
+    return any(_source_paths(step, escape) for stage in stages for step in stage.steps)
 
 
-def _paths(step: Instruction, escape: str) -> list[str]:
+def _source_paths(step: Instruction, escape: str) -> list[str]:
     if step.name in ("ADD", "COPY") and "from" not in step.flags:
-        plain = [path for path in step.args[:-1] if announced(path, escape) is None]
+        plain = [path for path in step.args[:-1] if parse_opening(path, escape) is None]
         return [path if step.json else shell.expand(path.replace("$", "\0"), lambda _: None, escape).replace("\0", "$")
                 for path in plain if "://" not in path]  # fmt: skip
     if step.name == "RUN":

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from base.clock import parse_duration
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.builder.dockerfile import shell
 from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.budget import VARIABLES_MAX, Budget, check_count
-from worker.engine.builder.dockerfile.goformat import duration, plain_list, quoted_list, rune
-from worker.engine.builder.dockerfile.heredocs import announced
+from worker.engine.builder.dockerfile.goformat import format_duration, format_rune, plain_list, quoted_list
+from worker.engine.builder.dockerfile.heredocs import parse_opening
 from worker.engine.builder.dockerfile.parser import Instruction, bad_line, trigger_of
 from worker.engine.containers.config.signals import parse_signal
 
@@ -114,7 +114,7 @@ class State(msgspec.Struct):
         value = self.env().get(name)
         may_be_argument = value is None or name in self.covered
         if may_be_argument and (self.args.declares(name) or not self.last_wins):
-            argument = self.args.value(name)
+            argument = self.args.value_of(name)
             return value if argument is None else argument
         return value
 
@@ -129,7 +129,7 @@ class State(msgspec.Struct):
 
     def arguments(self) -> dict[str, str]:
         """The build arguments for the step."""
-        return self.args.allowed(self.env().keys() - self.covered)
+        return self.args.visible_to_steps(self.env().keys() - self.covered)
 
     def expand(self, text: str) -> str:
         """See `shell.expand`."""
@@ -167,7 +167,7 @@ def script_of(instruction: Instruction, config: Mapping[str, Any]) -> Script:
     if not documents or instruction.json:
         return Script(command_of(instruction, config))
     text = instruction.args[0]
-    if announced(text) is None:
+    if parse_opening(text) is None:
         return Script([*shell_of(config), text + "".join(f"\n{each.content}{each.name}" for each in documents)])
     if documents[0].text.startswith("#!"):
         return Script([*shell_of(config), SCRIPT_PATH], documents[0].text)
@@ -188,7 +188,7 @@ def evaluate(instruction: Instruction, state: State) -> tuple[Config, list[str]]
     return config, [f"{NOP}{comment}"] if instruction.name == "WORKDIR" else [NOP, comment]
 
 
-def _assignments(instruction: Instruction, state: State) -> list[tuple[str, str]]:
+def _parse_assignments(instruction: Instruction, state: State) -> list[tuple[str, str]]:
     found = []
     for word in instruction.args:
         key, _, value = word.partition("=")
@@ -199,9 +199,9 @@ def _assignments(instruction: Instruction, state: State) -> list[tuple[str, str]
     return found
 
 
-def _env(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_env(instruction: Instruction, state: State, config: Config) -> str:
     env = list(config.get("Env") or [])
-    added = _assignments(instruction, state)
+    added = _parse_assignments(instruction, state)
     state.budget.spend(len(env) // 4 + sum(map(len, env)) // 1024)
     positions = {entry.partition("=")[0]: at for at, entry in reversed(list(enumerate(env)))}
     for key, value in added:
@@ -214,13 +214,13 @@ def _env(instruction: Instruction, state: State, config: Config) -> str:
     return "ENV " + " ".join(f"{key}={value}" for key, value in added)
 
 
-def _label(instruction: Instruction, state: State, config: Config) -> str:
-    added = _assignments(instruction, state)
+def _apply_label(instruction: Instruction, state: State, config: Config) -> str:
+    added = _parse_assignments(instruction, state)
     config["Labels"] = {**(config.get("Labels") or {}), **dict(added)}
     return "LABEL " + " ".join(f"{key}={value}" for key, value in added)
 
 
-def _arg(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_arg(instruction: Instruction, state: State, config: Config) -> str:
     del config
     shown = []
     read = (_read_argument(word, state) for word in instruction.args)
@@ -248,18 +248,18 @@ def _read_argument(word: str, state: State) -> tuple[str, str | None]:
         return name, text
 
 
-def _maintainer(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_maintainer(instruction: Instruction, state: State, config: Config) -> str:
     del config
     state.author = instruction.args[0]
     return f"MAINTAINER {instruction.args[0]}"
 
 
-def _user(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_user(instruction: Instruction, state: State, config: Config) -> str:
     config["User"] = state.expand(instruction.args[0])
     return f"USER {config['User']}"
 
 
-def _workdir(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_workdir(instruction: Instruction, state: State, config: Config) -> str:
     path = state.expand(instruction.args[0])
     state.placed = True
     if not path and state.last_wins:
@@ -276,20 +276,20 @@ def join(base: str, path: str) -> str:
     return "/" + posixpath.normpath(posixpath.join("/", base, path)).lstrip("/")
 
 
-def _cmd(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_cmd(instruction: Instruction, state: State, config: Config) -> str:
     config["Cmd"] = command_of(instruction, config) if instruction.args else None
     state.cmd_set = bool(instruction.args)
     return f"CMD {quoted_list(config['Cmd'] or [])}"
 
 
-def _entrypoint(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_entrypoint(instruction: Instruction, state: State, config: Config) -> str:
     config["Entrypoint"] = command_of(instruction, config) if instruction.args else None
     if not state.cmd_set:
         config["Cmd"] = None
     return f"ENTRYPOINT {quoted_list(config['Entrypoint'] or [])}"
 
 
-def _expose(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_expose(instruction: Instruction, state: State, config: Config) -> str:
     split = (shell.split(text, state.lookup, state.escape, state.missing, state.budget) for text in instruction.args)
     named = sorted({word for found in split for word in found})
     ranges = [_parse_ports(text) for text in named]
@@ -318,7 +318,7 @@ def _parse_ports(text: str) -> tuple[range, str]:
     return range(first, last + 1), (match[3] or "tcp").lower()
 
 
-def _volume(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_volume(instruction: Instruction, state: State, config: Config) -> str:
     paths = [state.expand(text).strip() for text in instruction.args]
     if not all(paths):
         raise InvalidArgument("VOLUME specified can not be an empty string")
@@ -332,20 +332,20 @@ def _stop_signal(instruction: Instruction, state: State, config: Config) -> str:
     return f"STOPSIGNAL {config['StopSignal']}"
 
 
-def _shell(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_shell(instruction: Instruction, state: State, config: Config) -> str:
     del state
     config["Shell"] = list(instruction.args)
     return f"SHELL {plain_list(instruction.args)}"
 
 
-def _onbuild(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_onbuild(instruction: Instruction, state: State, config: Config) -> str:
     del state
     trigger = trigger_of(instruction)
     config["OnBuild"] = [*(config.get("OnBuild") or []), trigger]
     return f"ONBUILD {trigger}"
 
 
-def _healthcheck(instruction: Instruction, state: State, config: Config) -> str:
+def _apply_healthcheck(instruction: Instruction, state: State, config: Config) -> str:
     before = config.get("Healthcheck") or {}
     if before.get("Test") and before["Test"] != ["NONE"]:
         state.notes.append(f"Note: overriding previous HEALTHCHECK: {plain_list(before['Test'])}\n")
@@ -356,8 +356,8 @@ def _healthcheck(instruction: Instruction, state: State, config: Config) -> str:
     # StartInterval is only written if it is set. Otherwise the text would differ from that of older steps, and the
     # cache would not find them.
     keys = ("Interval", "Timeout", "StartPeriod", *(["StartInterval"] if own.get("StartInterval") else []))
-    times = " ".join(f'"{duration(own.get(key, 0))}"' for key in keys)
-    return f"HEALTHCHECK &{{{quoted_list(own['Test'])} {times} {rune(own.get('Retries', 0))}}}"
+    times = " ".join(f'"{format_duration(own.get(key, 0))}"' for key in keys)
+    return f"HEALTHCHECK &{{{quoted_list(own['Test'])} {times} {format_rune(own.get('Retries', 0))}}}"
 
 
 def check_health(instruction: Instruction) -> dict[str, Any]:
@@ -389,7 +389,7 @@ def check_health(instruction: Instruction) -> dict[str, Any]:
         if value or key != "StartInterval":  # images of older builds have no StartInterval
             found[key] = value
     retries = instruction.flags.get("retries") or "0"
-    number = whole(retries)
+    number = parse_whole_number(retries)
     if number is None:
         raise bad(f"--retries cannot be negative (not {retries})")
     found["Retries"] = number
@@ -397,18 +397,18 @@ def check_health(instruction: Instruction) -> dict[str, Any]:
 
 
 _APPLY = {
-    "ARG": _arg,
-    "CMD": _cmd,
-    "ENTRYPOINT": _entrypoint,
-    "ENV": _env,
-    "EXPOSE": _expose,
-    "HEALTHCHECK": _healthcheck,
-    "LABEL": _label,
-    "MAINTAINER": _maintainer,
-    "ONBUILD": _onbuild,
-    "SHELL": _shell,
+    "ARG": _apply_arg,
+    "CMD": _apply_cmd,
+    "ENTRYPOINT": _apply_entrypoint,
+    "ENV": _apply_env,
+    "EXPOSE": _apply_expose,
+    "HEALTHCHECK": _apply_healthcheck,
+    "LABEL": _apply_label,
+    "MAINTAINER": _apply_maintainer,
+    "ONBUILD": _apply_onbuild,
+    "SHELL": _apply_shell,
     "STOPSIGNAL": _stop_signal,
-    "USER": _user,
-    "VOLUME": _volume,
-    "WORKDIR": _workdir,
+    "USER": _apply_user,
+    "VOLUME": _apply_volume,
+    "WORKDIR": _apply_workdir,
 }

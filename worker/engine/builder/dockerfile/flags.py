@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from worker.engine.builder.dockerfile.goformat import quoted
+from worker.engine.builder.dockerfile.goformat import go_quote
 from worker.engine.builder.dockerfile.mountflags import has_only_known_keys
 from worker.engine.builder.dockerfile.words import unquote_flag
 
@@ -56,7 +56,7 @@ class Flags(msgspec.Struct):
         if name in self.one:
             raise BadFlag(f"Duplicate flag specified: {name}")
         if name == "security" and value != "sandbox":
-            raise BadFlag(f"security mode {quoted(value)} is not offered: only sandbox is")
+            raise BadFlag(f"security mode {go_quote(value)} is not offered: only sandbox is")
         if name == "network" and value not in ("default", "none", "host"):
-            raise BadFlag(f"invalid network mode: {quoted(value)}")
+            raise BadFlag(f"invalid network mode: {go_quote(value)}")
         self.one[name] = value

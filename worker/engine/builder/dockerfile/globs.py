@@ -29,17 +29,17 @@ def may_match_nothing(path: str) -> bool:
 
 def component_matcher(pattern: str) -> Callable[[str], bool]:
     """A function that tells whether a file name matches. Raises InvalidArgument for an invalid pattern."""
-    return _compile(_component(pattern), pattern).covers
+    return _compile(_glob_to_regex(pattern), pattern).covers
 
 
 def _compile(text: str, pattern: str) -> regex.Pattern:
     try:
-        return regex.compiled(text, dot_all=True)
+        return regex.compile_pattern(text, dot_all=True)
     except regex.BadPattern as error:
         raise InvalidArgument(f"syntax error in pattern {pattern!r}: {error}") from error
 
 
-def _component(pattern: str) -> str:
+def _glob_to_regex(pattern: str) -> str:
     """A pattern as a regular expression; `*` and `?` stop at slashes, `**` does not."""
     parts: list[str] = []
     at = 0
@@ -112,7 +112,7 @@ class Ignored:
             self._ignores.append(not text.startswith("!"))
             check_count(len(self._ignores), PATTERNS_MAX, "patterns in .dockerignore")
             if has_wildcards(pattern):
-                self._compiled.append((position, _compile(_component(pattern) + "(?:/.*)?", pattern)))
+                self._compiled.append((position, _compile(_glob_to_regex(pattern) + "(?:/.*)?", pattern)))
             else:
                 self._plain[pattern] = position
         self.has_exceptions = not all(self._ignores)

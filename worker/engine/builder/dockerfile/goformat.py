@@ -8,14 +8,14 @@ from collections.abc import Iterable
 _RUNES = {7: "\\a", 8: "\\b", 9: "\\t", 10: "\\n", 11: "\\v", 12: "\\f", 13: "\\r", 39: "\\'", 92: "\\\\"}
 
 
-def quoted(text: str) -> str:
+def go_quote(text: str) -> str:
     """`"text"`."""
     return json.dumps(text, ensure_ascii=False)
 
 
 def quoted_list(words: Iterable[str]) -> str:
     """`["a" "b"]`."""
-    return f"[{' '.join(quoted(word) for word in words)}]"
+    return f"[{' '.join(go_quote(word) for word in words)}]"
 
 
 def plain_list(words: Iterable[str]) -> str:
@@ -23,14 +23,14 @@ def plain_list(words: Iterable[str]) -> str:
     return f"[{' '.join(words)}]"
 
 
-def rune(number: int) -> str:
+def format_rune(number: int) -> str:
     """A small number as a quoted character: 2 is `'\\x02'`."""
     if number in _RUNES:
         return f"'{_RUNES[number]}'"
     return f"'{chr(number)}'" if 32 <= number < 127 else f"'\\x{number:02x}'"
 
 
-def duration(ns: int) -> str:
+def format_duration(ns: int) -> str:
     """Nanoseconds as `1m30s`."""
     if ns == 0:
         return "0s"

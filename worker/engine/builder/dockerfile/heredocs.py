@@ -45,7 +45,7 @@ def has_blank(word: str) -> bool:
     return _BARE_MARK.fullmatch(word.partition(" ")[0]) is not None
 
 
-def announced(word: str, escape: str = "\\") -> Heredoc | None:
+def parse_opening(word: str, escape: str = "\\") -> Heredoc | None:
     """The heredoc that a word of an instruction begins; None for any other word."""
     match = _MARK.fullmatch(word)
     if match is None:

@@ -24,20 +24,20 @@ def apply_changes(config: Config, changes: Sequence[str]) -> Config:
     for change in changes:
         name = change.split(maxsplit=1)[0] if change.strip() else ""
         if name and name.upper() not in ALLOWED:
-            raise _no_change(name)
+            raise _invalid_change_error(name)
     try:
         instructions = parse("\n".join(changes)).instructions
     except InvalidArgument as error:
         raise InvalidArgument(_LINE.sub("", error.message)) from None
     for instruction in instructions:
         if instruction.name not in ALLOWED:  # of a second line
-            raise _no_change(instruction.name)
+            raise _invalid_change_error(instruction.name)
     state = State(dict(config), BuildArguments({}))
     for instruction in instructions:
         state.config, _words = evaluate(instruction, state)
     return state.config
 
 
-def _no_change(name: str) -> InvalidArgument:
+def _invalid_change_error(name: str) -> InvalidArgument:
     words = "is not a valid change command"
     return InvalidArgument(f"{name} {words}", legacy_message=f"{name.lower()} {words}")

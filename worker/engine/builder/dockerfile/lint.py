@@ -13,7 +13,7 @@ from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.budget import Budget
 from worker.engine.builder.dockerfile.parser import Dockerfile, Instruction
 from worker.engine.builder.dockerfile.stages import Plan, Stage
-from worker.engine.builder.dockerfile.typos import nearest
+from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.words import words_of
 from worker.engine.images import reference as references
 
@@ -66,7 +66,7 @@ class Checks(msgspec.Struct, frozen=True):
     by_line: Mapping[int, Checks] = {}
     """What a `check` comment adds for the instruction directly below."""
 
-    def wants(self, rule: str, line: int = 0) -> bool:
+    def is_enabled(self, rule: str, line: int = 0) -> bool:
         settings = [self, self.by_line[line]] if line in self.by_line else [self]
         names = ("all", rule.lower())
         if any(name in checks.skipped for checks in settings for name in names):
@@ -75,7 +75,7 @@ class Checks(msgspec.Struct, frozen=True):
 
     def select(self, findings: Iterable[Finding]) -> list[Finding]:
         """The findings to show, by line."""
-        wanted = [finding for finding in findings if self.wants(finding.rule, finding.line)]
+        wanted = [finding for finding in findings if self.is_enabled(finding.rule, finding.line)]
         return sorted(wanted, key=lambda finding: finding.line)[:FINDINGS_MAX]
 
 
@@ -108,9 +108,9 @@ def lint(dockerfile: Dockerfile, stages: Sequence[Stage]) -> list[Finding]:
     """The warnings that need neither variables nor a base image. Steps are checked in the stages that are built."""
     steps = dockerfile.instructions
     starts = [step for step in steps if step.name == "FROM"]
-    found = [*_casing(steps[steps.index(starts[0]) :]), *_starts(starts)]
+    found = [*_check_casing(steps[steps.index(starts[0]) :]), *_check_stage_starts(starts)]
     for step in steps:
-        found += _description(step)
+        found += _check_description(step)
         if step.name == "MAINTAINER":
             text = "Maintainer instruction is deprecated in favor of using label"
             found.append(Finding("MaintainerDeprecated", text, step.line))
@@ -169,25 +169,27 @@ def shell_forms(plan: Plan) -> Iterator[Finding]:
                 yield from shell_form(step)
 
 
-def undefined(names: Sequence[str], line: int, known: Collection[str], budget: Budget) -> list[Finding]:
+def check_undefined(names: Sequence[str], line: int, known: Collection[str], budget: Budget) -> list[Finding]:
     """Warnings about undefined variables in a step. `known`: what may have been meant. Raises InvalidArgument."""
     return [
-        Finding("UndefinedVar", f"Usage of undefined variable '${name}'{_meant(name, known, budget, '$')}", line)
+        Finding("UndefinedVar", f"Usage of undefined variable '${name}'{_suggest_name(name, known, budget, '$')}", line)
         for name in names
     ]
 
 
-def undeclared(names: Sequence[str], line: int, known: Collection[str], budget: Budget) -> list[Finding]:
+def check_undeclared(names: Sequence[str], line: int, known: Collection[str], budget: Budget) -> list[Finding]:
     """Warnings about undefined variables in a FROM. Raises InvalidArgument."""
     return [
-        Finding("UndefinedArgInFrom", f"FROM argument '{name}' is not declared{_meant(name, known, budget)}", line)
+        Finding(
+            "UndefinedArgInFrom", f"FROM argument '{name}' is not declared{_suggest_name(name, known, budget)}", line
+        )
         for name in names
     ]
 
 
-def _meant(name: str, known: Collection[str], budget: Budget, mark: str = "") -> str:
+def _suggest_name(name: str, known: Collection[str], budget: Budget, mark: str = "") -> str:
     budget.spend(100 + 5 * len(known))
-    near = nearest(name, known)
+    near = find_nearest(name, known)
     return f" (did you mean {mark}{near}?)" if near else ""
 
 
@@ -203,7 +205,7 @@ def other_platform(image: str, own: object, wanted: object, line: int) -> Findin
     return Finding("InvalidBaseImagePlatform", text, line)
 
 
-def _casing(steps: Sequence[Instruction]) -> Iterator[Finding]:
+def _check_casing(steps: Sequence[Instruction]) -> Iterator[Finding]:
     written = [(step, step.text.split()[0]) for step in steps]
     lower, upper = (sum(map(case, (word for _, word in written))) for case in (str.islower, str.isupper))
     wanted = "lowercase" if lower > upper else "uppercase"
@@ -213,7 +215,7 @@ def _casing(steps: Sequence[Instruction]) -> Iterator[Finding]:
             yield Finding("ConsistentInstructionCasing", text, step.line)
 
 
-def _starts(starts: Sequence[Instruction]) -> Iterator[Finding]:
+def _check_stage_starts(starts: Sequence[Instruction]) -> Iterator[Finding]:
     """What is wrong with the beginnings of stages."""
     before: set[str] = set()
     for start in starts:
@@ -247,7 +249,7 @@ def _of_stage(stage: Stage) -> Iterator[Finding]:
             yield Finding("MultipleInstructionsDisallowed", f"Multiple {step.name} instructions {why}", step.line)
 
 
-def _description(step: Instruction) -> Iterator[Finding]:
+def _check_description(step: Instruction) -> Iterator[Finding]:
     """A comment directly above a stage or an argument is its description, and begins with its name."""
     if step.name not in ("FROM", "ARG") or not step.comments or _CHECK_COMMENT.match(step.comments[-1]):
         return

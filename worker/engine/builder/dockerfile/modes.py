@@ -36,15 +36,15 @@ def parse_mode(text: str) -> Mode:
             )
         who = found[1].replace("a", "ugo") or "ugo"
         changes += [(who, action, what) for action, what in _CHANGE.findall(found[2])]
-    return lambda mode: _changed(mode, changes)
+    return lambda mode: _apply_changes(mode, changes)
 
 
-def _changed(mode: int, changes: list[tuple[str, str, str]]) -> int:
+def _apply_changes(mode: int, changes: list[tuple[str, str, str]]) -> int:
     bits = stat.S_IMODE(mode)
     for who, action, what in changes:
         runs = stat.S_ISDIR(mode) or bits & 0o111
         for whose in dict.fromkeys(who):
-            wanted, whole = _bits(whose, what, bits, runs=bool(runs)), 7 << _SHIFTS[whose]
+            wanted, whole = _permission_bits(whose, what, bits, runs=bool(runs)), 7 << _SHIFTS[whose]
             if action == "=":
                 # Like chmod, this keeps the setuid and setgid bits of directories.
                 special = 0 if stat.S_ISDIR(mode) and whose != "o" else _SPECIAL[whose]
@@ -53,7 +53,7 @@ def _changed(mode: int, changes: list[tuple[str, str, str]]) -> int:
     return bits
 
 
-def _bits(whose: str, what: str, now: int, *, runs: bool) -> int:
+def _permission_bits(whose: str, what: str, now: int, *, runs: bool) -> int:
     shift, found = _SHIFTS[whose], 0
     for letter in what:
         if letter in _SHIFTS:

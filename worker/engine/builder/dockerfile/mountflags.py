@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from base.text import size
+from base.text import parse_byte_size
 
 KINDS = ("bind", "cache", "secret", "ssh", "tmpfs")
 _COMMON = frozenset({"type", "target", "dst", "destination", "id", "readonly", "ro", "readwrite", "rw"})
@@ -72,18 +72,18 @@ def parse_mounts(texts: Sequence[str], workdir: str, expand: Callable[[str], str
 def has_only_known_keys(text: str) -> bool:
     """Whether each field of a mount has a key that some type of mount takes."""
     try:
-        return all(field.strip().partition("=")[0].lower() in _ALL_KEYS for field in _fields(text))
+        return all(field.strip().partition("=")[0].lower() in _ALL_KEYS for field in _split_fields(text))
     except InvalidArgument:
         return False
 
 
-def origins(texts: Sequence[str]) -> list[str]:
+def list_origins(texts: Sequence[str]) -> list[str]:
     """The origins of all mounts, with variables still in them."""
-    fields = [field.strip().partition("=") for text in texts for field in _fields(text)]
+    fields = [field.strip().partition("=") for text in texts for field in _split_fields(text)]
     return [value for key, _, value in fields if key.lower() == "from" and value]
 
 
-def _fields(text: str) -> list[str]:
+def _split_fields(text: str) -> list[str]:
     """Split at commas. A field with a comma must be in quotes."""
     try:
         return next(csv.reader([text], strict=True), [])
@@ -93,7 +93,7 @@ def _fields(text: str) -> list[str]:
 
 def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) -> MountRequest:
     fields: dict[str, str] = {}
-    for field in _fields(text):
+    for field in _split_fields(text):
         key, equals, value = field.strip().partition("=")
         fields[key.lower()] = expand(value) if equals else "true"
     kind = fields.get("type", "bind")
@@ -131,17 +131,17 @@ def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) 
         origin=fields.get("from", ""),
         id=name or target,
         sharing=sharing,
-        writable=_writable(kind, fields),
+        writable=_is_writable(kind, fields),
         required=_parse_bool("required", fields),
-        mode=_number("mode", fields, {"cache": 0o755, "secret": 0o400, "ssh": 0o600}.get(kind, 0), 8),
-        uid=_number("uid", fields, 0),
-        gid=_number("gid", fields, 0),
-        size=_size(fields.get("size", "0")),
+        mode=_parse_number("mode", fields, {"cache": 0o755, "secret": 0o400, "ssh": 0o600}.get(kind, 0), 8),
+        uid=_parse_number("uid", fields, 0),
+        gid=_parse_number("gid", fields, 0),
+        size=_parse_size(fields.get("size", "0")),
         env=fields.get("env", ""),
     )
 
 
-def _writable(kind: str, fields: dict[str, str]) -> bool:
+def _is_writable(kind: str, fields: dict[str, str]) -> bool:
     for key in ("readonly", "ro"):
         if key in fields:
             return not _parse_bool(key, fields)
@@ -158,7 +158,7 @@ def _parse_bool(key: str, fields: dict[str, str]) -> bool:
     return value in ("true", "1")
 
 
-def _number(key: str, fields: dict[str, str], default: int, base: int = 10) -> int:
+def _parse_number(key: str, fields: dict[str, str], default: int, base: int = 10) -> int:
     if key not in fields:
         return default
     try:
@@ -170,8 +170,8 @@ def _number(key: str, fields: dict[str, str], default: int, base: int = 10) -> i
     return found
 
 
-def _size(text: str) -> int:
-    found = size(text)
+def _parse_size(text: str) -> int:
+    found = parse_byte_size(text)
     if found is None:
         raise InvalidArgument(f"invalid value for size: {text}")
     return found

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
+from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic_arguments
 from worker.engine.builder.dockerfile.budget import Budget
 from worker.engine.builder.dockerfile.dependencies import origins_of, stages_for
 from worker.engine.builder.dockerfile.parser import parse
@@ -25,7 +25,7 @@ def find_outside_sources(
     come from the base image. `given`: the build arguments. Raises InvalidArgument."""
     build_plan = plan(parse(text), target, {})
     last = build_plan.stages[-1]
-    arguments = BuildArguments(given, automatic(HOST, HOST, target or last.name), budget)
+    arguments = BuildArguments(given, automatic_arguments(HOST, HOST, target or last.name), budget)
     for instruction in build_plan.meta:
         for word in instruction.args:
             arguments.declare_meta(word, build_plan.escape)

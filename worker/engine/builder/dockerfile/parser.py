@@ -15,8 +15,8 @@ import msgspec
 from api.errors import InvalidArgument
 from worker.engine.builder.dockerfile.budget import INSTRUCTIONS_MAX, WORDS_MAX, Budget, check_count
 from worker.engine.builder.dockerfile.flags import BadFlag, Flags
-from worker.engine.builder.dockerfile.heredocs import Heredoc, announced, has_blank, join_marks, take
-from worker.engine.builder.dockerfile.typos import nearest
+from worker.engine.builder.dockerfile.heredocs import Heredoc, has_blank, join_marks, parse_opening, take
+from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.words import word_spans, words_of
 
 _DIRECTIVE = re.compile(r"^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(\S.*)$")
@@ -96,7 +96,7 @@ def parse(text: str) -> Dockerfile:
     if "\n" not in text:  # a single \r ends lines in files of old Macs, and is a blank in all other files
         text = text.replace("\r", "\n")
     lines = text.removesuffix("\n").split("\n")
-    directives = _directives(lines)
+    directives = _parse_directives(lines)
     escape = directives.get("escape", "\\")
     instructions: list[Instruction] = []
     for line in _Lines(lines, escape).read(len(directives)):
@@ -108,7 +108,7 @@ def parse(text: str) -> Dockerfile:
     return Dockerfile(tuple(instructions), escape, directives.get("check", ""))
 
 
-def _directives(lines: list[str]) -> dict[str, str]:
+def _parse_directives(lines: list[str]) -> dict[str, str]:
     """The directives, which must be at the top of the file."""
     seen: dict[str, str] = {}
     for number, line in enumerate(lines, 1):
@@ -176,7 +176,7 @@ class _Lines:
         rest = (self._lines[number] for number in range(at, len(self._lines)))
         documents = []
         for word in join_marks(words_of(text, self._escape)):
-            wanted = announced(word, self._escape)
+            wanted = parse_opening(word, self._escape)
             if wanted is None:
                 continue
             if has_blank(word) and self._last_index.get(wanted.name, -1) < at:
@@ -206,10 +206,12 @@ def _parse_instruction(line: Line, escape: str) -> Instruction:
     name, *more = _BLANK.split(line.text, maxsplit=1)
     name = name.upper()
     if name not in INSTRUCTIONS:
-        raise bad_line(line.first, f"unknown instruction: {name}{_meant(name)}", f"unknown instruction: {name}")
-    flags, rest = _flags(name, more[0].strip() if more else "", line.first, escape)
+        raise bad_line(
+            line.first, f"unknown instruction: {name}{_suggest_instruction(name)}", f"unknown instruction: {name}"
+        )
+    flags, rest = _parse_flags(name, more[0].strip() if more else "", line.first, escape)
     try:
-        json, args = _arguments(name, rest, escape)
+        json, args = _parse_arguments(name, rest, escape)
         check_count(len(args), WORDS_MAX, f"arguments of {name}")
     except InvalidArgument as error:
         raise BadLine(error.message, line.first, line.last) from None
@@ -243,13 +245,13 @@ def bad_line(line: int, why: str, legacy_message: str = "") -> BadLine:
     )
 
 
-def _meant(word: str) -> str:
+def _suggest_instruction(word: str) -> str:
     """A question with the instruction that is most similar to a misspelt word; "" if none is similar."""
-    near = nearest(word, sorted(INSTRUCTIONS))
+    near = find_nearest(word, sorted(INSTRUCTIONS))
     return f" (did you mean {near}?)" if near else ""
 
 
-def _flags(name: str, rest: str, line: int, escape: str) -> tuple[Flags, str]:
+def _parse_flags(name: str, rest: str, line: int, escape: str) -> tuple[Flags, str]:
     """Parse leading `--key=value` words. A single `--` ends the flags."""
     flags = Flags()
     if not rest.startswith("--"):
@@ -269,7 +271,7 @@ def _flags(name: str, rest: str, line: int, escape: str) -> tuple[Flags, str]:
     return flags, ""
 
 
-def _arguments(name: str, rest: str, escape: str) -> tuple[bool, list[str]]:
+def _parse_arguments(name: str, rest: str, escape: str) -> tuple[bool, list[str]]:
     if not rest:
         return False, []
     if name in _JSON_OR_TEXT or name in _JSON_OR_WORDS:
@@ -282,7 +284,7 @@ def _arguments(name: str, rest: str, escape: str) -> tuple[bool, list[str]]:
             return True, prefix + listed
         return False, prefix + (_BLANK.split(rest) if name in _JSON_OR_WORDS else [body] if body else [])
     if name in ("ENV", "LABEL"):
-        return False, pairs(name, rest, escape)
+        return False, parse_pairs(name, rest, escape)
     if name in ("ARG", "EXPOSE", "FROM"):
         return False, words_of(rest, escape) if name == "ARG" else _BLANK.split(rest)
     return False, [rest]
@@ -306,7 +308,7 @@ def json_list(text: str) -> list[str] | None:
     return list(found)
 
 
-def pairs(name: str, rest: str, escape: str = "\\") -> list[str]:
+def parse_pairs(name: str, rest: str, escape: str = "\\") -> list[str]:
     """The NAME=VALUE words of ENV and LABEL, unchanged. The old form `NAME VALUE ...` gives one word."""
     words = words_of(rest, escape)
     if words and "=" not in words[0]:

@@ -15,29 +15,29 @@ _ANY = None
 
 def without_prefix(value: str, pattern: str, escape: str, *, longest: bool) -> str:
     """Remove the matching prefix of the value. Raises ValueError for an invalid pattern."""
-    found = _compiled(_tokens(pattern, escape), longest=longest).match(value)
+    found = _compile_tokens(_tokenize(pattern, escape), longest=longest).match(value)
     return value[found.end() :] if found is not None else value
 
 
 def without_suffix(value: str, pattern: str, escape: str, *, longest: bool) -> str:
     """Remove the matching suffix of the value. Raises ValueError for an invalid pattern."""
-    found = _compiled(_tokens(pattern, escape)[::-1], longest=longest).match(value[::-1])
+    found = _compile_tokens(_tokenize(pattern, escape)[::-1], longest=longest).match(value[::-1])
     return value[: len(value) - found.end()] if found is not None else value
 
 
 def split_at(value: str, pattern: str, escape: str, *, every: bool) -> list[str]:
     """The parts of the value around the first and longest match, or with `every` around all. Raises ValueError."""
-    tokens = _tokens(pattern, escape)
+    tokens = _tokenize(pattern, escape)
     if _ANY not in tokens:
-        return _compiled(tokens, longest=True).split(value, maxsplit=0 if every else 1)
+        return _compile_tokens(tokens, longest=True).split(value, maxsplit=0 if every else 1)
     # If there is no match where the text before the first `*` first occurs, there is none later. Nor does the longest
     # match leave room for a second one.
-    start = _compiled(tokens[: tokens.index(_ANY)], longest=True).search(value)
-    match = _compiled(tokens, longest=True).match(value, start.start()) if start is not None else None
+    start = _compile_tokens(tokens[: tokens.index(_ANY)], longest=True).search(value)
+    match = _compile_tokens(tokens, longest=True).match(value, start.start()) if start is not None else None
     return [value[: match.start()], value[match.end() :]] if match is not None else [value]
 
 
-def _tokens(pattern: str, escape: str) -> list[str | None]:
+def _tokenize(pattern: str, escape: str) -> list[str | None]:
     """Regular expressions for single characters, and None for `*`."""
     found: list[str | None] = []
     at = 0
@@ -60,7 +60,7 @@ def _tokens(pattern: str, escape: str) -> list[str | None]:
     return found
 
 
-def _compiled(tokens: list[str | None], *, longest: bool) -> re.Pattern[str]:
+def _compile_tokens(tokens: list[str | None], *, longest: bool) -> re.Pattern[str]:
     pieces: list[list[str]] = [[]]
     for token in tokens:
         if token is _ANY:

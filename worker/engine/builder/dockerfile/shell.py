@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from api.errors import InvalidArgument
 from worker.engine.builder.dockerfile import patterns
 from worker.engine.builder.dockerfile.budget import DEPTH_MAX, Budget
-from worker.engine.builder.dockerfile.goformat import quoted
+from worker.engine.builder.dockerfile.goformat import go_quote
 
 Lookup = Callable[[str], str | None]
 """Returns the value of a variable; None if it is not set."""
@@ -69,12 +69,12 @@ class _Scanner:
         self._depth = 0
 
     def read_word(self) -> str:
-        return self._until("")
+        return self._read_until("")
 
     def read_words(self) -> list[str]:
         words: list[list[str]] = []
         is_open = False
-        for piece, is_quoted in self._pieces("", raw=False):
+        for piece, is_quoted in self._read_pieces("", raw=False):
             self._budget.spend(len(piece))
             for number, part in enumerate([piece] if is_quoted else _BLANKS.split(piece)):
                 is_open = is_open and not number
@@ -91,13 +91,13 @@ class _Scanner:
     def _peek(self) -> str:
         return self._text[self._at : self._at + 1]
 
-    def _next(self) -> str:
+    def _next_char(self) -> str:
         char = self._peek()
         self._at += 1
         return char
 
-    def _bad(self, why: str) -> InvalidArgument:
-        return InvalidArgument(f"failed to process {quoted(self._text)}: {why}")
+    def _syntax_error(self, why: str) -> InvalidArgument:
+        return InvalidArgument(f"failed to process {go_quote(self._text)}: {why}")
 
     def _take(self, pattern: re.Pattern[str]) -> str:
         """Read as far as a pattern matches."""
@@ -106,41 +106,41 @@ class _Scanner:
         self._at = match.end()
         return match[0]
 
-    def _until(self, stop: str, *, raw: bool = False) -> str:
+    def _read_until(self, stop: str, *, raw: bool = False) -> str:
         """Read to `stop` and skip it; without `stop`, read to the end. `raw`: keep escapes, for a pattern."""
-        return "".join([piece for piece, _ in self._pieces(stop, raw=raw)])
+        return "".join([piece for piece, _ in self._read_pieces(stop, raw=raw)])
 
-    def _pieces(self, stop: str, *, raw: bool) -> Iterator[tuple[str, bool]]:
-        """The pieces of `_until`, each with whether it was quoted."""
+    def _read_pieces(self, stop: str, *, raw: bool) -> Iterator[tuple[str, bool]]:
+        """The pieces of `_read_until`, each with whether it was quoted."""
         while char := self._peek():
             self._budget.spend(1)
             if stop and char == stop:
                 self._at += 1
                 return
             if char == "'" and self._quotes:
-                yield self._single(), True
+                yield self._read_single_quoted(), True
             elif char == '"' and self._quotes:
-                yield self._double(), True
+                yield self._read_double_quoted(), True
             elif char == "$":
-                yield self._variable(), False
+                yield self._expand_variable(), False
             elif char == self._escape:
                 self._at += 1
                 if self._peek():
-                    yield (char if raw else "") + self._next(), True
+                    yield (char if raw else "") + self._next_char(), True
             else:
-                yield self._next() + self._take(_PLAIN), False
+                yield self._next_char() + self._take(_PLAIN), False
         if stop:
-            raise self._bad(f"unexpected end of statement while looking for matching {stop}")
+            raise self._syntax_error(f"unexpected end of statement while looking for matching {stop}")
 
-    def _single(self) -> str:
+    def _read_single_quoted(self) -> str:
         end = self._text.find("'", self._at + 1)
         if end < 0:
-            raise self._bad("unexpected end of statement while looking for matching single-quote")
+            raise self._syntax_error("unexpected end of statement while looking for matching single-quote")
         piece = self._text[self._at + 1 : end]
         self._at = end + 1
         return piece
 
-    def _double(self) -> str:
+    def _read_double_quoted(self) -> str:
         self._at += 1
         result: list[str] = []
         while char := self._peek():
@@ -149,23 +149,23 @@ class _Scanner:
                 self._at += 1
                 return "".join(result)
             if char == "$":
-                result.append(self._variable())
+                result.append(self._expand_variable())
                 continue
             self._at += 1
             if char == self._escape and self._peek() in ('"', "$", self._escape):
-                char = self._next()
+                char = self._next_char()
             result.append(char + self._take(_PLAIN))
-        raise self._bad("unexpected end of statement while looking for matching double-quote")
+        raise self._syntax_error("unexpected end of statement while looking for matching double-quote")
 
-    def _name(self) -> str:
+    def _read_name(self) -> str:
         first = self._peek()
         if first.isalpha() or first == "_":
             return self._take(_WORD_CHARACTERS)
         if first.isdigit():
             return self._take(_DIGITS)
-        return self._next() if first and first in _SPECIAL else ""
+        return self._next_char() if first and first in _SPECIAL else ""
 
-    def _variable(self) -> str:
+    def _expand_variable(self) -> str:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise InvalidArgument(f"variables are nested too deeply: the limit is {DEPTH_MAX} levels")
@@ -177,35 +177,35 @@ class _Scanner:
     def _substitute(self) -> str:
         self._at += 1
         if self._peek() != "{":
-            name = self._name()
-            return self._value(name) or "" if name else "$"
+            name = self._read_name()
+            return self._look_up(name) or "" if name else "$"
         self._at += 1
         if not self._peek():
-            raise self._bad("syntax error: missing '}'")
+            raise self._syntax_error("syntax error: missing '}'")
         if self._peek() in "{}:":
-            raise self._bad("syntax error: bad substitution")
-        name = self._name()
-        value, char = self._value(name), self._next()
+            raise self._syntax_error("syntax error: bad substitution")
+        name = self._read_name()
+        value, char = self._look_up(name), self._next_char()
         if char == "}":
             return value or ""
         if char in ("#", "%"):
-            return self._trimmed(value or "", char)
+            return self._trim_value(value or "", char)
         if char == "/":
-            return self._replaced(value or "")
+            return self._replace_in_value(value or "")
         if char == ":":
-            value, char = value or None, self._next()  # "" counts as not set
+            value, char = value or None, self._next_char()  # "" counts as not set
             if char not in ("-", "+", "?"):
-                raise self._bad(f"unsupported modifier ({char}) in substitution")
+                raise self._syntax_error(f"unsupported modifier ({char}) in substitution")
         if char not in ("-", "+", "?"):
-            raise self._bad("missing ':' in substitution")
-        word = self._until("}")
+            raise self._syntax_error("missing ':' in substitution")
+        word = self._read_until("}")
         if char == "+":
             return word if value is not None else ""
         if value is None and char == "?":
-            raise self._bad(f"{name}: {word or 'is not allowed to be unset'}")
+            raise self._syntax_error(f"{name}: {word or 'is not allowed to be unset'}")
         return value if value is not None else word
 
-    def _value(self, name: str) -> str | None:
+    def _look_up(self, name: str) -> str | None:
         value = self._lookup(name)
         if value is None:
             self._missing.add(name)
@@ -215,26 +215,26 @@ class _Scanner:
         """No other thread runs during a match, so the price also keeps a single one short."""
         self._budget.spend(100 * len(pattern) + len(value) * (len(pattern) + 1) // 4)
 
-    def _trimmed(self, value: str, mark: str) -> str:
+    def _trim_value(self, value: str, mark: str) -> str:
         longest = self._peek() == mark
         self._at += longest
-        pattern = self._until("}", raw=True)
+        pattern = self._read_until("}", raw=True)
         self._pay_for_matching(value, pattern)
         trim = patterns.without_prefix if mark == "#" else patterns.without_suffix
         try:
             return trim(value, pattern, self._escape, longest=longest)
         except ValueError as error:
-            raise self._bad(str(error)) from None
+            raise self._syntax_error(str(error)) from None
 
-    def _replaced(self, value: str) -> str:
+    def _replace_in_value(self, value: str) -> str:
         every = self._peek() == "/"
         self._at += every
-        pattern = self._until("/", raw=True)
-        by = self._until("}")
+        pattern = self._read_until("/", raw=True)
+        by = self._read_until("}")
         self._pay_for_matching(value, pattern)
         try:
             parts = patterns.split_at(value, pattern, self._escape, every=every)
         except ValueError as error:
-            raise self._bad(str(error)) from None
+            raise self._syntax_error(str(error)) from None
         self._budget.insert(len(by) * (len(parts) - 1))  # before the result takes any memory
         return by.join(parts)

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.builder.dockerfile.arguments import BuildArguments
 from worker.engine.builder.dockerfile.budget import STAGES_MAX
 from worker.engine.builder.dockerfile.evaluate import check_health
@@ -45,7 +45,7 @@ class Plan(msgspec.Struct, frozen=True):
         earlier = bisect_left(indexes, before)
         if earlier:
             return self.stages[indexes[earlier - 1]]
-        number = None if by_name_only else whole(text)
+        number = None if by_name_only else parse_whole_number(text)
         return self.stages[number] if number is not None and number < before else None
 
     @property
@@ -65,7 +65,7 @@ def plan(dockerfile: Dockerfile, target: str, labels: Mapping[str, str]) -> Plan
         if instruction.name == "FROM":
             if len(drafts) == STAGES_MAX:
                 raise bad_line(instruction.line, f"too many stages: the limit is {STAGES_MAX:,}")
-            drafts.append((instruction, _name(instruction), []))
+            drafts.append((instruction, _parse_stage_name(instruction), []))
         elif drafts:
             if instruction.name == "HEALTHCHECK":
                 check_health(instruction)
@@ -103,7 +103,7 @@ def own_platform(stage: Stage, arguments: BuildArguments) -> str:
     return arguments.expand_meta(stage.start.flags.get("platform", ""))
 
 
-def _name(start: Instruction) -> str:
+def _parse_stage_name(start: Instruction) -> str:
     if len(start.args) == 1:
         return ""
     name = start.args[2].lower()

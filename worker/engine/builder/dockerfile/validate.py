@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 from api.errors import InvalidArgument
 from worker.engine.builder.dockerfile.arguments import PREDEFINED
 from worker.engine.builder.dockerfile.evaluate import State, evaluate
-from worker.engine.builder.dockerfile.heredocs import announced
-from worker.engine.builder.dockerfile.lint import Finding, relative_workdir, shell_form, undefined
+from worker.engine.builder.dockerfile.heredocs import parse_opening
+from worker.engine.builder.dockerfile.lint import Finding, check_undefined, relative_workdir, shell_form
 from worker.engine.builder.dockerfile.modes import parse_mode
 from worker.engine.builder.dockerfile.mountflags import parse_mounts
 from worker.engine.builder.dockerfile.parser import BadLine, Instruction
@@ -44,7 +44,7 @@ def validate_stage(
             failure = BadLine(error.message, step.line, step.last)
         if step.name not in ("STOPSIGNAL", "EXPOSE"):  # BuildKit does not check their variables
             names = sorted(name for name in state.missing - PREDEFINED if not state.args.declares(name))
-            yield from undefined(names, step.line, earlier, state.budget)
+            yield from check_undefined(names, step.line, earlier, state.budget)
         if failure is not None:
             raise failure
 
@@ -67,7 +67,7 @@ def _copy(step: Instruction, state: State, plan: Plan, index: int, replaced: Cal
     if mode := state.expand(step.flags.get("chmod", "")):
         parse_mode(mode)
     for word in step.args:
-        if not (step.documents and announced(word, state.escape)):
+        if not (step.documents and parse_opening(word, state.escape)):
             state.expand(word)
     for document in step.documents:
         if document.expand:

@@ -110,7 +110,7 @@ class CacheMounts:
         """All caches with their present sizes."""
         known = list(self._known.values())
         sizes = await self._disk.run(lambda: [tree_bytes([each.directory / _FILES]) for each in known])
-        return [_shown(each, size) for each, size in zip(known, sizes, strict=True)]
+        return [_to_cache_record(each, size) for each, size in zip(known, sizes, strict=True)]
 
     async def remove(self, ids: Collection[str]) -> list[str]:
         """Remove the caches that no step uses; returns the ids of removed caches."""
@@ -134,7 +134,7 @@ def _remove(cache: _Cache) -> None:
         remove_tree(cache.directory)
 
 
-def _shown(cache: _Cache, size: int) -> CacheRecord:
+def _to_cache_record(cache: _Cache, size: int) -> CacheRecord:
     about = cache.about
     return CacheRecord(
         id=cache.directory.name,

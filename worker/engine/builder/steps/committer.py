@@ -77,7 +77,7 @@ class Committer:
                 comment=new_image.comment,
                 empty_layer=not added,
             )
-            raw = self._document(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
+            raw = self._encode_config(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
             return await ingestion.register(
                 raw, new_image.references, parent=new_image.parent, built=new_image.built, classic=new_image.classic
             )
@@ -94,9 +94,9 @@ class Committer:
                 await store.set_parent(source, new_image.parent)
                 return source
             entry = history[done]
-            if not entry.empty_layer and not ingestion.known_layer(config.rootfs.diff_ids[len(ingestion.layers)]):
+            if not entry.empty_layer and not ingestion.reuse_layer(config.rootfs.diff_ids[len(ingestion.layers)]):
                 raise Internal(f"a layer of image {source} is missing")
-            raw = self._document(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
+            raw = self._encode_config(new_image, parent, [layer.diff_id for layer in ingestion.layers], entry)
             return await ingestion.register(raw, parent=new_image.parent, later=True)
 
     async def adopt(
@@ -120,10 +120,10 @@ class Committer:
                 comment=new_image.comment,
                 empty_layer=diff_ids == before,
             )
-            raw = self._document(new_image, parent, diff_ids, entry)
+            raw = self._encode_config(new_image, parent, diff_ids, entry)
             return await ingestion.register(raw, parent=new_image.parent, later=True)
 
-    async def date(self, image: str, older: int, moment: str) -> str:
+    async def backdate(self, image: str, older: int, moment: str) -> str:
         """An image as if it was made at this moment, but for its `older` entries of the history. Returns its id."""
         document = msgspec.json.decode(await self._store.config_bytes(image))
         for entry in document["history"][older:]:
@@ -140,7 +140,7 @@ class Committer:
         if config is None:
             raise Conflict(f"image {parent} was removed while something was built on it")
         for diff_id in config.rootfs.diff_ids:
-            if not ingestion.known_layer(diff_id):
+            if not ingestion.reuse_layer(diff_id):
                 raise Internal(f"layer {diff_id} of image {parent} is missing")
         return config
 
@@ -169,7 +169,9 @@ class Committer:
         await ingestion.add_layer(blob, blob, ready=ready)
         return True
 
-    def _document(self, new_image: NewImage, parent: ImageConfig, diff_ids: list[str], entry: HistoryEntry) -> bytes:
+    def _encode_config(
+        self, new_image: NewImage, parent: ImageConfig, diff_ids: list[str], entry: HistoryEntry
+    ) -> bytes:
         platform = new_image.platform
         if parent.architecture and not new_image.relabelled:
             platform = platform_of(parent)

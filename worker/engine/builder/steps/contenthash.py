@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import PurePosixPath
 
-from worker.engine.builder.cachekey import absolute
+from worker.engine.builder.cachekey import make_absolute
 from worker.engine.builder.dockerfile.globs import may_match_nothing
 from worker.engine.files import overlayxattrs
 from worker.engine.files.descriptors import closing_fd
@@ -36,11 +36,11 @@ def checksum(root: int, found: Mapping[str, Sequence[str]], *, sent: bool) -> st
         sent: the files are a client's: they have no owners, and their top directory has no attributes.
     """
     look = _Look(root, sent=sent)
-    patterns = {absolute(text): paths for text, paths in found.items() if may_match_nothing(text)}
-    plain = {absolute(text) for text in found if not may_match_nothing(text)}
+    patterns = {make_absolute(text): paths for text, paths in found.items() if may_match_nothing(text)}
+    plain = {make_absolute(text) for text in found if not may_match_nothing(text)}
     apart = [path for path in plain if not any(str(above) in plain for above in PurePosixPath(path).parents)]
     digests = [
-        look.matching(patterns[path]) if path in patterns else look.followed(path.lstrip("/"))
+        look.digest_matching(patterns[path]) if path in patterns else look.digest_path(path.lstrip("/"))
         for path in sorted([*apart, *patterns])
     ]
     return digest_of("\0".join(digests).encode()) if all(digests) else ""
@@ -51,14 +51,14 @@ class _Look:
         self._root = root
         self._sent = sent
 
-    def followed(self, path: str) -> str:
+    def digest_path(self, path: str) -> str:
         """The digest of a file, or of a directory with all that is in it. Links to them are followed."""
         with closing_fd(open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)) as fd:
             info = os.fstat(fd)
-            return self._tree(fd, top=not path) if stat.S_ISDIR(info.st_mode) else self._digest(fd, info)
+            return self._digest_tree(fd, top=not path) if stat.S_ISDIR(info.st_mode) else self._digest_file(fd, info)
 
-    def _tree(self, fd: int, *, top: bool) -> str:
-        header = digest_of(b"") if top and self._sent else self._digest(fd, os.fstat(fd))
+    def _digest_tree(self, fd: int, *, top: bool) -> str:
+        header = digest_of(b"") if top and self._sent else self._digest_file(fd, os.fstat(fd))
         hashers = [hashlib.sha256(b"\0" + header.encode())]  # of the directories on the way to the current entry
 
         def finish_below(depth: int) -> None:
@@ -69,7 +69,7 @@ class _Look:
         with closing(walk_entries(fd)) as entries:
             for directory, entry in entries:
                 finish_below(directory.depth)
-                digest = self._entry(directory.fd, entry.name).encode()
+                digest = self._digest_entry(directory.fd, entry.name).encode()
                 hashers[-1].update(b"\0" + os.fsencode(entry.name))
                 if entry.is_directory:
                     hashers.append(hashlib.sha256(b"\0" + digest))
@@ -78,7 +78,7 @@ class _Look:
         finish_below(0)
         return f"sha256:{hashers[0].hexdigest()}"
 
-    def matching(self, paths: Sequence[str]) -> str:
+    def digest_matching(self, paths: Sequence[str]) -> str:
         """The digest of the files behind a pattern; "" if one of them is a directory: then different trees can have the
         same digest, as BuildKit makes it."""
         parts = []
@@ -87,21 +87,23 @@ class _Look:
                 info = os.fstat(fd)
                 if stat.S_ISDIR(info.st_mode):
                     return ""
-                parts.append(os.fsencode(posixpath.basename(path)) + self._digest(fd, info).encode())
+                parts.append(os.fsencode(posixpath.basename(path)) + self._digest_file(fd, info).encode())
         return digest_of(b"\0".join(parts))
 
-    def _entry(self, directory: int, name: str) -> str:
+    def _digest_entry(self, directory: int, name: str) -> str:
         """The digest of an entry itself, without the content of a directory."""
         info = os.stat(name, dir_fd=directory, follow_symlinks=False)
         regular = stat.S_ISREG(info.st_mode)
         flags = os.O_RDONLY | os.O_NOFOLLOW if regular else os.O_PATH | os.O_NOFOLLOW
         fd = os.open(name, flags | os.O_CLOEXEC, dir_fd=directory)
         try:
-            return self._digest(fd, info, os.readlink(name, dir_fd=directory) if stat.S_ISLNK(info.st_mode) else "")
+            return self._digest_file(
+                fd, info, os.readlink(name, dir_fd=directory) if stat.S_ISLNK(info.st_mode) else ""
+            )
         finally:
             os.close(fd)
 
-    def _digest(self, fd: int, info: os.stat_result, target: str = "") -> str:
+    def _digest_file(self, fd: int, info: os.stat_result, target: str = "") -> str:
         """`target`: of a link."""
         regular = stat.S_ISREG(info.st_mode)
         device = stat.S_ISCHR(info.st_mode) or stat.S_ISBLK(info.st_mode)

@@ -78,7 +78,7 @@ def _make_parents(source: Source, root: int, destination: str, look: FileAttrs) 
     for parent in source.parents:
         path = posixpath.join(destination, parent.path)
         is_source = source.is_directory and parent is source.parents[-1]
-        if is_directory(root, path) and (not is_source or _followed(root, path) != path):
+        if is_directory(root, path) and (not is_source or _follow_links(root, path) != path):
             continue
         make_directories(root, path, look.maker)
         with closing_fd(open_directory(root, path)) as directory:
@@ -109,10 +109,10 @@ def _copy_file_to(source: Source, root: int, destination: str, look: FileAttrs) 
     if destination.endswith("/") or is_directory(root, destination):
         above, name = destination.rstrip("/") or "/", source.name  # a link of this name is replaced
     else:
-        above, name = posixpath.split(_followed(root, destination))
+        above, name = posixpath.split(_follow_links(root, destination))
     make_directories(root, above, look.maker, look.directories)
     above_source, name_source = posixpath.split(
-        _followed(source.root, f"/{source.path}") if source.follow else f"/{source.path}"
+        _follow_links(source.root, f"/{source.path}") if source.follow else f"/{source.path}"
     )
     with (
         closing_fd(open_directory(source.root, above_source)) as origin,
@@ -122,7 +122,7 @@ def _copy_file_to(source: Source, root: int, destination: str, look: FileAttrs) 
         copy_one(origin, name_source, info, target, name, look)
 
 
-def _followed(root: int, path: str) -> str:
+def _follow_links(root: int, path: str) -> str:
     """The path after following links in its last component, within the root."""
     for _ in range(40):
         above, name = posixpath.split(path.rstrip("/"))

@@ -19,7 +19,7 @@ from worker.engine.builder import cachekey, git
 from worker.engine.builder.cachekey import UNKNOWN, Copied, Files
 from worker.engine.builder.dockerfile.evaluate import NOP, join
 from worker.engine.builder.dockerfile.globs import may_match_nothing
-from worker.engine.builder.dockerfile.heredocs import Heredoc, announced
+from worker.engine.builder.dockerfile.heredocs import Heredoc, parse_opening
 from worker.engine.builder.dockerfile.modes import parse_mode
 from worker.engine.builder.dockerfile.parser import Instruction
 from worker.engine.builder.downloads import download, is_web_address
@@ -27,7 +27,7 @@ from worker.engine.builder.scope import check_download
 from worker.engine.builder.steps import copying, sources
 from worker.engine.builder.steps.contenthash import checksum
 from worker.engine.builder.steps.fileattrs import FileAttrs
-from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
+from worker.engine.builder.steps.layers import LayerBuilder, Origin, open_on_stack
 from worker.engine.builder.steps.owners import owner_of
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.workspace import MountedRoot
@@ -42,11 +42,11 @@ async def copy(layers: LayerBuilder, instruction: Instruction) -> None:
     await step.run()
 
 
-async def foreseen(layers: LayerBuilder, instruction: Instruction, origin: Files | None) -> Files:
+async def predict_keys(layers: LayerBuilder, instruction: Instruction, origin: Files | None) -> Files:
     """The keys of the files after a COPY or ADD that is not carried out. `origin`: those of the stage or image in
     `--from`; None without one. Raises the errors of `copy`."""
     step = await layers.job.tools.disk.run(_Copy, layers, instruction)
-    return await step.foreseen(origin)
+    return await step.predict_keys(origin)
 
 
 class _Taken(msgspec.Struct):
@@ -78,7 +78,7 @@ class _Copy:
         self._checksum = expand(instruction.flags.get("checksum", ""))
         # A word that begins a heredoc has no variables.
         self._arguments = [
-            word if instruction.documents and announced(word, layers.state.escape) else expand(word)
+            word if instruction.documents and parse_opening(word, layers.state.escape) else expand(word)
             for word in instruction.args
         ]
 
@@ -88,16 +88,18 @@ class _Copy:
         many = f"When using {name} with more than one source file, the destination must be a directory and end with a /"
         if layers.job.classic and len(texts) > 1 and not target.endswith("/") and not self._parents:
             raise InvalidArgument(many)
-        slash, destination = self._destination(target)
+        slash, destination = self._resolve_destination(target)
         mode = parse_mode(self._chmod) if self._chmod else FileAttrs().mode
         async with contextlib.AsyncExitStack() as stack:
-            found = await self._sources(stack, texts)
+            found = await self._open_sources(stack, texts)
             if not found and (layers.job.classic or not any(map(may_match_nothing, texts))):
                 raise InvalidArgument(f"{name} failed: no source files were specified")
             if len(found) > 1 and not slash and layers.job.classic:
                 raise InvalidArgument(many)
-            command = layers.nothing(f"{NOP}{name} {self._flags()}{sources.combined_digest(found)} in {target} ")
-            after = await self._after(target, destination) if layers.files.known else UNKNOWN
+            command = layers.nop_command(
+                f"{NOP}{name} {self._cache_key_flags()}{sources.combined_digest(found)} in {target} "
+            )
+            after = await self._keys_after(target, destination) if layers.files.known else UNKNOWN
             async with layers.turn(command, files=after) as done:
                 if done:
                     return
@@ -132,23 +134,23 @@ class _Copy:
                     await disk.run(copy_all, root, found, destination or "/", look)
                     await layers.commit_root(command, root)
 
-    def _destination(self, target: str) -> tuple[str, str]:
+    def _resolve_destination(self, target: str) -> tuple[str, str]:
         """A slash if it must be a directory, and its path."""
         slash = "/" if target.endswith(("/", "/.")) or target in (".", "") or self._parents else ""
         return slash, join(self._layers.state.config.get("WorkingDir") or "/", target or ".").rstrip("/") + slash
 
-    async def foreseen(self, origin: Files | None) -> Files:
+    async def predict_keys(self, origin: Files | None) -> Files:
         *texts, target = self._arguments
         if self._name == "ADD" and any(git.is_git(text) or is_web_address(text) for text in texts):
             return UNKNOWN
         async with contextlib.AsyncExitStack() as stack:
             if origin is None:
-                await self._sources(stack, texts)
+                await self._open_sources(stack, texts)
             else:
                 self._taken = _Taken({text: [] for text in texts}, origin=Origin([], files=origin))
-            return await self._after(target, self._destination(target)[1])
+            return await self._keys_after(target, self._resolve_destination(target)[1])
 
-    async def _after(self, target: str, destination: str) -> Files:
+    async def _keys_after(self, target: str, destination: str) -> Files:
         """The keys of the files after this step."""
         taken, excluding = self._taken, "exclude" in self._instruction.many
         if taken.foreign or self._parents or excluding or any("\\" in text for text in taken.paths):
@@ -172,7 +174,7 @@ class _Copy:
     def _keeps_owners(self) -> bool:
         return bool(self._from) and not self._layers.job.classic
 
-    def _flags(self) -> str:
+    def _cache_key_flags(self) -> str:
         """Flags that change the result without changing a source's digest."""
         flags = f"--chown={self._chown}" if self._chown else ""
         if flags and self._name == "ADD" and not self._layers.job.classic:
@@ -183,21 +185,21 @@ class _Copy:
 
     # --- sources ---
 
-    async def _sources(self, stack: contextlib.AsyncExitStack, texts: Sequence[str]) -> list[Source]:
+    async def _open_sources(self, stack: contextlib.AsyncExitStack, texts: Sequence[str]) -> list[Source]:
         disk, documents = self._layers.job.tools.disk, list(self._instruction.documents)
         adding = self._name == "ADD"
         root_fd: int | None = None
         found: list[Source] = []
         for text in texts:
-            if documents and announced(text, self._layers.state.escape):
-                found.append(await self._document(stack, documents.pop(0)))
+            if documents and parse_opening(text, self._layers.state.escape):
+                found.append(await self._open_heredoc(stack, documents.pop(0)))
             # `github.com/…` may be a path in the context
             elif adding and git.is_git(text) and not text.startswith("github.com/"):
                 self._taken.foreign = True
-                found.append(await self._repository(stack, text))
+                found.append(await self._open_repository(stack, text))
             elif adding and is_web_address(text):
                 self._taken.foreign = True
-                found.append(await self._downloaded(stack, text))
+                found.append(await self._download_source(stack, text))
             else:
                 if self._instruction.flags.get("checksum"):
                     raise InvalidArgument("checksum can't be specified for files of the build context")
@@ -221,22 +223,24 @@ class _Copy:
     async def _open_source_root(self, stack: contextlib.AsyncExitStack) -> int:
         job = self._layers.job
         if not self._from:
-            return opened(stack, await job.contexts.get(whole=self._layers.triggered))
-        self._taken.origin = origin = await self._layers.origin(self._from)
+            return open_on_stack(stack, await job.contexts.get(whole=self._layers.triggered))
+        self._taken.origin = origin = await self._layers.resolve_origin(self._from)
         root = await stack.enter_async_context(job.tools.workspace.root(origin.layers))
-        return opened(stack, root.merged)
+        return open_on_stack(stack, root.merged)
 
-    async def _document(self, stack: contextlib.AsyncExitStack, document: Heredoc) -> Source:
+    async def _open_heredoc(self, stack: contextlib.AsyncExitStack, document: Heredoc) -> Source:
         state, tools = self._layers.state, self._layers.job.tools
         text = await tools.disk.run(lambda: state.fill(document.text) if document.expand else document.text)
         scratch = await stack.enter_async_context(tools.workspace.directory())
         data = text.encode("utf-8", "surrogateescape")
         await tools.disk.run(_write, scratch / "document", data)
-        self._taken.documents.append(cachekey.document(document.name, data))
+        self._taken.documents.append(cachekey.heredoc_source(document.name, data))
         digest = hashlib.sha256(document.name.encode() + b"\0" + data).hexdigest()
-        return Source(opened(stack, scratch), "document", False, f"file:{digest}", document.name.rpartition("/")[2])
+        return Source(
+            open_on_stack(stack, scratch), "document", False, f"file:{digest}", document.name.rpartition("/")[2]
+        )
 
-    async def _repository(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
+    async def _open_repository(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
         job, flags = self._layers.job, self._instruction.flags
         tools = job.tools
         check_download(tools.limits, address)
@@ -250,16 +254,16 @@ class _Copy:
         job.taken.repositories[address] = commit
         if not commit.startswith(self._checksum):
             raise InvalidArgument(f"ADD failed: expected checksum to match {self._checksum}, got {commit}")
-        files = await tools.disk.run(git.inside, files, source.directory)
+        files = await tools.disk.run(git.resolve_subdirectory, files, source.directory)
         (found,) = await tools.disk.run(
-            sources.find_sources, opened(stack, files), ".", what="ADD", unpack=False, from_context=True,
+            sources.find_sources, open_on_stack(stack, files), ".", what="ADD", unpack=False, from_context=True,
             exclude=self._patterns,
         )  # fmt: skip
         # The digest uses the commit, because git's own files differ after each clone.
         parts = ["git", commit, source.directory, flags.get("keep-git-dir", ""), *map(repr, self._patterns)]
         return replace(found, digest=":".join(parts))
 
-    async def _downloaded(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
+    async def _download_source(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
         tools, flags = self._layers.job.tools, self._instruction.flags
         check_download(tools.limits, address)
         scratch = await stack.enter_async_context(tools.workspace.directory())
@@ -301,7 +305,9 @@ def _as_source(stack: contextlib.AsyncExitStack, scratch: Path, name: str, modif
     file = scratch / "download"
     file.chmod(0o600)
     os.utime(file, ns=(modified_ns, modified_ns))
-    (source,) = sources.find_sources(opened(stack, scratch), "download", what="ADD", unpack=False, from_context=True)
+    (source,) = sources.find_sources(
+        open_on_stack(stack, scratch), "download", what="ADD", unpack=False, from_context=True
+    )
     return replace(source, name=name)
 
 

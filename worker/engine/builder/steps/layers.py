@@ -85,15 +85,15 @@ class LayerBuilder:
     ) -> AsyncIterator[bool]:
         """Keep other builds from making the same step for the time of a `with` block. Yields True if the step was found
         in the cache and is done. `files`: the keys of what the step makes; None for a step that changes no files."""
-        async with self._turn(command, self._step_config(command, container_config), files) as done:
+        async with self._lock_step(command, self._step_config(command, container_config), files) as done:
             yield done
         if files is not None and files is not self.files:
             self._stand_for(files)
 
-    async def foreseen(self, files: Files) -> str | None:
+    async def find_cached_image(self, files: Files) -> str | None:
         """The image of a step whose sources are not here; None if no cache has it."""
-        command = self.nothing(f"{NOP}COPY {files.keys[0].id}")
-        return await self._adopted(files, command, self._step_config(command))
+        command = self.nop_command(f"{NOP}COPY {files.keys[0].id}")
+        return await self._import_from_cache(files, command, self._step_config(command))
 
     def _step_config(self, command: list[str], given: Config | None = None) -> Config:
         """The step's key in the cache."""
@@ -101,20 +101,22 @@ class LayerBuilder:
         return config if limits is None else {**config, "Cmd": [*config["Cmd"], mark(limits.scope)]}
 
     def take(self, image: str, files: Files) -> None:
-        """Go on from an image that `foreseen` has found."""
+        """Go on from an image that `find_cached_image` has found."""
         self._take(image)
         self._stand_for(files)
 
     def _stand_for(self, files: Files) -> None:
         """Remember the newest image's files, also for caches."""
         self.files = files
-        job, chains = self.job, self._chains()
+        job, chains = self.job, self._layer_chains()
         if job.noted is not None and chains:
             created = job.tools.store.index.configs[self.state.image].created or ZERO_TIME
             job.noted.steps += [MadeStep(key, chains[-1], created) for key in files.keys]
 
     @contextlib.asynccontextmanager
-    async def _turn(self, command: list[str], container_config: Config, files: Files | None) -> AsyncIterator[bool]:
+    async def _lock_step(
+        self, command: list[str], container_config: Config, files: Files | None
+    ) -> AsyncIterator[bool]:
         made = self.job.made
         if not self._cached and made is None:
             self.made |= files is not None and files.in_caches
@@ -128,15 +130,15 @@ class LayerBuilder:
                 self._take(made[key])
                 yield True
                 return
-            done = self._cached and await self._found(command, container_config, files)
+            done = self._cached and await self._try_cache(command, container_config, files)
             if not done:
                 self.made |= files is not None and files.in_caches
-                self.reporter.making()
+                self.reporter.on_cache_miss()
             yield done
             if made is not None:
                 made[key] = self.state.image
 
-    async def _found(self, command: list[str], container_config: Config, files: Files | None) -> bool:
+    async def _try_cache(self, command: list[str], container_config: Config, files: Files | None) -> bool:
         job = self.job
         index = job.tools.store.index
         found = find_cached(
@@ -146,7 +148,7 @@ class LayerBuilder:
         if found is None or (named_only and not is_below(index, found, self._sources)):
             found = await self._taken_over(command, container_config)
         if found is None and files is not None:
-            found = await self._adopted(files, command, container_config)
+            found = await self._import_from_cache(files, command, container_config)
         if found is None:
             return False
         self._take(found)
@@ -154,7 +156,7 @@ class LayerBuilder:
 
     def _take(self, found: str) -> None:
         """Go on from the image of the same step, made before."""
-        self.reporter.cached()
+        self.reporter.mark_cached()
         self.stand_on(found)
         self.state.config["Image"] = found
 
@@ -168,7 +170,7 @@ class LayerBuilder:
         self._sources = [source]  # later steps may only continue the same history
         return await tools.committer.take_over(self._new_image(command, container_config), source)
 
-    async def _adopted(self, files: Files, command: list[str], container_config: Config) -> str | None:
+    async def _import_from_cache(self, files: Files, command: list[str], container_config: Config) -> str | None:
         """The image of this step, made with the step's files from a cache; None if no cache has them."""
         tools = self.job.tools
         for steps in self.job.caches:
@@ -199,7 +201,7 @@ class LayerBuilder:
         """Give a stage from scratch an image, unless a step has made one."""
         if self.state.image:
             return
-        command = self.nothing(f"{NOP}FROM scratch")
+        command = self.nop_command(f"{NOP}FROM scratch")
         async with self.turn(command) as done:
             if not done:
                 await self.commit(command)
@@ -210,14 +212,14 @@ class LayerBuilder:
         unmounted = await workspace.unmount(root)
         await self.commit(command, upper=root.upper, give=unmounted)
         if root.aside.lent:
-            workspace.borrowing.add(self._chains()[-1])
+            workspace.borrowing.add(self._layer_chains()[-1])
 
     def may_lend(self) -> bool:
         """Whether the next layer may contain hard links to files of the client's directories, instead of copies. Only
         one layer of an image may have such links: `cp` refuses to copy a file onto another name of the same file."""
-        return self.job.tools.workspace.borrowing.isdisjoint(self._chains())
+        return self.job.tools.workspace.borrowing.isdisjoint(self._layer_chains())
 
-    def _chains(self) -> Sequence[str]:
+    def _layer_chains(self) -> Sequence[str]:
         images = self.job.tools.store.index.images
         return images[self.state.image].chains if self.state.image else ()
 
@@ -259,19 +261,21 @@ class LayerBuilder:
         async with self.job.tools.workspace.root(layers) as root:
             yield root
 
-    def nothing(self, comment: str) -> list[str]:
+    def nop_command(self, comment: str) -> list[str]:
         """The history text of a step without a command."""
         return [*shell_of(self.state.config), comment]
 
     # --- other images ---
 
-    async def image(self, name: str, platform: Platform | None, report: Report, *, pull: bool) -> ImageView:
+    async def ensure_image(self, name: str, platform: Platform | None, report: Report, *, pull: bool) -> ImageView:
         """An image for a platform. It is pulled if this host lacks it, or if `pull` is set."""
-        view = await self._image(name, platform, report, pull=pull)
+        view = await self._find_or_pull_image(name, platform, report, pull=pull)
         self.job.taken.images[name, view.id] = None
         return view
 
-    async def _image(self, name: str, platform: Platform | None, report: Report, *, pull: bool) -> ImageView:
+    async def _find_or_pull_image(
+        self, name: str, platform: Platform | None, report: Report, *, pull: bool
+    ) -> ImageView:
         store = self.job.tools.store
         if self.job.layouts is not None and name.startswith(LAYOUT):
             return await store.resolve(await self.job.layouts(name, platform or HOST, report))
@@ -282,7 +286,7 @@ class LayerBuilder:
                     return view
         return await store.resolve(await self.job.pull(name, platform, report))
 
-    async def origin(self, name: str) -> Origin:
+    async def resolve_origin(self, name: str) -> Origin:
         """The object that `--from` names: a context of the client, another stage, or an image, which may be pulled.
         An image is taken for the platform of the build, whatever the platform of this stage."""
         job = self.job
@@ -297,7 +301,7 @@ class LayerBuilder:
             if stage is not None:
                 view, files = await job.tools.store.resolve(stage[0]), stage[1]
             else:
-                view = await self.image(named or name, job.platform, self.reporter.pulling, pull=False)
+                view = await self.ensure_image(named or name, job.platform, self.reporter.on_pull_progress, pull=False)
                 files = self.files_of(view.id, job.platform)
         except (NotFound, Upstream) as error:
             raise type(error)(f"invalid from flag value {name}: {error.message}") from error
@@ -316,6 +320,6 @@ class LayerBuilder:
         return base_image(chains[-1] if chains else "", digests, (platform or HOST).usual)
 
 
-def opened(stack: contextlib.AsyncExitStack, directory: Path) -> int:
+def open_on_stack(stack: contextlib.AsyncExitStack, directory: Path) -> int:
     """A descriptor of the directory until the stack is closed."""
     return stack.enter_context(directory_fd(directory))

@@ -44,7 +44,7 @@ class _Merge:
     def run(self) -> None:
         pending: list[tuple[str, str | None]] = [("", None)]  # a list, not recursion: depth costs memory only
         while pending:
-            pending += self._directory(*pending.pop())
+            pending += self._copy_directory(*pending.pop())
         # set last, because every new file changes the times of its directory
         for base, path, info in reversed(self._made):
             with closing_fd(open_directory(base, path)) as fd:
@@ -52,28 +52,32 @@ class _Merge:
                 os.fchmod(fd, self._look.mode(info.st_mode))
                 os.utime(fd, ns=(info.st_mtime_ns, info.st_mtime_ns))
 
-    def _directory(self, where: str, fresh: str | None) -> list[tuple[str, str | None]]:
+    def _copy_directory(self, where: str, fresh: str | None) -> list[tuple[str, str | None]]:
         """Copy the entries of a directory. `fresh`: the directory's path in `aside`; None if the directory is in the
         root. Returns the subdirectories in the same form."""
         with closing_fd(open_directory(self._origin, where)) as source:
             names = [name for name in sorted(Root(source).names()) if not self._what.excluded(_join(where, name))]
             if fresh is not None:
-                return self._entries(source, names, where, self._beside, fresh)
+                return self._copy_entries(source, names, where, self._beside, fresh)
             if self._aside is None:
-                return self._entries(source, names, where, self._target, where)
+                return self._copy_entries(source, names, where, self._target, where)
             with closing_fd(open_directory(self._target, where)) as target:
                 there = set(Root(target).names())
-                below = self._entries(source, [name for name in names if name in there], where, self._target, where)
+                below = self._copy_entries(
+                    source, [name for name in names if name in there], where, self._target, where
+                )
                 new = [name for name in names if name not in there]
                 if new:
                     os.utime(target)  # as new entries would
-                    below += self._entries(source, new, where, self._beside, self._aside.begin(_join(self._top, where)))
+                    below += self._copy_entries(
+                        source, new, where, self._beside, self._aside.begin(_join(self._top, where))
+                    )
             return below
 
-    def _entries(
+    def _copy_entries(
         self, source: int, names: Sequence[str], where: str, base: int, destination: str
     ) -> list[tuple[str, str | None]]:
-        """Copy some entries to directory `path` of `base`. Returns as `_directory`."""
+        """Copy some entries to directory `path` of `base`. Returns as `_copy_directory`."""
         below: list[tuple[str, str | None]] = []
         with closing_fd(open_directory(base, destination)) as into:
             for name in names:
@@ -84,14 +88,14 @@ class _Merge:
                     self._made.append((base, new, info))
                     below.append((path, new if base == self._beside else None))
                 else:
-                    self._file(source, name, info, into, (base, new, path))
+                    self._copy_file(source, name, info, into, (base, new, path))
         return below
 
-    def _file(self, source: int, name: str, info: os.stat_result, into: int, where: tuple[int, str, str]) -> None:
+    def _copy_file(self, source: int, name: str, info: os.stat_result, into: int, where: tuple[int, str, str]) -> None:
         """Copy a file into the directory `into`. Hard links stay hard links."""
         first = self._first.setdefault((info.st_dev, info.st_ino), where) if info.st_nlink > 1 else where
         if first == where:
-            if where[0] != self._beside or not self._lent(source, name, info, into):
+            if where[0] != self._beside or not self._try_hard_link(source, name, info, into):
                 copy_one(source, name, info, into, name, self._look)
             return
         make_way(into, name, self._look)
@@ -100,7 +104,7 @@ class _Merge:
         elif self._aside is not None:
             self._aside.link(_join(self._top, first[2]), _join(self._top, where[2]))
 
-    def _lent(self, source: int, name: str, info: os.stat_result, into: int) -> bool:
+    def _try_hard_link(self, source: int, name: str, info: os.stat_result, into: int) -> bool:
         """Make a hard link instead of a copy, if possible. Returns whether this was possible."""
         if self._aside is None or not self._what.lent or not stat.S_ISREG(info.st_mode):
             return False

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from api.errors import InvalidArgument
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.builder.steps.fileattrs import ROOT
 from worker.engine.containers.rootfs.inroot import read_text
 from worker.engine.files.root import Root
@@ -29,7 +29,7 @@ def owner_of(chown: str, merged: Path, *, classic: bool) -> OwnerIds:
     root = Root(merged)
     passwd, groups = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
     if classic:
-        return OwnerIds(_classic(chown, passwd, groups))
+        return OwnerIds(_resolve_classic(chown, passwd, groups))
     found = owner_by(chown, passwd, groups)
     if found.unknown and root.is_empty():
         raise InvalidArgument(f"{_UNCLEAR}: an empty image has no user or group {found.unknown[0]}")
@@ -41,7 +41,7 @@ def owner_by(chown: str, passwd: str, groups: str) -> OwnerIds:
     group. An unknown user is root, and an unknown group changes nothing. Pure."""
     user, colon, group = chown.partition(":")
     unknown: list[str] = []
-    uid = gid = _number(user)
+    uid = gid = _parse_id(user)
     if uid is None or gid is None:
         try:
             known = resolve(user, passwd, "").user
@@ -50,7 +50,7 @@ def owner_by(chown: str, passwd: str, groups: str) -> OwnerIds:
             unknown.append(user)
             uid, gid = ROOT
     if colon:
-        wanted = _number(group)
+        wanted = _parse_id(group)
         try:
             gid = wanted if wanted is not None else resolve(f"0:{group}", "", groups).user.gid
         except InvalidArgument:
@@ -58,15 +58,15 @@ def owner_by(chown: str, passwd: str, groups: str) -> OwnerIds:
     return OwnerIds((uid, gid), unknown)
 
 
-def _number(text: str) -> int | None:
+def _parse_id(text: str) -> int | None:
     """The id that needs no look into files; None for a name."""
     if text in ("", "root"):
         return 0
-    found = whole(text)
+    found = parse_whole_number(text)
     return found if found is not None and found <= MAX_ID else None
 
 
-def _classic(chown: str, passwd: str, groups: str) -> tuple[int, int]:
+def _resolve_classic(chown: str, passwd: str, groups: str) -> tuple[int, int]:
     """Without a group, a user stands for the group of the same name or number."""
     user, _, group = chown.partition(":")
     try:

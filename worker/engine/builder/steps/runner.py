@@ -149,7 +149,7 @@ class Runner:
         try:
             reporter.note(f" ---> Running in {short_id(container)}\n")
             output = _Output(reporter)
-            code = await self._attached(container, command.private_env, output)
+            code = await self._run_attached(container, command.private_env, output)
             if code:
                 keep = not request.force_remove
                 if not keep:
@@ -166,7 +166,7 @@ class Runner:
         if not keep:
             reporter.note(removing)
 
-    async def _attached(self, container: str, private_env: Sequence[str], receiver: _Output) -> int:
+    async def _run_attached(self, container: str, private_env: Sequence[str], receiver: _Output) -> int:
         session = await self._containers.attach(container, AttachOptions(stream=True, stdout=True, stderr=True))
         try:
             async with asyncio.TaskGroup() as group:

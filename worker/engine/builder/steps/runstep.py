@@ -61,19 +61,19 @@ async def _run(layers: LayerBuilder, instruction: Instruction) -> None:
         flags = await mounting.words()
         if network != "default":
             flags.append(f"--network={network}")
-        hostname = "" if job.classic else _hostname(job.request.build_args.get(_HOSTNAME))
+        hostname = "" if job.classic else _check_hostname(job.request.build_args.get(_HOSTNAME))
         if hostname not in ("", SANDBOX):
             flags.append(f"--hostname={hostname}")
         if script.file:
             flags.append(f"--script={hashlib.sha256(script.file.encode('utf-8', 'surrogateescape')).hexdigest()}")
-        shown = sorted(f"{name}={value}" for name, value in env.items() if state.args.in_history(name))
+        shown = sorted(f"{name}={value}" for name, value in env.items() if state.args.is_in_history(name))
         words = [*flags, *([f"|{len(shown)}", *shown] if env else []), *script.command]
         container_config: Config = {**state.config, "Cmd": words, "Entrypoint": None}
         if not job.classic:
             container_config["Volumes"] = None  # the command runs without volumes
         files = UNKNOWN
         if layers.files.known and not script.file:
-            files = _files(layers, script.command, network, mounts, await mounting.copied())
+            files = _keys_after_run(layers, script.command, network, mounts, await mounting.sources_by_origin())
         async with layers.turn(words, container_config, files) as done:
             if done:
                 return
@@ -106,7 +106,7 @@ def _missing_secrets(mounts: Sequence[MountRequest], given: Sequence[str]) -> li
     return [f"{mount.env}=" for mount in mounts if mount.env and mount.env not in names]
 
 
-def _hostname(given: str | None) -> str:
+def _check_hostname(given: str | None) -> str:
     """Raises InvalidArgument for a name that can't stand in a hosts file."""
     if given and not re.fullmatch(r"[\w.-]{1,64}", given, re.ASCII):
         raise InvalidArgument(f"{_HOSTNAME}: {given!r} is not a valid host name")
@@ -118,7 +118,9 @@ def _own_command(config: Config) -> list[str]:
     return [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
 
 
-async def foreseen(layers: LayerBuilder, instruction: Instruction, origin: Callable[[str], Awaitable[Files]]) -> Files:
+async def predict_keys(
+    layers: LayerBuilder, instruction: Instruction, origin: Callable[[str], Awaitable[Files]]
+) -> Files:
     """The keys of the files after a RUN that is not carried out. `origin`: returns those of stages and images. Raises
     InvalidArgument, NotFound."""
     state = layers.state
@@ -127,11 +129,11 @@ async def foreseen(layers: LayerBuilder, instruction: Instruction, origin: Calla
         return UNKNOWN
     async with contextlib.AsyncExitStack() as stack:
         origins = {mount.origin: await origin(mount.origin) for mount in mounts if mount.origin}
-        mounted = await RunMounts(layers, mounts, stack).copied(origins)
-        return _files(layers, script.command, instruction.flags.get("network", "default"), mounts, mounted)
+        mounted = await RunMounts(layers, mounts, stack).sources_by_origin(origins)
+        return _keys_after_run(layers, script.command, instruction.flags.get("network", "default"), mounts, mounted)
 
 
-def _files(
+def _keys_after_run(
     layers: LayerBuilder,
     words: Sequence[str],
     network: str,

@@ -38,7 +38,7 @@ _PIVOT = "/./"
 """`--parents` keeps only the directories after this part of a path."""
 
 
-def nothing(_path: str) -> bool:
+def exclude_nothing(_path: str) -> bool:
     """Leaves out nothing."""
     return False
 
@@ -70,7 +70,7 @@ class Source(msgspec.Struct, frozen=True):
     """The directories above the source that are copied too, from the top. A directory is the last of its own."""
     follow: bool = True
     """A symbolic link stands for its target."""
-    excluded: Callable[[str], bool] = nothing
+    excluded: Callable[[str], bool] = exclude_nothing
     """Whether a path within the source is left out."""
     lent: bool = False
     """The files never change, so they can be linked instead of copied."""
@@ -108,7 +108,7 @@ def find_sources(
     if from_context and (cleaned == ".." or cleaned.startswith("../")):
         raise InvalidArgument(f"{what} failed: forbidden path outside the build context: {text} ()")
     if has_wildcards(cleaned):
-        paths = sorted(set(_matching(root, "", cleaned.split("/"), deep=parents)))
+        paths = sorted(set(_find_matching(root, "", cleaned.split("/"), deep=parents)))
     else:
         paths = ["" if cleaned == "." else cleaned]
     ignored = Ignored(exclude)
@@ -145,7 +145,7 @@ def _with_parents(reader: _Reader, paths: Sequence[str], dropped: int, ignored: 
             with closing_fd(open_directory(reader.root, posixpath.join(top, directory))) as fd:
                 info = os.fstat(fd)
             parents.append(Parent(directory, info))
-            hasher.update(os.fsencode(f"{directory}\0{info.st_mode:o}\0{_owner(info) if reader.owned else ''}"))
+            hasher.update(os.fsencode(f"{directory}\0{info.st_mode:o}\0{_encode_owner(info) if reader.owned else ''}"))
         digest = f"{source.digest.partition(':')[0]}:{hasher.hexdigest()}"
         sources.append(replace(source, parents=tuple(parents), digest=digest))
     if paths and not sources:  # all were excluded, which is no error: the destination is made, and stays empty
@@ -170,7 +170,7 @@ class _Filter:
         return path not in self._needed and self._ignored(posixpath.join(self._prefix, path).rstrip("/"))
 
     def _find_needed(self, top: int) -> None:
-        for directory in _directories(top, ""):
+        for directory in _walk_directories(top, ""):
             with closing_fd(open_directory(top, directory)) as fd:
                 names = Root(fd).names()
             if all(self(posixpath.join(directory, name)) for name in names):
@@ -193,10 +193,10 @@ def _is_real_directory(root: int, path: str, *, follow: bool) -> bool:
     return True
 
 
-def _matching(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
+def _find_matching(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
     if deep and parts[0] == "**" and len(parts) > 1:
-        for directory in _directories(root, above):
-            yield from _matching(root, directory, parts[1:], deep=deep)
+        for directory in _walk_directories(root, above):
+            yield from _find_matching(root, directory, parts[1:], deep=deep)
         return
     try:
         fd = open_directory(root, above)
@@ -216,10 +216,10 @@ def _matching(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Ite
         if len(parts) == 1:
             yield path
         else:
-            yield from _matching(root, path, parts[1:], deep=deep)
+            yield from _find_matching(root, path, parts[1:], deep=deep)
 
 
-def _directories(root: int, top: str) -> Iterator[str]:
+def _walk_directories(root: int, top: str) -> Iterator[str]:
     """The directory and all its subdirectories. Links are not followed."""
     yield top
     with contextlib.ExitStack() as stack:
@@ -254,7 +254,7 @@ class _Reader(msgspec.Struct, frozen=True):
             with closing_fd(self._open(path, os.O_PATH | os.O_NOFOLLOW)) as fd:
                 info = os.fstat(fd)
                 if stat.S_ISLNK(info.st_mode):
-                    about = f"link\0{path}\0{_owner(info) if self.owned else ''}{os.readlink('', dir_fd=fd)}"
+                    about = f"link\0{path}\0{_encode_owner(info) if self.owned else ''}{os.readlink('', dir_fd=fd)}"
                     digest = hashlib.sha256(os.fsencode(about)).hexdigest()
                     return Source(self.root, path, False, f"file:{digest}", name, follow=False)
         with closing_fd(self._open(path, os.O_RDONLY | os.O_NONBLOCK)) as fd:
@@ -262,12 +262,12 @@ class _Reader(msgspec.Struct, frozen=True):
             if stat.S_ISDIR(info.st_mode):
                 hasher = hashlib.sha256(os.fsencode(f"dir\0{path}\0"))
                 with ThreadPoolExecutor(_HASHERS) as pool:
-                    for part in _in_order(_directory_digest(fd, excluded, pool, owned=self.owned)):
+                    for part in _yield_in_order(_directory_digest(fd, excluded, pool, owned=self.owned)):
                         hasher.update(part)
                 return Source(self.root, path, True, f"dir:{hasher.hexdigest()}", name, excluded=excluded)
             if not stat.S_ISREG(info.st_mode):
                 raise InvalidArgument(f"{self.what} failed: {path} is neither a file nor a directory")
-            about = f"file\0{path}\0{stat.S_IMODE(info.st_mode):o}\0{_owner(info) if self.owned else ''}"
+            about = f"file\0{path}\0{stat.S_IMODE(info.st_mode):o}\0{_encode_owner(info) if self.owned else ''}"
             digest = hashlib.sha256(os.fsencode(about) + _content_digest(fd, info.st_size)).hexdigest()
             return Source(self.root, path, False, f"file:{digest}", name, self.unpack)
 
@@ -281,7 +281,7 @@ class _Reader(msgspec.Struct, frozen=True):
             raise InvalidArgument(f"{self.what} failed: stat {path}: {reason_of(error)}") from None
 
 
-def _owner(info: os.stat_result) -> str:
+def _encode_owner(info: os.stat_result) -> str:
     return f"{info.st_uid}:{info.st_gid}\0" if info.st_uid or info.st_gid else ""
 
 
@@ -314,17 +314,17 @@ def _describe_xattrs(fd: int) -> bytes:
     return b"".join(os.fsencode(name) + b"\0" + hashlib.sha256(os.getxattr(fd, name)).digest() for name in sorted(kept))
 
 
-def _in_order(parts: Iterator[bytes | Future[bytes]]) -> Iterator[bytes]:
+def _yield_in_order(parts: Iterator[bytes | Future[bytes]]) -> Iterator[bytes]:
     """The parts in order, while later parts are still being computed."""
     waiting: deque[bytes | Future[bytes]] = deque()
     for part in parts:
         waiting.append(part)
         if len(waiting) > _AHEAD:
-            yield _made(waiting.popleft())
-    yield from map(_made, waiting)
+            yield _result_of(waiting.popleft())
+    yield from map(_result_of, waiting)
 
 
-def _made(part: bytes | Future[bytes]) -> bytes:
+def _result_of(part: bytes | Future[bytes]) -> bytes:
     return part if isinstance(part, bytes) else part.result()
 
 
@@ -339,7 +339,7 @@ def _directory_digest(
             if excluded(path):
                 continue
             info = os.stat(entry.name, dir_fd=directory.fd, follow_symlinks=False)
-            yield os.fsencode(f"{path}\0{info.st_mode:o}\0{_owner(info) if owned else ''}")
+            yield os.fsencode(f"{path}\0{info.st_mode:o}\0{_encode_owner(info) if owned else ''}")
             if stat.S_ISDIR(info.st_mode):
                 directory.descend(entry)
             else:
@@ -372,7 +372,7 @@ def mounted_digest(sources: Sequence[Source]) -> str:
         if source.is_directory and source.path:  # the builder makes the top directory of a context
             with closing_fd(open_in_root(source.root, source.path, os.O_RDONLY | os.O_DIRECTORY)) as fd:
                 info = os.fstat(fd)
-                header = f"{digest}\0{info.st_mode:o}\0{_owner(info)}".encode() + _describe_xattrs(fd)
+                header = f"{digest}\0{info.st_mode:o}\0{_encode_owner(info)}".encode() + _describe_xattrs(fd)
             digest = f"dir:{hashlib.sha256(header).hexdigest()}"
     return digest
 

@@ -49,13 +49,13 @@ class Staging:
         with directory_fd(upper) as top:
             for number, path in enumerate(self._paths):
                 made = self.directory / str(number)
-                with _changed(top, path) as into:
+                with _open_for_change(top, path) as into:
                     for name in Root(made).names():
                         os.rename(made / name, name, dst_dir_fd=into)
             for first, second in self._links:
                 above, name = posixpath.split(first)
                 path, other = posixpath.split(second)
-                with closing_fd(open_directory(top, above)) as source, _changed(top, path) as into:
+                with closing_fd(open_directory(top, above)) as source, _open_for_change(top, path) as into:
                     with contextlib.suppress(FileNotFoundError):
                         os.unlink(other, dir_fd=into)  # the whiteout that hides the earlier file
                     os.link(name, other, src_dir_fd=source, dst_dir_fd=into, follow_symlinks=False)
@@ -63,7 +63,7 @@ class Staging:
 
 
 @contextlib.contextmanager
-def _changed(top: int, path: str) -> Iterator[int]:
+def _open_for_change(top: int, path: str) -> Iterator[int]:
     with closing_fd(open_directory(top, path)) as directory:
         info = os.fstat(directory)
         yield directory

@@ -70,7 +70,7 @@ class Workspace:
         async with self.directory() as directory:
             path = directory / "merged"
             await self._disk.run(path.mkdir, 0o700)
-            await self._disk.run(mounts.tmpfs, path, "mode=0700", mounts.MS_NOSUID | mounts.MS_NODEV)
+            await self._disk.run(mounts.mount_tmpfs, path, "mode=0700", mounts.MS_NOSUID | mounts.MS_NODEV)
             yield path
 
     async def unmount(self, root: MountedRoot) -> bool:
@@ -94,7 +94,7 @@ def _mount(directory: Path, layers: list[Path], remap: Remap) -> MountedRoot:
     for path in (root.upper, empty):
         path.chmod(0o755)
     try:
-        remap.overlay(layers or [empty], root.upper, work, root.merged)
+        remap.mount_overlay(layers or [empty], root.upper, work, root.merged)
     except OSError as error:
         raise Internal(f"error creating overlay mount to {root.merged}: {error}") from error
     return root

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from api.types.build import LAYOUT, BuildInputs, BuildRequest, Built
 from worker.engine.buildkit.messages import BridgeSolve, ControlSolve, SourceInfo
-from worker.engine.buildkit.provenance import BuildMetadata, Material, ProvenanceOptions, provenance
+from worker.engine.buildkit.provenance import BuildMetadata, Material, ProvenanceOptions, build_provenance
 from worker.engine.images.attestations import package_url
 from worker.engine.images.layout import described_manifest
 from worker.engine.images.model import platform_of
@@ -17,7 +17,7 @@ AttestationRequest = ControlSolve | BridgeSolve
 """The messages that begin a build."""
 
 
-async def attested(
+async def add_attestations(
     store: ImageStore,
     options: ProvenanceOptions,
     name: str,
@@ -35,15 +35,15 @@ async def attested(
         locations=request.locations,
         source=source,
         taken=built.taken,
-        images=await _materials(store, built.taken),
+        images=await _list_materials(store, built.taken),
         started_ns=times_ns[0],
         finished_ns=times_ns[1],
     )
-    attestations, images = provenance(options, story), built.platforms.values() or [built.image]
+    attestations, images = build_provenance(options, story), built.platforms.values() or [built.image]
     return replace(built, attestations={each: [*built.attestations.get(each, ()), attestations] for each in images})
 
 
-async def _materials(store: ImageStore, taken: BuildInputs) -> list[Material]:
+async def _list_materials(store: ImageStore, taken: BuildInputs) -> list[Material]:
     """The images that a build took by their names, each with the digest of its manifest."""
     index, found = store.index, []
     for name, image in taken.images:

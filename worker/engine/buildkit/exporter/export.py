@@ -27,13 +27,13 @@ from worker.engine.buildkit.session import Session
 from worker.engine.buildkit.session_messages import Packet
 from worker.engine.buildkit.sessionclient import ClientDirectories, login
 from worker.engine.files.descriptors import directory_fd
-from worker.engine.files.tarwriter import Tree, together
+from worker.engine.files.tarwriter import Tree, archive_trees
 from worker.engine.images import reference as image_reference
 from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import Platform
-from worker.engine.images.progress import Message, Report, silent
+from worker.engine.images.progress import Message, Report, ignore_progress
 from worker.engine.images.reference import Reference
 from worker.engine.images.service import ImageService
 from worker.engine.images.store import is_deployment
@@ -62,8 +62,8 @@ def check_exporters(exporters: Sequence[Exporter], cache: CacheOptions | None) -
             raise NotSupported(f"output type={exporter.type} is not offered")
         if exporter.type in _STORE and _parse_bool(attributes, "push") and not attributes.get("name"):
             raise InvalidArgument("tag is needed when pushing to registry")
-        for reference in _references(attributes):
-            if _by_digest(attributes) and reference.tag:
+        for reference in _parse_references(attributes):
+            if _is_pushed_by_digest(attributes) and reference.tag:
                 raise InvalidArgument(f"can't push tagged ref {reference} by digest")
     if cache is not None:
         for entry in cache.exports:
@@ -83,7 +83,9 @@ def check_names(limits: BuildScope | None, exporters: Sequence[Exporter], caches
     """Raises Forbidden for an output that a stack's certificate may not write, here or in a registry."""
     if limits is None:
         return
-    names = [name for exporter in exporters if exporter.type in _STORE for name in _references(exporter.attributes)]
+    names = [
+        name for exporter in exporters if exporter.type in _STORE for name in _parse_references(exporter.attributes)
+    ]
     names += [image_reference.parse(entry.attributes["ref"]).tagged() for entry in caches if entry.type == _REGISTRY]
     needs = [need for name in names for need in limits.naming_needs(name)]
     needs += [Need("build:gha-cache") for entry in caches if entry.type == _SERVICE]
@@ -131,7 +133,7 @@ class BuildExporter:
                 elif exporter.type in _ARCHIVES and exporter.attributes.get("tar") == "false":
                     response |= await self._fill_layout(built, exporter.attributes)
                 else:
-                    await self._send_bytes(self._pieces(built, exporter), options, step)
+                    await self._send_bytes(self._stream_archive(built, exporter), options, step)
         if built.platforms and "containerimage.descriptor" in response:
             # buildx would show the configuration of one platform in place of the index.
             del response["containerimage.config.digest"]
@@ -144,7 +146,7 @@ class BuildExporter:
             store = self._images.store
             async with store.ingest() as ingestion:
                 for diff_id in store.index.configs[image].rootfs.diff_ids:
-                    ingestion.known_layer(diff_id)
+                    ingestion.reuse_layer(diff_id)
                 raw = with_steps(await store.config_bytes(image), store.index.images[image].chains, steps)
                 made[image] = await ingestion.register(raw, parent=image)
         return replace(
@@ -165,10 +167,12 @@ class BuildExporter:
                 return await self._write_cache(images, steps, entry.attributes["dest"])
             if entry.type == _SERVICE:
                 with self._progress.begin("exporting to GitHub Actions Cache"):
-                    await CacheExporter(self._registries).to_github_actions(entry.attributes, images, silent, steps)
+                    await CacheExporter(self._registries).to_github_actions(
+                        entry.attributes, images, ignore_progress, steps
+                    )
                 return {}
             reference = image_reference.parse(entry.attributes["ref"]).tagged()
-            async with self._pushing(reference, "exporting cache to registry") as (auth, reported):
+            async with self._push_step(reference, "exporting cache to registry") as (auth, reported):
                 await CacheExporter(self._registries).to_registry(str(reference), images, auth, reported, steps)
         except ShoalError as error:
             if not _parse_bool(entry.attributes, "ignore-error"):
@@ -181,17 +185,17 @@ class BuildExporter:
         """The client adds the manifest to the directory's index."""
         with self._progress.begin("exporting cache to client directory"):
             content_store = Contents(self._session, directory)
-            made = await CacheExporter(self._registries).to_backend(content_store, images, silent, steps)
+            made = await CacheExporter(self._registries).to_backend(content_store, images, ignore_progress, steps)
         about = {"mediaType": made.mediaType, "digest": made.digest, "size": made.size}
         return {"cache.manifest": msgspec.json.encode(about).decode()}
 
     async def _store(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
         """Name the image, or the images of all platforms, and push them."""
-        references = _references(attributes)
+        references = _parse_references(attributes)
         with self._progress.begin("exporting to image") as step:
             for image in dict.fromkeys(built.platforms.values()) or [built.image]:
                 step.amount(f"writing image {image}", 0, done=True)
-            if not _by_digest(attributes):
+            if not _is_pushed_by_digest(attributes):
                 for reference in references:
                     await self._images.store.name(
                         reference,
@@ -208,7 +212,7 @@ class BuildExporter:
         )
         if _parse_bool(attributes, "push"):
             for reference in references:
-                if _by_digest(attributes):
+                if _is_pushed_by_digest(attributes):
                     response |= await self._push_by_digest(reference, built)
                 elif built.platforms or built.attestations:
                     response |= await self._push_index(reference)
@@ -218,28 +222,30 @@ class BuildExporter:
 
     async def _push(self, reference: Reference) -> str:
         """Push the image; returns the digest of its manifest in the registry."""
-        async with self._pushing(reference) as (auth, reported):
+        async with self._push_step(reference) as (auth, reported):
             return await self._registries.pusher.push(reference, auth, reported)
 
     async def _push_index(self, reference: Reference) -> dict[str, str]:
-        async with self._pushing(reference) as (auth, reported):
-            return _described(await self._registries.pusher.push_index(reference, auth, reported))
+        async with self._push_step(reference) as (auth, reported):
+            return _describe_push(await self._registries.pusher.push_index(reference, auth, reported))
 
     async def _push_by_digest(self, repository: Reference, built: Built) -> dict[str, str]:
-        images = built.platforms or {str(self._platform(built.image).usual): built.image}
-        async with self._pushing(repository) as (auth, reported):
+        images = built.platforms or {str(self._platform_of_image(built.image).usual): built.image}
+        async with self._push_step(repository) as (auth, reported):
             behind = TagTarget(images, built.attestations)
-            return _described(await self._registries.pusher.push_by_digest(repository, behind, auth, reported))
+            return _describe_push(await self._registries.pusher.push_by_digest(repository, behind, auth, reported))
 
-    def _platform(self, image: str) -> Platform:
+    def _platform_of_image(self, image: str) -> Platform:
         return platform_of(self._images.store.index.configs[image])
 
     @contextlib.asynccontextmanager
-    async def _pushing(self, reference: Reference, title: str = "") -> AsyncIterator[tuple[AuthConfig | None, Report]]:
+    async def _push_step(
+        self, reference: Reference, title: str = ""
+    ) -> AsyncIterator[tuple[AuthConfig | None, Report]]:
         """A step for a push, with the client's login for the registry, and what takes the messages of the push."""
         with self._progress.begin(title or f"pushing {reference} with docker") as step:
 
-            def reported(message: Message) -> None:
+            def on_progress(message: Message) -> None:
                 if message.get("id") and message.get("status"):
                     detail = message.get("progressDetail") or {}
                     done = message["status"] in ("Pushed", "Layer already exists")
@@ -247,33 +253,37 @@ class BuildExporter:
                         f"pushing layer {message['id']}", detail.get("current", 0), detail.get("total", 0), done=done
                     )
 
-            yield await login(self._session, reference.domain), reported
+            yield await login(self._session, reference.domain), on_progress
 
     async def _fill_layout(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
         """Write the images to a directory of the client, an OCI layout. The client adds the name to its index."""
-        references = _references(attributes)
-        behind = TagTarget(built.platforms or {str(self._platform(built.image).usual): built.image}, built.attestations)
+        references = _parse_references(attributes)
+        behind = TagTarget(
+            built.platforms or {str(self._platform_of_image(built.image).usual): built.image}, built.attestations
+        )
         content_store = Contents(self._session, _LAYOUT, kind="")
-        response = _described(await self._registries.pusher.write_images(content_store, behind, references, silent))
+        response = _describe_push(
+            await self._registries.pusher.write_images(content_store, behind, references, ignore_progress)
+        )
         return response | ({"image.name": ",".join(map(str, references))} if references else {})
 
-    async def _pieces(self, built: Built, exporter: Exporter) -> AsyncIterator[bytes]:
+    async def _stream_archive(self, built: Built, exporter: Exporter) -> AsyncIterator[bytes]:
         if exporter.type in _ARCHIVES:
-            named, platforms, reported = _references(exporter.attributes), built.platforms, built.attestations
+            named, platforms, reported = _parse_references(exporter.attributes), built.platforms, built.attestations
             if reported and not platforms:
-                platforms = {str(self._platform(built.image).usual): built.image}
+                platforms = {str(self._platform_of_image(built.image).usual): built.image}
             async for piece in self._images.save(
                 [built.image], layout=True, named=named, platforms=platforms, attestations=reported
             ):
                 yield piece
             return
-        async with self._roots(built) as roots:
-            pieces = together([Tree(root, name=name) for name, root in sorted(roots.items())])
+        async with self._open_roots(built) as roots:
+            pieces = archive_trees([Tree(root, name=name) for name, root in sorted(roots.items())])
             while piece := await to_its_end(self._directories.disk.run(next, pieces, b"")):
                 yield piece
 
     @contextlib.asynccontextmanager
-    async def _roots(self, built: Built) -> AsyncIterator[dict[str, int]]:
+    async def _open_roots(self, built: Built) -> AsyncIterator[dict[str, int]]:
         """The files of the image, as a descriptor with the name ""; with several platforms a descriptor for each, by
         the name of its directory. Attestations are files, too."""
         wanted = {platform.replace("/", "_"): each for platform, each in built.platforms.items()} or {"": built.image}
@@ -301,7 +311,7 @@ class BuildExporter:
         step.amount("sending tarball", sent, done=True)
 
     async def _send_files(self, built: Built, options: Mapping[str, Sequence[str]]) -> None:
-        async with self._roots(built) as roots, self._session.call(SEND, Packet, options) as call:
+        async with self._open_roots(built) as roots, self._session.call(SEND, Packet, options) as call:
             await send_directory(call, Sender(roots), self._directories.disk)
             await call.finish()
 
@@ -314,7 +324,7 @@ _TITLES = {
 }
 
 
-def _described(pushed: Descriptor) -> dict[str, str]:
+def _describe_push(pushed: Descriptor) -> dict[str, str]:
     """What the client's metadata say of a push."""
     about = {"mediaType": pushed.mediaType, "digest": pushed.digest, "size": pushed.size}
     return {
@@ -323,14 +333,14 @@ def _described(pushed: Descriptor) -> dict[str, str]:
     }
 
 
-def _by_digest(attributes: Mapping[str, str]) -> bool:
+def _is_pushed_by_digest(attributes: Mapping[str, str]) -> bool:
     """Whether images are pushed without a tag. They have no other name here, either."""
     return _parse_bool(attributes, "push") and _parse_bool(attributes, "push-by-digest")
 
 
-def _references(attributes: Mapping[str, str]) -> list[Reference]:
+def _parse_references(attributes: Mapping[str, str]) -> list[Reference]:
     found = [image_reference.parse(name.strip()) for name in attributes.get("name", "").split(",") if name.strip()]
-    if not _by_digest(attributes):
+    if not _is_pushed_by_digest(attributes):
         found = [reference.tagged() for reference in found]
     for reference in found:
         if reference.digest:

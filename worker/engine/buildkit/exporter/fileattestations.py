@@ -9,20 +9,20 @@ from collections.abc import Iterator, Sequence
 from api.types.build import Attestation
 from worker.engine.files.root import Root
 from worker.engine.files.tree import remove_at
-from worker.engine.images.attestations import Subject, statement
+from worker.engine.images.attestations import Subject, encode_statement
 
 
 def write_statements(root: int, attestations: Sequence[Attestation]) -> None:
     """Write each statement into the directory, about all files that are there."""
-    subjects = sorted(_files(root), key=lambda subject: subject.name)
+    subjects = sorted(_iter_regular_files(root), key=lambda subject: subject.name)
     for each in attestations:
         remove_at(root, each.file)  # a file of the image may have this name
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         with os.fdopen(os.open(each.file, flags, 0o600, dir_fd=root), "wb") as file:
-            file.write(statement(each, subjects))
+            file.write(encode_statement(each, subjects))
 
 
-def _files(root: int) -> Iterator[Subject]:
+def _iter_regular_files(root: int) -> Iterator[Subject]:
     """All regular files. Links are not followed."""
     for directory, entry in Root(root).walk_entries():
         if entry.is_file:

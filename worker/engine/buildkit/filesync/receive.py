@@ -100,7 +100,7 @@ class Receiver:
         """Make an entry; returns True for a file whose data must be requested."""
         if self._entries >= limits.MEMBERS_MAX:
             raise InvalidArgument(f"a build context can't have more than {limits.MEMBERS_MAX} files")
-        *parents, name = _components(entry.path)
+        *parents, name = _split_path(entry.path)
         if parents != [above.name for above in self._above[1 : len(parents) + 1]]:
             raise InvalidArgument(f"{entry.path!r} came before its directory")
         self._leave(len(parents))
@@ -108,7 +108,7 @@ class Receiver:
         stays = False
         if name in parent.left:
             parent.left.remove(name)
-            stays = _stays(parent.made, name, entry)
+            stays = _can_keep(parent.made, name, entry)
             if not stays:
                 remove_at(parent.made, name)
         try:
@@ -139,7 +139,7 @@ class Receiver:
             with contextlib.suppress(OSError):  # none, or something else
                 before = os.open(name, _DIRECTORY, dir_fd=parent.before)
         self._above.append(_Above(name, made, before, entry.modified_ns, set(Root(made).names()) if stays else set()))
-        os.fchmod(made, modes.permissions(entry.mode))
+        os.fchmod(made, modes.to_unix_permissions(entry.mode))
 
     def _leave(self, depth: int) -> None:
         """Close the directories below this depth, which are complete."""
@@ -151,7 +151,7 @@ class Receiver:
 
     def _link(self, parent: _Above, name: str, entry: Stat) -> None:
         """Make a hard link to a file that was received before."""
-        *parents, first = _components(entry.linkname)
+        *parents, first = _split_path(entry.linkname)
         directory = open_in_root(self._root, "/".join(parents), _DIRECTORY)
         try:
             if not stat.S_ISREG(os.stat(first, dir_fd=directory, follow_symlinks=False).st_mode):
@@ -168,7 +168,7 @@ class Receiver:
             raise InvalidArgument(f"a build context can't have more than {limits.UNPACKED_MAX} bytes")
 
     def _begin_file(self, parent: _Above, name: str, entry: Stat) -> bool:
-        if parent.before >= 0 and _unchanged(parent.before, name, entry):
+        if parent.before >= 0 and _is_unchanged(parent.before, name, entry):
             try:
                 os.link(name, name, src_dir_fd=parent.before, dst_dir_fd=parent.made, follow_symlinks=False)
                 return False
@@ -210,7 +210,7 @@ class Receiver:
             os.close(fd)
 
 
-def _components(path: str) -> list[str]:
+def _split_path(path: str) -> list[str]:
     """The components of a relative path. Raises InvalidArgument for impossible names."""
     parts = path.split("/")
     if any(part in ("", ".", "..") or "\0" in part for part in parts) or len(path) > limits.PATH_MAX:
@@ -230,19 +230,19 @@ def _remove_left(above: _Above) -> None:
     above.left.clear()
 
 
-def _stays(directory: int, name: str, entry: Stat) -> bool:
+def _can_keep(directory: int, name: str, entry: Stat) -> bool:
     """Whether the existing file equals the received entry. An existing directory always stays."""
     if modes.kind_of(entry.mode) == modes.DIRECTORY:
         return stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode)
-    return not modes.kind_of(entry.mode) and not entry.linkname and _unchanged(directory, name, entry)
+    return not modes.kind_of(entry.mode) and not entry.linkname and _is_unchanged(directory, name, entry)
 
 
 def _finish(fd: int, entry: Stat) -> None:
-    os.fchmod(fd, modes.permissions(entry.mode))
+    os.fchmod(fd, modes.to_unix_permissions(entry.mode))
     os.utime(fd, ns=(entry.modified_ns, entry.modified_ns))
 
 
-def _unchanged(directory: int, name: str, entry: Stat) -> bool:
+def _is_unchanged(directory: int, name: str, entry: Stat) -> bool:
     try:
         found = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except OSError:
@@ -251,7 +251,7 @@ def _unchanged(directory: int, name: str, entry: Stat) -> bool:
         stat.S_ISREG(found.st_mode)
         and found.st_size == entry.size
         and found.st_mtime_ns == entry.modified_ns
-        and stat.S_IMODE(found.st_mode) == modes.permissions(entry.mode)
+        and stat.S_IMODE(found.st_mode) == modes.to_unix_permissions(entry.mode)
     )
 
 
@@ -270,5 +270,5 @@ def _make_special(directory: int, name: str, entry: Stat) -> None:
     device = os.makedev(entry.device_major, entry.device_minor)
     if not make_node(directory, name, types[kind], device):
         return
-    os.chmod(name, modes.permissions(entry.mode), dir_fd=directory)
+    os.chmod(name, modes.to_unix_permissions(entry.mode), dir_fd=directory)
     os.utime(name, ns=(entry.modified_ns, entry.modified_ns), dir_fd=directory)

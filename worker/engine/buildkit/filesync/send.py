@@ -31,7 +31,7 @@ class Sender:
         self._files: dict[int, tuple[int, str]] = {}
         self._root, self._top = -1, ""
         """The directory on its way, and what its paths begin with."""
-        self._rest = chain.from_iterable(self._tree(name, roots[name]) for name in sorted(roots))
+        self._rest = chain.from_iterable(self._walk_tree(name, roots[name]) for name in sorted(roots))
         self._count = 0
 
     def entries(self) -> list[Stat]:
@@ -45,19 +45,19 @@ class Sender:
         root, path = self._files[number]
         return os.fdopen(open_in_root(root, path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
 
-    def _tree(self, name: str, root: int) -> Iterator[Stat]:
+    def _walk_tree(self, name: str, root: int) -> Iterator[Stat]:
         self._links.clear()
         self._root, self._top = root, f"{name}/" if name else ""
         if name:
-            entry = self._entry(root, ".", "", os.stat(root))
+            entry = self._stat_entry(root, ".", "", os.stat(root))
             entry.path = name
             yield entry
         for directory, listed in Root(root).walk_entries():
             info = directory.stat(listed.name)
             if info is not None and not stat.S_ISSOCK(info.st_mode):
-                yield self._entry(directory.fd, listed.name, directory.path_of(listed.name), info)
+                yield self._stat_entry(directory.fd, listed.name, directory.path_of(listed.name), info)
 
-    def _entry(self, directory: int, name: str, path: str, info: os.stat_result) -> Stat:
+    def _stat_entry(self, directory: int, name: str, path: str, info: os.stat_result) -> Stat:
         entry = Stat(
             path=self._top + path,
             mode=modes.to_go(info.st_mode),

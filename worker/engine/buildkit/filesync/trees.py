@@ -56,16 +56,16 @@ class Trees:
         self._owner = TaskOwner("trees")
 
     @contextlib.asynccontextmanager
-    async def received(self, key: str, receive: Receive) -> AsyncIterator[Path]:
+    async def receive_tree(self, key: str, receive: Receive) -> AsyncIterator[Path]:
         """Provide a directory that `receive` fills, for the time of a `with` block. `key`: identifies the client's
         directory; "" keeps nothing for later builds."""
-        tree = await self._next(key, receive) if key else await self._new(None, receive)
+        tree = await self._get_current(key, receive) if key else await self._receive_new(None, receive)
         try:
             yield tree.files
         finally:
             self._let_go(tree)
 
-    async def _next(self, key: str, receive: Receive) -> Tree:
+    async def _get_current(self, key: str, receive: Receive) -> Tree:
         """The present version of a client's directory. If two builds start at the same time, the second waits for the
         first and uses its files."""
         turn = self._turns.of(key)
@@ -73,11 +73,11 @@ class Trees:
             async with asyncio.timeout(TIMEOUT_S):
                 await turn.acquire()
         except TimeoutError:
-            return await self._new(None, receive)
+            return await self._receive_new(None, receive)
         try:
             former = self._kept.get(key)
             if former is None or former.users > 1:
-                tree = await self._new(former, receive)
+                tree = await self._receive_new(former, receive)
                 self._keep(key, tree)
                 return tree
             self._use(former)
@@ -93,7 +93,7 @@ class Trees:
         finally:
             turn.release()
 
-    async def _new(self, former: Tree | None, receive: Receive) -> Tree:
+    async def _receive_new(self, former: Tree | None, receive: Receive) -> Tree:
         """Receive into a new directory. `former` does not change."""
         async with contextlib.AsyncExitStack() as stack:
             directory = await stack.enter_async_context(self._workspace.directory())
@@ -121,7 +121,7 @@ class Trees:
 
     async def records(self) -> list[CacheRecord]:
         """The kept directories, in the form of BuildKit's lists."""
-        return [_shown(tree) for tree in self._kept.values()]
+        return [_to_cache_record(tree) for tree in self._kept.values()]
 
     async def remove(self, ids: Collection[str]) -> list[str]:
         """Remove directories that no build uses; returns the ids of removed directories."""
@@ -165,7 +165,7 @@ class Trees:
         self._let_go(self._kept.pop(key))
 
 
-def _shown(tree: Tree) -> CacheRecord:
+def _to_cache_record(tree: Tree) -> CacheRecord:
     return CacheRecord(
         id=tree.id,
         parent="",

@@ -7,8 +7,8 @@ import json
 
 from api.errors import InvalidArgument
 from api.types.build import BuildFailed, BuildRequest
-from base.text import decoded
-from worker.engine.builder.dockerfile.arguments import automatic
+from base.text import decode_text_file
+from worker.engine.builder.dockerfile.arguments import automatic_arguments
 from worker.engine.builder.dockerfile.budget import Budget
 from worker.engine.builder.dockerfile.lint import checks_of, invalid_defaults, lint, shell_forms
 from worker.engine.builder.dockerfile.parser import BadLine, parse
@@ -22,10 +22,10 @@ _VERSION = b"1.0.0"
 def check(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """The warnings as metadata of a result. Raises BuildFailed for an invalid Dockerfile."""
     try:
-        parsed = parse(decoded(source.data, comment=b"#"))
+        parsed = parse(decode_text_file(source.data, comment=b"#"))
         checks = checks_of(parsed, request.build_args)
         todo = plan(parsed, request.target, request.labels)
-        defaults = invalid_defaults(todo, automatic(HOST, HOST, todo.stages[-1].name), Budget())
+        defaults = invalid_defaults(todo, automatic_arguments(HOST, HOST, todo.stages[-1].name), Budget())
         findings = checks.select([*lint(parsed, todo.stages), *shell_forms(todo), *defaults])
     except BadLine as error:
         raise BuildFailed(error.message, error.line, error.last) from error

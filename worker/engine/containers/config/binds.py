@@ -53,7 +53,7 @@ def parse_bind(text: str) -> Bind:
         return Bind("", check_destination(parts[0], text, "volume"))
     kind = "bind" if parts[0].startswith("/") else "volume"
     mode = parts[2] if len(parts) == 3 else ""
-    options = _options(mode)
+    options = _parse_options(mode)
     if foreign := options & (_COPY if kind == "bind" else PROPAGATION):
         field = "VolumeOptions" if foreign <= _COPY else "BindOptions"
         raise InvalidArgument(
@@ -105,19 +105,19 @@ def check_over_proc(destination: str, source: str) -> None:
         raise InvalidArgument(f'"{destination}" cannot be mounted because it is inside /proc')
 
 
-def _options(mode: str) -> set[str]:
+def _parse_options(mode: str) -> set[str]:
     if mode and not _is_mode(mode):
         raise InvalidArgument(f"invalid mode: {mode}")
-    return set(_words(mode))
+    return set(_split_mode(mode))
 
 
-def _words(mode: str) -> list[str]:
+def _split_mode(mode: str) -> list[str]:
     """`ro,` is taken for `ro`: earlier releases did so."""
     return [word for word in mode.split(",") if word]
 
 
 def _is_mode(text: str) -> bool:
-    options = _words(text)
+    options = _split_mode(text)
     chosen = set(options)
     groups = (_ACCESS, _LABELS, PROPAGATION, _CONSISTENCY, _COPY)
     return (
@@ -134,6 +134,6 @@ def parse_volumes_from(text: str) -> tuple[str, str]:
         raise InvalidArgument("volumes-from specification cannot be an empty string")
     if not reference:
         raise InvalidArgument(f"invalid volumes-from specification: '{text}'")
-    if _options(mode) & (_COPY | PROPAGATION):
+    if _parse_options(mode) & (_COPY | PROPAGATION):
         raise InvalidArgument(f"invalid mode: {mode}")
     return reference, mode

@@ -31,7 +31,7 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
 
     Raises InvalidArgument naming the field.
     """
-    entrypoint, cmd = _command(body, image)
+    entrypoint, cmd = _merge_command(body, image)
     config = ContainerConfig(
         hostname=body.hostname,
         domainname=body.domainname,
@@ -39,16 +39,16 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
         attach_stdin=body.attach_stdin,
         attach_stdout=body.attach_stdout,
         attach_stderr=body.attach_stderr,
-        exposed_ports=_set({*_ports(image.get("ExposedPorts") or {}), *_ports(body.exposed_ports or {})}),
+        exposed_ports=_set({*_expand_ports(image.get("ExposedPorts") or {}), *_expand_ports(body.exposed_ports or {})}),
         tty=body.tty,
         open_stdin=body.open_stdin,
         stdin_once=body.stdin_once,
         env=merge_env(body.env, image.get("Env") or []) if body.env else image.get("Env"),
         cmd=cmd,
-        healthcheck=_health(body.healthcheck, image.get("Healthcheck")),
+        healthcheck=_merge_health(body.healthcheck, image.get("Healthcheck")),
         image=body.image,
-        volumes=_set(_volumes({**(image.get("Volumes") or {}), **(body.volumes or {})})),
-        working_dir=_directory(body.working_dir or str(image.get("WorkingDir") or "")),
+        volumes=_set(_check_volumes({**(image.get("Volumes") or {}), **(body.volumes or {})})),
+        working_dir=_clean_directory(body.working_dir or str(image.get("WorkingDir") or "")),
         entrypoint=entrypoint,
         network_disabled=body.network_disabled,
         mac_address=body.mac_address,
@@ -101,7 +101,7 @@ def as_list(words: list[str] | str | None) -> list[str] | None:
     return [words] if isinstance(words, str) else words
 
 
-def _command(body: CreateBody, image: Mapping[str, Any]) -> tuple[list[str] | None, list[str] | None]:
+def _merge_command(body: CreateBody, image: Mapping[str, Any]) -> tuple[list[str] | None, list[str] | None]:
     """Entrypoint and command. The client's entrypoint drops the image's command; an entrypoint of a single empty word
     drops the image's entrypoint."""
     entrypoint, cmd = as_list(body.entrypoint), as_list(body.cmd)
@@ -136,19 +136,19 @@ def _parse_port_range(text: str) -> tuple[range, str]:
     return range(first, last + 1), (match[3] or "tcp").lower()
 
 
-def _ports(ports: Iterable[str]) -> list[str]:
+def _expand_ports(ports: Iterable[str]) -> list[str]:
     ranges: dict[str, list[range]] = {}
     for numbers, protocol in map(_parse_port_range, ports):
         ranges.setdefault(protocol, []).append(numbers)
     return [f"{port}/{protocol}" for protocol in ranges for port in union(ranges[protocol])]
 
 
-def _directory(path: str) -> str:
+def _clean_directory(path: str) -> str:
     """The path, cleaned. A relative path stays relative, and is refused later."""
     return posixpath.normpath("/" + check_path(path).lstrip("/")) if path.startswith("/") else path
 
 
-def _volumes(volumes: Iterable[str]) -> list[str]:
+def _check_volumes(volumes: Iterable[str]) -> list[str]:
     return [check_destination(path, path, "volume") for path in volumes]
 
 
@@ -156,7 +156,7 @@ def _set(keys: Iterable[str]) -> dict[str, Empty] | None:
     return {key: Empty() for key in sorted(keys)} or None
 
 
-def _health(own: HealthConfig | None, image: Mapping[str, Any] | None) -> HealthConfig | None:
+def _merge_health(own: HealthConfig | None, image: Mapping[str, Any] | None) -> HealthConfig | None:
     """The image's check fills fields in which the client's check has 0. The test `NONE` stays, and switches the check
     off."""
     inherited = msgspec.convert(image, HealthConfig) if image else None

@@ -9,7 +9,7 @@ from worker.engine.containers.config.links import UNDEFINED
 _SHARED_NETWORK = ("host", "container:")
 
 
-def agree(config: ContainerConfig, host: HostConfig) -> None:
+def check_conflicts(config: ContainerConfig, host: HostConfig) -> None:
     """Raises InvalidArgument with Docker's texts if two settings of a request exclude each other. `config` is the
     client's, without the image's."""
     mode = host.network_mode

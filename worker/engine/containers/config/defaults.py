@@ -53,7 +53,7 @@ class Defaults(msgspec.Struct, frozen=True):
             ipc_mode=host.ipc_mode or self.ipc_mode or "private",
             cgroupns_mode=host.cgroupns_mode or self.cgroupns_mode,
             init=True if self.init and host.init is None else host.init,
-            security_opt=self._security(host) or host.security_opt,
+            security_opt=self._security_options(host) or host.security_opt,
         )
 
     def runtime_of(self, name: str) -> str:
@@ -68,15 +68,15 @@ class Defaults(msgspec.Struct, frozen=True):
             f"unknown or invalid runtime name: {name}", legacy_message=f"Unknown runtime specified {name}"
         )
 
-    def _security(self, host: HostConfig) -> list[str]:
+    def _security_options(self, host: HostConfig) -> list[str]:
         requested = host.security_opt or []
         added = []
-        if self.no_new_privileges and not _names(requested, "no-new-privileges"):
+        if self.no_new_privileges and not _has_option(requested, "no-new-privileges"):
             added.append("no-new-privileges")
-        if self.seccomp and not host.privileged and not _names(requested, "seccomp"):
+        if self.seccomp and not host.privileged and not _has_option(requested, "seccomp"):
             added.append(f"seccomp={self.seccomp}")
         return [*requested, *added]
 
 
-def _names(options: Sequence[str], name: str) -> bool:
+def _has_option(options: Sequence[str], name: str) -> bool:
     return any(option.replace(":", "=", 1).partition("=")[0] == name for option in options)

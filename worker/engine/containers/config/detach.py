@@ -13,10 +13,10 @@ def parse_keys(text: str) -> bytes:
     """`a`, `ctrl-p,ctrl-q`, ...; empty gives the default. Raises InvalidArgument."""
     if not text:
         return DEFAULT_KEYS
-    return bytes(_key(word, text) for word in text.split(","))
+    return bytes(_parse_key(word, text) for word in text.split(","))
 
 
-def _key(word: str, text: str) -> int:
+def _parse_key(word: str, text: str) -> int:
     if len(word) == 1 and word.isascii():
         return ord(word)
     control = word[5:].lower() if word.startswith("ctrl-") else ""

@@ -14,7 +14,7 @@ from api.errors import InvalidArgument
 from api.types.container import DEFAULT_SHM_BYTES, HostConfig, Resources
 from api.types.endpoint import PortBinding
 from base.ranges import union
-from base.text import size, whole
+from base.text import parse_byte_size, parse_whole_number
 from worker.engine.containers.config.binds import check_destination, check_path
 from worker.engine.containers.config.config import as_list, check_console_size, parse_port
 from worker.engine.containers.config.defaults import Defaults
@@ -70,7 +70,7 @@ def normalise(
     if "" in (host.annotations or {}):
         raise InvalidArgument("invalid Annotations: the empty string is not permitted as an annotation key")
     resources_ok(host, online_cpus, warnings, memory_nodes)
-    _modes(host)
+    _check_modes(host)
     runtime = defaults.runtime_of(host.runtime)
     for destination in host.tmpfs or {}:
         check_destination(destination)
@@ -111,7 +111,7 @@ def check_options(host: HostConfig, *, quotas: bool = False) -> None:
 def storage_size(host: HostConfig) -> int:
     """The limit of the writable layer in bytes; 0 for none. Raises InvalidArgument."""
     text = next((value for name, value in (host.storage_opt or {}).items() if name.lower() == "size"), "0")
-    found = size(text)
+    found = parse_byte_size(text)
     if found is None:
         raise InvalidArgument(f"invalid size: {text!r:.60}")
     if 0 < found < STORAGE_BYTES_MIN:
@@ -137,7 +137,7 @@ def precheck(host: HostConfig) -> None:
     for limit in host.ulimits or []:
         if limit.name not in RLIMITS:
             raise InvalidArgument(f"invalid ulimit type: {limit.name}")
-    _sysctls(host)
+    _check_sysctls(host)
     for device in host.devices or []:
         check_path(device.path_on_host)
         check_path(device.path_in_container)
@@ -151,7 +151,7 @@ def resources_ok(
     limits: Resources, online_cpus: Collection[int], warnings: list[str], memory_nodes: Collection[int] = (0,)
 ) -> None:
     """Raises InvalidArgument with Docker's texts for impossible limits; adds warnings."""
-    _memory(limits, warnings)
+    _check_memory(limits, warnings)
     _nano_cpus(limits, online_cpus)
     low, high = CPU_PERIOD_US
     if limits.cpu_period != 0 and not low <= limits.cpu_period <= high:
@@ -160,11 +160,11 @@ def resources_ok(
         raise InvalidArgument("CPU cfs quota can not be less than 1ms (i.e. 1000)")
     if limits.cpu_shares < 0:
         raise InvalidArgument(f"invalid CPU shares ({limits.cpu_shares}): value must be a positive integer")
-    _cpuset(limits.cpuset_cpus, "cpus", online_cpus)
-    _cpuset(limits.cpuset_mems, "mems", memory_nodes)
+    _check_cpuset(limits.cpuset_cpus, "cpus", online_cpus)
+    _check_cpuset(limits.cpuset_mems, "mems", memory_nodes)
     if limits.blkio_weight != 0 and not 10 <= limits.blkio_weight <= 1000:
         raise InvalidArgument("Range of blkio weight is from 10 to 1000")
-    for name, devices in throttled(limits).items():
+    for name, devices in parse_device_limits(limits).items():
         for path, rate in devices:
             if not path.startswith("/") or rate <= 0:
                 raise InvalidArgument(
@@ -200,7 +200,7 @@ def check_realtime(limits: Resources, *, supported: bool) -> None:
         raise InvalidArgument("cpu real-time runtime cannot be higher than cpu real-time period")
 
 
-def throttled(limits: Resources) -> dict[str, list[tuple[str, int]]]:
+def parse_device_limits(limits: Resources) -> dict[str, list[tuple[str, int]]]:
     """OCI's name of each list of block device limits -> (device path, limit). Raises InvalidArgument."""
     rates = {
         "throttleReadBpsDevice": limits.blkio_device_read_bps,
@@ -208,20 +208,20 @@ def throttled(limits: Resources) -> dict[str, list[tuple[str, int]]]:
         "throttleReadIOPSDevice": limits.blkio_device_read_iops,
         "throttleWriteIOPSDevice": limits.blkio_device_write_iops,
     }
-    found = {name: [(each.path, _rate(each.rate)) for each in devices or []] for name, devices in rates.items()}
+    found = {name: [(each.path, _parse_rate(each.rate)) for each in devices or []] for name, devices in rates.items()}
     found["weightDevice"] = [(each.path, each.weight) for each in limits.blkio_weight_device or []]
     return {name: devices for name, devices in found.items() if devices}
 
 
-def _rate(value: int | str) -> int:
+def _parse_rate(value: int | str) -> int:
     """A number, or its text."""
-    number = whole(value) if isinstance(value, str) else value
+    number = parse_whole_number(value) if isinstance(value, str) else value
     if number is None:
         raise InvalidArgument(f"Rate: {value!r:.40} is not a number")
     return number
 
 
-def _memory(limits: Resources, warnings: list[str]) -> None:
+def _check_memory(limits: Resources, warnings: list[str]) -> None:
     memory, swap, reservation = limits.memory, limits.memory_swap, limits.memory_reservation
     if memory != 0 and memory < MEMORY_BYTES_MIN:
         raise InvalidArgument("Minimum memory limit allowed is 6MB")
@@ -261,7 +261,7 @@ def parse_cpuset(text: str, field: str) -> set[int]:
 _CPUSET_WORDS = {"cpus": "CPUs", "mems": "memory nodes"}
 
 
-def _ranges(numbers: Collection[int]) -> str:
+def _format_ranges(numbers: Collection[int]) -> str:
     """`0-3,8` for the numbers 0, 1, 2, 3 and 8."""
     found: list[list[int]] = []
     for number in sorted(numbers):
@@ -272,10 +272,11 @@ def _ranges(numbers: Collection[int]) -> str:
     return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in found)
 
 
-def _cpuset(text: str, field: str, available: Collection[int]) -> None:
+def _check_cpuset(text: str, field: str, available: Collection[int]) -> None:
     if not parse_cpuset(text, field) <= set(available):
         raise InvalidArgument(
-            f"Requested {_CPUSET_WORDS[field]} are not available - requested {text}, available: {_ranges(available)}"
+            f"Requested {_CPUSET_WORDS[field]} are not available - requested {text}, available: "
+            f"{_format_ranges(available)}"
         )
 
 
@@ -286,7 +287,7 @@ def check_cgroup_parent(path: str) -> str:
     return check_path(path)
 
 
-def _modes(host: HostConfig) -> None:
+def _check_modes(host: HostConfig) -> None:
     for field, mode, words in (
         ("IPC", host.ipc_mode, ("", "host", "none", "private", "shareable")),
         ("PID", host.pid_mode, ("", "host")),
@@ -301,7 +302,7 @@ def _modes(host: HostConfig) -> None:
         raise InvalidArgument(f"Invalid value {host.oom_score_adj}, range for oom score adj is [-1000, 1000]")
 
 
-def _sysctls(host: HostConfig) -> None:
+def _check_sysctls(host: HostConfig) -> None:
     """Refuse settings of namespaces that the host shares. The runtime refuses settings without a namespace."""
     for name in host.sysctls or {}:
         if name.startswith(_NET_SYSCTLS):

@@ -61,7 +61,7 @@ def check_target(host: HostConfig) -> None:
         raise InvalidArgument(_OF_HOST)
 
 
-def renamed(host: HostConfig, old: str, new: str) -> HostConfig | None:
+def rename_target(host: HostConfig, old: str, new: str) -> HostConfig | None:
     """The configuration after the container `old` was renamed to `new`; None if no link changes. On the default bridge,
     links follow the container. On other networks, links are aliases, and stay."""
     if not on_default_bridge(host) or all(parse_link(text)[0] != old for text in host.links or ()):
@@ -76,7 +76,7 @@ def host_entry(linked: Linked) -> str:
     return f"{' '.join(names)}:{linked.address}"
 
 
-def variables(parent: str, linked: Linked) -> list[str]:
+def link_variables(parent: str, linked: Linked) -> list[str]:
     """Variables of the container `parent` about its linked container, named by the alias in capitals."""
     prefix = linked.alias.replace("-", "_").upper()
     found: list[str] = []
@@ -106,7 +106,7 @@ def _split(ports: Iterable[str]) -> Iterable[tuple[int, str]]:
         yield int(number), protocol or "tcp"
 
 
-def shown(links: Iterable[str], parent: str, names: Mapping[str, str]) -> list[str] | None:
+def format_for_inspect(links: Iterable[str], parent: str, names: Mapping[str, str]) -> list[str] | None:
     """As inspected: `/name:/parent/alias`; `names` by the reference in the link."""
     found = [f"/{names.get(name, name)}:/{parent}/{alias}" for name, alias in map(parse_link, links)]
     return found or None

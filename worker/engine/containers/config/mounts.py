@@ -29,7 +29,7 @@ from worker.engine.containers.model import MountRecord
 from worker.engine.volumes.options import check_name
 
 
-def wanted(
+def plan_mounts(
     config: ContainerConfig,
     host: HostConfig,
     mounts_of: Callable[[str], Sequence[MountRecord]],
@@ -46,12 +46,12 @@ def wanted(
     """
     found: dict[str, MountRecord] = {}
     for text in host.volumes_from or []:
-        for mount in _inherited(text, mounts_of):
+        for mount in _inherit_mounts(text, mounts_of):
             found[mount.destination] = mount
     own = [_of_bind(parse_bind(text), host.volume_driver) for text in host.binds or []]
     if readonly_recursive:
         own = [mount if mount.rw else msgspec.structs.replace(mount, readonly_below="wanted") for mount in own]
-    own += typed(host)
+    own += parse_mounts_field(host)
     own = [_with_propagation(mount, data_root) for mount in own]
     seen = set(host.tmpfs or {})
     for mount in own:
@@ -70,7 +70,7 @@ def wanted(
     return [mount for _, mount in sorted(found.items())]
 
 
-def typed(host: HostConfig) -> list[MountRecord]:
+def parse_mounts_field(host: HostConfig) -> list[MountRecord]:
     """The mounts of the field `Mounts`. Raises InvalidArgument."""
     return [_of_mount(each) for each in host.mounts or []]
 
@@ -83,7 +83,7 @@ def filled_from_image(mounts: Sequence[MountRecord], host: HostConfig) -> list[s
     return [path for path in filled if not path.startswith(below)]
 
 
-def _inherited(text: str, mounts_of: Callable[[str], Sequence[MountRecord]]) -> list[MountRecord]:
+def _inherit_mounts(text: str, mounts_of: Callable[[str], Sequence[MountRecord]]) -> list[MountRecord]:
     reference, mode = parse_volumes_from(text)
     writable = "ro" not in mode.split(",")
     return [
@@ -93,7 +93,7 @@ def _inherited(text: str, mounts_of: Callable[[str], Sequence[MountRecord]]) -> 
     ]
 
 
-def near(source: str, data_root: Path) -> bool:
+def overlaps_data_root(source: str, data_root: Path) -> bool:
     """Whether the engine's mounts are below a bind's source, or around it."""
     path = Path(source)
     return path.is_relative_to(data_root) or data_root.is_relative_to(path)
@@ -104,7 +104,9 @@ def _with_propagation(mount: MountRecord, data_root: Path) -> MountRecord:
     (`rslave`): the container would keep busy what the engine unmounts."""
     if mount.type != "bind" or mount.propagation:
         return mount
-    return msgspec.structs.replace(mount, propagation="rslave" if near(mount.source, data_root) else "rprivate")
+    return msgspec.structs.replace(
+        mount, propagation="rslave" if overlaps_data_root(mount.source, data_root) else "rprivate"
+    )
 
 
 def _of_bind(bind: Bind, driver: str) -> MountRecord:
@@ -134,26 +136,26 @@ def _of_mount(mount: Mount) -> MountRecord:
     """Raises InvalidArgument with Docker's texts. Options of other mount types are ignored."""
     makers = {"bind": _typed_bind, "volume": _typed_volume, "tmpfs": _typed_tmpfs, "image": _typed_image}
     if mount.type not in makers:
-        raise _wrong(mount, "mount type unknown")
+        raise _invalid_mount_error(mount, "mount type unknown")
     if not mount.target:
-        raise _wrong(mount, "field Target must not be empty")
+        raise _invalid_mount_error(mount, "field Target must not be empty")
     try:
         check_path(mount.source)
         destination = check_destination(mount.target)
     except InvalidArgument as error:
-        raise _wrong(mount, error.message) from None
+        raise _invalid_mount_error(mount, error.message) from None
     return makers[mount.type](mount, destination)
 
 
 def _typed_bind(mount: Mount, destination: str) -> MountRecord:
     if not mount.source:
-        raise _wrong(mount, "field Source must not be empty")
+        raise _invalid_mount_error(mount, "field Source must not be empty")
     if not mount.source.startswith("/"):
-        raise _wrong(mount, f"invalid mount path: '{mount.source}' mount path must be absolute")
+        raise _invalid_mount_error(mount, f"invalid mount path: '{mount.source}' mount path must be absolute")
     options = mount.bind_options or BindOptions()
     propagation = options.propagation
     if propagation and propagation not in PROPAGATION:
-        raise _wrong(mount, f"invalid propagation mode: {propagation}")
+        raise _invalid_mount_error(mount, f"invalid propagation mode: {propagation}")
     return MountRecord(
         type="bind",
         source=posixpath.normpath(mount.source),
@@ -169,11 +171,13 @@ def _typed_bind(mount: Mount, destination: str) -> MountRecord:
 def _readonly_below(mount: Mount, options: BindOptions) -> str:
     if options.read_only_force_recursive:
         if not mount.read_only:
-            raise _wrong(mount, "mount options conflict: ReadOnlyForceRecursive requires ReadOnly")
+            raise _invalid_mount_error(mount, "mount options conflict: ReadOnlyForceRecursive requires ReadOnly")
         if options.read_only_non_recursive:
-            raise _wrong(mount, "mount options conflict: ReadOnlyForceRecursive conflicts with ReadOnlyNonRecursive")
+            raise _invalid_mount_error(
+                mount, "mount options conflict: ReadOnlyForceRecursive conflicts with ReadOnlyNonRecursive"
+            )
         if options.propagation not in ("private", "rprivate"):
-            raise _wrong(mount, "ReadOnlyForceRecursive requires the propagation rprivate")
+            raise _invalid_mount_error(mount, "ReadOnlyForceRecursive requires the propagation rprivate")
         return "needed"
     plain = options.read_only_non_recursive or options.non_recursive
     return "wanted" if mount.read_only and not plain else ""
@@ -181,11 +185,11 @@ def _readonly_below(mount: Mount, options: BindOptions) -> str:
 
 def _typed_volume(mount: Mount, destination: str) -> MountRecord:
     if not mount.source and mount.read_only:
-        raise _wrong(mount, "must not set ReadOnly mode when using anonymous volumes")
+        raise _invalid_mount_error(mount, "must not set ReadOnly mode when using anonymous volumes")
     options = mount.volume_options
     subpath = options.subpath if options is not None else ""
     if subpath and not mount.source:
-        raise _wrong(mount, "must not set Subpath when using anonymous volumes")
+        raise _invalid_mount_error(mount, "must not set Subpath when using anonymous volumes")
     _check_subpath(mount, subpath)
     driver = options.driver_config if options is not None else None
     return MountRecord(
@@ -206,13 +210,13 @@ def _typed_volume(mount: Mount, destination: str) -> MountRecord:
 def _check_subpath(mount: Mount, subpath: str) -> None:
     """Whether the path stays inside by its words; links are followed at the start."""
     if subpath.startswith("/") or posixpath.normpath(subpath).split("/")[0] == "..":
-        raise _wrong(mount, "subpath must be a relative path within the volume")
+        raise _invalid_mount_error(mount, "subpath must be a relative path within the volume")
     check_path(subpath)
 
 
 def _typed_image(mount: Mount, destination: str) -> MountRecord:
     if not mount.source:
-        raise _wrong(mount, "field Source must not be empty")
+        raise _invalid_mount_error(mount, "field Source must not be empty")
     subpath = mount.image_options.subpath if mount.image_options is not None else ""
     _check_subpath(mount, subpath)
     return MountRecord(
@@ -222,10 +226,10 @@ def _typed_image(mount: Mount, destination: str) -> MountRecord:
 
 def _typed_tmpfs(mount: Mount, destination: str) -> MountRecord:
     if mount.source:
-        raise _wrong(mount, "field Source must not be specified")
+        raise _invalid_mount_error(mount, "field Source must not be specified")
     tmpfs = mount.tmpfs_options
     if tmpfs is not None and (tmpfs.size_bytes < 0 or not 0 <= tmpfs.mode <= 0o7777):
-        raise _wrong(mount, "TmpfsOptions: SizeBytes and Mode must be a size and permissions")
+        raise _invalid_mount_error(mount, "TmpfsOptions: SizeBytes and Mode must be a size and permissions")
     options = ["ro"] if mount.read_only else []
     if tmpfs is not None and tmpfs.mode:
         options.append(f"mode={tmpfs.mode:o}")
@@ -234,19 +238,19 @@ def _typed_tmpfs(mount: Mount, destination: str) -> MountRecord:
     if tmpfs is not None:
         for option in tmpfs.options:
             if not 1 <= len(option) <= 2:
-                raise _wrong(mount, "invalid option array length")
+                raise _invalid_mount_error(mount, "invalid option array length")
             if option[0] in ("uid", "gid"):  # dockerd has them only for --tmpfs, which services lack
                 if len(option) != 2 or not (option[1].isascii() and option[1].isdecimal()):
-                    raise _wrong(mount, f"invalid option: {option[0]} needs a number")
+                    raise _invalid_mount_error(mount, f"invalid option: {option[0]} needs a number")
                 options.append("=".join(option))
                 continue
             if option[0] not in ("exec", "noexec"):
-                raise _wrong(mount, f"invalid option: {option[0]}")
+                raise _invalid_mount_error(mount, f"invalid option: {option[0]}")
             if len(option) > 1:
-                raise _wrong(mount, f"invalid option: {option[0]} has no value")
+                raise _invalid_mount_error(mount, f"invalid option: {option[0]} has no value")
             options.append(option[0])
     return MountRecord(type="tmpfs", destination=destination, rw=not mount.read_only, tmpfs=",".join(options))
 
 
-def _wrong(mount: Mount, what: str) -> InvalidArgument:
+def _invalid_mount_error(mount: Mount, what: str) -> InvalidArgument:
     return InvalidArgument(f'invalid mount config for type "{mount.type}": {what}')

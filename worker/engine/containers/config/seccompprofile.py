@@ -19,7 +19,7 @@ class _Filter(msgspec.Struct, rename="camel"):
     arches: list[str] | None = None
     min_kernel: Annotated[str, msgspec.Meta(pattern=r"^(\d{1,3}\.\d{1,3})?$")] | None = None
 
-    def kernel_has(self, host: Host) -> bool:
+    def is_kernel_new_enough(self, host: Host) -> bool:
         return host.kernel >= tuple(int(part) for part in (self.min_kernel or "0").split("."))
 
 
@@ -59,7 +59,7 @@ def oci_seccomp(profile: str | Mapping[str, Any], capabilities: Collection[str],
         return profile
     shape = msgspec.convert(profile, _Shape)
     pairs = zip(profile.get("syscalls") or [], shape.syscalls or [], strict=True)
-    rules = [_rule(rule) for rule, conditions in pairs if _applies(conditions, capabilities, host)]
+    rules = [_convert_rule(rule) for rule, conditions in pairs if _is_applicable(conditions, capabilities, host)]
     result: dict[str, Any] = {"defaultAction": profile["defaultAction"], "syscalls": rules}
     if "defaultErrnoRet" in profile:
         result["defaultErrnoRet"] = profile["defaultErrnoRet"]
@@ -71,19 +71,19 @@ def oci_seccomp(profile: str | Mapping[str, Any], capabilities: Collection[str],
     return result
 
 
-def _applies(rule: _Conditions, capabilities: Collection[str], host: Host) -> bool:
+def _is_applicable(rule: _Conditions, capabilities: Collection[str], host: Host) -> bool:
     includes, excludes = rule.includes or _Filter(), rule.excludes or _Filter()
     return (
         all(name in capabilities for name in includes.caps or [])
         and host.architecture in (includes.arches or [host.architecture])
-        and includes.kernel_has(host)
+        and includes.is_kernel_new_enough(host)
         and not any(name in capabilities for name in excludes.caps or [])
         and host.architecture not in (excludes.arches or [])
-        and not (excludes.min_kernel and excludes.kernel_has(host))
+        and not (excludes.min_kernel and excludes.is_kernel_new_enough(host))
     )
 
 
-def _rule(rule: Mapping[str, Any]) -> dict[str, Any]:
+def _convert_rule(rule: Mapping[str, Any]) -> dict[str, Any]:
     result = {key: rule[key] for key in _RULE_KEYS if rule.get(key)}
     if "name" in rule:
         result["names"] = [rule["name"]]

@@ -61,7 +61,7 @@ def apparmor_profile(host_config: HostConfig, host: Host) -> str:
     return named or (apparmor.UNCONFINED if host_config.privileged else host.apparmor_default)
 
 
-def unlabelled(host_config: HostConfig) -> list[str] | None:
+def disable_label_if_shared(host_config: HostConfig) -> list[str] | None:
     """The options of a container as they are kept: one that shares processes or memory with the host, or is privileged,
     has no label of SELinux, and says so."""
     options = host_config.security_opt or []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 
 from api.errors import InvalidArgument
-from base.text import whole
+from base.text import parse_whole_number
 
 _NUMBERS = {member.name.removeprefix("SIG"): int(member) for member in signal.Signals}
 _NUMBERS |= {f"RTMIN+{n}": signal.SIGRTMIN + n for n in range(1, 16)}
@@ -17,7 +17,7 @@ SIGTERM = int(signal.SIGTERM)
 def parse_signal(text: str | int) -> int:
     """The number of a signal. Raises InvalidArgument `invalid signal: x`."""
     word = str(text).strip().upper()
-    number = whole(word)
+    number = parse_whole_number(word)
     if number is None:
         number = _NUMBERS.get(word.removeprefix("SIG"))
     if number is None or not 0 < number <= signal.SIGRTMAX:

@@ -25,17 +25,17 @@ class Changes:
 
     async def changes(self, ref: str) -> list[Change]:
         """Changes sorted by path. A directory counts as modified if an entry in it changed."""
-        upper = await self.written(ref)
+        upper = await self.writable_layer(ref)
         image = await self._deps.images.resolve(self._deps.store.get(ref).record.image_id)
         return await self._deps.disk.run(compare, upper, [*image.layers, self._deps.layout.init])
 
-    async def written(self, ref: str) -> Root:
+    async def writable_layer(self, ref: str) -> Root:
         """The container's writable layer, with the working directory: dockerd makes this directory with the container,
         and here the first start does."""
         record = self._deps.store.get(ref).record
         if record.started_ns == 0 and record.config.working_dir not in ("", "/"):
             image, remap = await self._deps.images.resolve(record.image_id), self._deps.remap_of(record)
-            async with self._rootfs.mounted(record.id, image.layers, remap) as root:
+            async with self._rootfs.hold_mounted(record.id, image.layers, remap) as root:
                 await self._deps.disk.run(make_working_directory, record, root, remap)
         return self._deps.layout.upper(record.id)
 

@@ -18,7 +18,7 @@ from api.types.container import (
 )
 from api.types.endpoint import EndpointSettings
 from base.clock import rfc3339nano
-from worker.engine.containers.config.links import on_default_bridge, parse_link, shown
+from worker.engine.containers.config.links import format_for_inspect, on_default_bridge, parse_link
 from worker.engine.containers.config.security import apparmor_profile, named_apparmor
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import seen_networks
@@ -42,7 +42,7 @@ class Inspector:
         """Raises NotFound."""
         container = self._deps.store.get(ref)
         record = container.record
-        sandbox = await self._deps.networks.sandbox(record.id) if container.running else None
+        sandbox = await self._deps.networks.sandbox_of(record.id) if container.running else None
         writable, whole = await self._sizes.of(record) if size else (msgspec.UNSET, msgspec.UNSET)
         layout = self._deps.layout
         directory = layout.directory(record.id)
@@ -71,7 +71,7 @@ class Inspector:
             graph_driver=GraphDriver(
                 name=DRIVER,
                 data={
-                    "MergedDir": str(layout.merged(record.id).host_path()),
+                    "MergedDir": str(layout.merged_root(record.id).host_path()),
                     "UpperDir": str(layout.upper(record.id).host_path()),
                     "WorkDir": str(layout.work(record.id)),
                 },
@@ -102,7 +102,7 @@ class Inspector:
             return msgspec.structs.replace(host, links=None)
         found = {name: self._deps.store.find(name) for name, _ in map(parse_link, host.links)}
         names = {name: other.record.name for name, other in found.items() if other is not None}
-        return msgspec.structs.replace(host, links=shown(host.links, record.name, names))
+        return msgspec.structs.replace(host, links=format_for_inspect(host.links, record.name, names))
 
 
 def state_of(container: Container) -> ContainerState:

@@ -56,7 +56,7 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> None:
             )
     boolean_filter(filters, "is-task")
     for name in ("publish", "expose"):
-        _ports(name, filters.get(name, ()))
+        _parse_ports(name, filters.get(name, ()))
 
 
 def shows_stopped(filters: Mapping[str, Sequence[str]]) -> bool:
@@ -87,19 +87,19 @@ def matches(
     if filters.get("ancestor") and record.image_id not in ancestors:
         return False
     return _has_port(candidate.ports, filters) and all(
-        _agrees(name, values, candidate) for name, values in filters.items() if values
+        _matches_filter(name, values, candidate) for name, values in filters.items() if values
     )
 
 
 def _has_port(ports: Collection[Port], filters: Mapping[str, Sequence[str]]) -> bool:
-    published, exposed = (_ports(name, filters.get(name, ())) for name in ("publish", "expose"))
+    published, exposed = (_parse_ports(name, filters.get(name, ())) for name in ("publish", "expose"))
     return not (published or exposed) or any(
-        _among(published, port.public_port, port.type) or _among(exposed, port.private_port, port.type)
+        _is_port_among(published, port.public_port, port.type) or _is_port_among(exposed, port.private_port, port.type)
         for port in ports
     )
 
 
-def _agrees(name: str, values: Sequence[str], candidate: Candidate) -> bool:
+def _matches_filter(name: str, values: Sequence[str], candidate: Candidate) -> bool:
     record = candidate.record
     labels = record.config.labels or {}
     match name:
@@ -118,7 +118,7 @@ def _agrees(name: str, values: Sequence[str], candidate: Candidate) -> bool:
             paths = {path for mount in record.mounts for path in (mount.name or mount.source, mount.destination)}
             return not paths.isdisjoint(values)
         case "network":
-            return any(_names(value, candidate.networks) for value in values)
+            return any(_matches_network(value, candidate.networks) for value in values)
         case "health":
             return candidate.health in values
         case "isolation":
@@ -128,7 +128,7 @@ def _agrees(name: str, values: Sequence[str], candidate: Candidate) -> bool:
     return True
 
 
-def _names(wanted: str, networks: Collection[str]) -> bool:
+def _matches_network(wanted: str, networks: Collection[str]) -> bool:
     return any(wanted == known or (len(known) == 64 and known.startswith(wanted)) for known in networks)
 
 
@@ -138,7 +138,7 @@ class PortRange(NamedTuple):
     protocol: str
 
 
-def _ports(name: str, values: Sequence[str]) -> list[PortRange]:
+def _parse_ports(name: str, values: Sequence[str]) -> list[PortRange]:
     """`80`, `80/udp` or `80-90/tcp`. Raises InvalidArgument."""
     found = []
     for value in values:
@@ -150,5 +150,5 @@ def _ports(name: str, values: Sequence[str]) -> list[PortRange]:
     return found
 
 
-def _among(wanted: Sequence[PortRange], number: int, protocol: str) -> bool:
+def _is_port_among(wanted: Sequence[PortRange], number: int, protocol: str) -> bool:
     return any(requested.protocol == protocol and requested.first <= number <= requested.last for requested in wanted)

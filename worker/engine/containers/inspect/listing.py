@@ -47,9 +47,11 @@ class Lister:
         filters = filters or {}
         hidden_too = any(label.partition("=")[0] == BUILD_LABEL for label in filters.get("label", ()))
         rules.check_filters(filters)
-        newer_than = self._created([*filters.get("since", ()), *([since] if since else [])], newest=True)
-        older_than = self._created([*filters.get("before", ()), *([before] if before else [])], newest=False)
-        ancestors = await self._ancestors(filters.get("ancestor", ()))
+        newer_than = self._creation_time_bound([*filters.get("since", ()), *([since] if since else [])], newest=True)
+        older_than = self._creation_time_bound(
+            [*filters.get("before", ()), *([before] if before else [])], newest=False
+        )
+        ancestors = await self._images_descending_from(filters.get("ancestor", ()))
         stopped_too = all or limit > 0 or bool(since or before) or rules.shows_stopped(filters)
         found: list[ContainerSummary] = []
         images: dict[str, set[str]] = {}
@@ -57,7 +59,7 @@ class Lister:
         for container in self._deps.store.all():
             if (not stopped_too and not container.live) or (container.record.hidden and not hidden_too):
                 continue
-            sandbox = await self._deps.networks.sandbox(container.id) if container.running else None
+            sandbox = await self._deps.networks.sandbox_of(container.id) if container.running else None
             candidate = rules.Candidate(
                 container.record,
                 self._network_names(container.record, sandbox) if "network" in filters else set(),
@@ -90,14 +92,14 @@ class Lister:
                     found[other.id].add(f"/{container.record.name}/{alias}")
         return {target: sorted(names) for target, names in found.items()}
 
-    def _created(self, references: Sequence[str], *, newest: bool) -> int | None:
+    def _creation_time_bound(self, references: Sequence[str], *, newest: bool) -> int | None:
         """The tightest creation time among the containers of `since` / `before`."""
         times = [self._deps.store.get(reference).record.created_ns for reference in references]
         if not times:
             return None
         return max(times) if newest else min(times)
 
-    async def _ancestors(self, references: Sequence[str]) -> set[str]:
+    async def _images_descending_from(self, references: Sequence[str]) -> set[str]:
         """The images, and all images built on them. A missing image has no containers."""
         named = {image for reference in references for image in await self._images_of(reference)}
         used = {container.record.image_id for container in self._deps.store.all()} if named else set()

@@ -43,15 +43,17 @@ class Stats:
         """A single document, or a document each second until the removal of the container. A stopped container has
         empty numbers."""
         container = self._deps.store.get(ref)
-        return self._documents(container, stream=stream, one_shot=one_shot)
+        return self._stream_documents(container, stream=stream, one_shot=one_shot)
 
-    async def _documents(self, container: Container, *, stream: bool, one_shot: bool) -> AsyncIterator[dict[str, Any]]:
-        document = await self._one(container)
+    async def _stream_documents(
+        self, container: Container, *, stream: bool, one_shot: bool
+    ) -> AsyncIterator[dict[str, Any]]:
+        document = await self._read_sample(container)
         if not stream:
             if container.running and not one_shot:
                 # A single answer carries a rate, too: the first reading becomes its precpu_stats.
                 await asyncio.sleep(PERIOD_S)
-                document = await self._one(container, document)
+                document = await self._read_sample(container, document)
             yield document
             return
         while True:
@@ -61,14 +63,14 @@ class Stats:
                     await container.removed.wait()
                 return
             except TimeoutError:
-                document = await self._one(container, document)
+                document = await self._read_sample(container, document)
 
-    async def _one(self, container: Container, before: dict[str, Any] | None = None) -> dict[str, Any]:
+    async def _read_sample(self, container: Container, before: dict[str, Any] | None = None) -> dict[str, Any]:
         pid = container.record.pid if container.running else 0
         document = {
             "read": rfc3339nano(self._deps.clock.now_ns()),
             "preread": before["read"] if before else rfc3339nano(0),
-            "precpu_stats": before["cpu_stats"] if before else _no_cpu(),
+            "precpu_stats": before["cpu_stats"] if before else _empty_cpu_stats(),
             # Windows' fields, present on Linux too.
             "num_procs": 0,
             "storage_stats": {},
@@ -90,14 +92,14 @@ class Stats:
 def empty_numbers() -> dict[str, Any]:
     """The numbers of a stopped container."""
     return {
-        "cpu_stats": _no_cpu(),
+        "cpu_stats": _empty_cpu_stats(),
         "memory_stats": {},
         "pids_stats": {},
         "blkio_stats": dict.fromkeys(_BLKIO),
     }
 
 
-def _no_cpu() -> dict[str, Any]:
+def _empty_cpu_stats() -> dict[str, Any]:
     return {
         "cpu_usage": {"total_usage": 0, "usage_in_kernelmode": 0, "usage_in_usermode": 0},
         "throttling_data": {"periods": 0, "throttled_periods": 0, "throttled_time": 0},
@@ -112,26 +114,26 @@ def read_numbers(pid: int, cgroup: str) -> dict[str, Any]:
     except (FileNotFoundError, ProcessLookupError):
         return empty_numbers()
     return {
-        "cpu_stats": _cpu(groups),
-        "memory_stats": _memory(groups),
-        "pids_stats": _pids(groups),
-        "blkio_stats": _blkio(groups),
+        "cpu_stats": _read_cpu(groups),
+        "memory_stats": _read_memory(groups),
+        "pids_stats": _read_pids(groups),
+        "blkio_stats": _read_blkio(groups),
     } | ({"networks": networks} if (networks := parse_net_dev(device_lines)) else {})
 
 
 def read_counters(groups: Groups) -> CounterSample | None:
     """CPU time and memory of a container, in a few reads; blocking. None if the container has ended."""
     memory = groups.directory("memory")
-    details = _pairs(memory / "memory.stat")
+    details = _read_pairs(memory / "memory.stat")
     if groups.version == 1:
         cpu_ns, held = (
-            usage.number(groups.directory("cpuacct") / "cpuacct.usage"),
-            usage.number(memory / "memory.usage_in_bytes"),
+            usage.read_number(groups.directory("cpuacct") / "cpuacct.usage"),
+            usage.read_number(memory / "memory.usage_in_bytes"),
         )
         unneeded = details.get("total_inactive_file", 0)
     else:
-        cpu_ns = _pairs(groups.directory("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
-        held, unneeded = usage.number(memory / "memory.current"), details.get("inactive_file", 0)
+        cpu_ns = _read_pairs(groups.directory("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
+        held, unneeded = usage.read_number(memory / "memory.current"), details.get("inactive_file", 0)
     ended = not (memory.is_dir() or groups.directory("cpuacct").is_dir())
     return None if ended else CounterSample(cpu_ns, max(0, held - unneeded))
 
@@ -148,18 +150,18 @@ def parse_net_dev(text: str) -> dict[str, dict[str, int]]:
     return found
 
 
-def _cpu(groups: Groups) -> dict[str, Any]:
+def _read_cpu(groups: Groups) -> dict[str, Any]:
     if groups.version == 1:
         directory = groups.directory("cpuacct")
-        total = usage.number(directory / "cpuacct.usage")
+        total = usage.read_number(directory / "cpuacct.usage")
         ticks = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
-        split = _pairs(directory / "cpuacct.stat")
+        split = _read_pairs(directory / "cpuacct.stat")
         user, kernel = split.get("user", 0) * ticks, split.get("system", 0) * ticks
-        percpu = [int(word) for word in usage.text(directory / "cpuacct.usage_percpu").split()]
-        throttling = _pairs(groups.directory("cpu") / "cpu.stat")
+        percpu = [int(word) for word in usage.read_text(directory / "cpuacct.usage_percpu").split()]
+        throttling = _read_pairs(groups.directory("cpu") / "cpu.stat")
         throttled_ns = throttling.get("throttled_time", 0)
     else:
-        throttling = _pairs(groups.directory("cpu") / "cpu.stat")
+        throttling = _read_pairs(groups.directory("cpu") / "cpu.stat")
         total = throttling.get("usage_usec", 0) * 1000
         user, kernel = throttling.get("user_usec", 0) * 1000, throttling.get("system_usec", 0) * 1000
         percpu = []
@@ -171,7 +173,7 @@ def _cpu(groups: Groups) -> dict[str, Any]:
             "usage_in_usermode": user,
             **({"percpu_usage": percpu} if percpu else {}),
         },
-        "system_cpu_usage": system_cpu_ns(usage.text(Path("/proc/stat"))),
+        "system_cpu_usage": system_cpu_ns(usage.read_text(Path("/proc/stat"))),
         "online_cpus": os.cpu_count() or 1,
         "throttling_data": {
             "periods": throttling.get("nr_periods", 0),
@@ -187,35 +189,35 @@ def system_cpu_ns(stat: str) -> int:
     return sum(int(word) for word in words[1:8]) * (1_000_000_000 // os.sysconf("SC_CLK_TCK"))
 
 
-def _memory(groups: Groups) -> dict[str, Any]:
+def _read_memory(groups: Groups) -> dict[str, Any]:
     directory = groups.directory("memory")
-    details = _pairs(directory / "memory.stat")
+    details = _read_pairs(directory / "memory.stat")
     if groups.version == 1:
         used, largest = (
-            usage.number(directory / "memory.usage_in_bytes"),
-            usage.number(directory / "memory.max_usage_in_bytes"),
+            usage.read_number(directory / "memory.usage_in_bytes"),
+            usage.read_number(directory / "memory.max_usage_in_bytes"),
         )
-        failures = usage.number(directory / "memory.failcnt")
-        limit = usage.number(directory / "memory.limit_in_bytes")
+        failures = usage.read_number(directory / "memory.failcnt")
+        limit = usage.read_number(directory / "memory.limit_in_bytes")
     else:
-        used, largest = usage.number(directory / "memory.current"), usage.number(directory / "memory.peak")
-        failures = _pairs(directory / "memory.events").get("max", 0)
-        limit = usage.number(directory / "memory.max") or _UNLIMITED
+        used, largest = usage.read_number(directory / "memory.current"), usage.read_number(directory / "memory.peak")
+        failures = _read_pairs(directory / "memory.events").get("max", 0)
+        limit = usage.read_number(directory / "memory.max") or _UNLIMITED
     if limit >= _UNLIMITED:
         limit = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     found = {"usage": used, "max_usage": largest, "limit": limit, "stats": details}
     return found | ({"failcnt": failures} if failures else {})
 
 
-def _blkio(groups: Groups) -> dict[str, Any]:
+def _read_blkio(groups: Groups) -> dict[str, Any]:
     if groups.version == 1:
         directory = groups.directory("blkio")
         bytes_, count = (
-            parse_blkio(usage.text(directory / f"blkio.throttle.{name}_recursive"))
+            parse_blkio(usage.read_text(directory / f"blkio.throttle.{name}_recursive"))
             for name in ("io_service_bytes", "io_serviced")
         )
     else:
-        bytes_, count = parse_io_stat(usage.text(groups.directory("") / "io.stat"))
+        bytes_, count = parse_io_stat(usage.read_text(groups.directory("") / "io.stat"))
     # The other lists belong to schedulers of older kernels.
     return dict.fromkeys(_BLKIO, ()) | {"io_service_bytes_recursive": bytes_, "io_serviced_recursive": count}
 
@@ -243,14 +245,14 @@ def parse_io_stat(text: str) -> tuple[list[dict[str, Any]], list[dict[str, Any]]
     return sums
 
 
-def _pids(groups: Groups) -> dict[str, int]:
+def _read_pids(groups: Groups) -> dict[str, int]:
     directory = groups.directory("pids")
-    found = {"current": usage.number(directory / "pids.current")}
-    limit = usage.number(directory / "pids.max")
+    found = {"current": usage.read_number(directory / "pids.current")}
+    limit = usage.read_number(directory / "pids.max")
     return found | ({"limit": limit} if limit else {})
 
 
-def _pairs(path: Path) -> dict[str, int]:
+def _read_pairs(path: Path) -> dict[str, int]:
     """A file of `name number` lines."""
-    rows = (line.split() for line in usage.text(path).splitlines())
+    rows = (line.split() for line in usage.read_text(path).splitlines())
     return {row[0]: int(row[1]) for row in rows if len(row) == 2 and row[1].isdecimal()}

@@ -7,7 +7,7 @@ from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.states import Status
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """About how long, in the units a person would say."""
     whole = int(seconds)
     if whole < 1:
@@ -39,12 +39,12 @@ def status_text(record: ContainerRecord, now_ns: int, health: str = "") -> str:
     """The `Status` of the list."""
     match record.status:
         case Status.RUNNING | Status.PAUSED:
-            up = f"Up {duration((now_ns - record.started_ns) / NS)}"
+            up = f"Up {format_duration((now_ns - record.started_ns) / NS)}"
             if record.status is Status.PAUSED:
                 return f"{up} (Paused)"
             return f"{up} ({'health: starting' if health == 'starting' else health})" if health else up
         case Status.RESTARTING:
-            return f"Restarting ({record.exit_code}) {duration((now_ns - record.finished_ns) / NS)} ago"
+            return f"Restarting ({record.exit_code}) {format_duration((now_ns - record.finished_ns) / NS)} ago"
         case Status.REMOVING:
             return "Removal In Progress"
         case Status.DEAD:
@@ -52,4 +52,4 @@ def status_text(record: ContainerRecord, now_ns: int, health: str = "") -> str:
         case Status.CREATED:
             return "Created"
         case Status.EXITED:
-            return f"Exited ({record.exit_code}) {duration((now_ns - record.finished_ns) / NS)} ago"
+            return f"Exited ({record.exit_code}) {format_duration((now_ns - record.finished_ns) / NS)} ago"

@@ -32,7 +32,7 @@ class _Shown(NamedTuple):
     health: str
     failing_streak: int
 
-    def same(self, other: _Shown) -> bool:
+    def is_same_as(self, other: _Shown) -> bool:
         return self.record is other.record and self.sandbox is other.sandbox and self[2:] == other[2:]
 
 
@@ -52,18 +52,18 @@ class Summaries:
         status = status_text(record, self._deps.clock.now_ns(), health)
         shown = _Shown(record, sandbox, self._deps.networks.edition, status, image, linked, health, streak)
         known = self._known.get(container)
-        if known is None or not known[0].same(shown):
-            known = self._known[container] = shown, self._made(shown)
+        if known is None or not known[0].is_same_as(shown):
+            known = self._known[container] = shown, self._build_summary(shown)
         return known[1]
 
-    def _made(self, shown: _Shown) -> ContainerSummary:
+    def _build_summary(self, shown: _Shown) -> ContainerSummary:
         record, sandbox = shown.record, shown.sandbox
         return ContainerSummary(
             id=record.id,
             names=sorted([f"/{record.name}", *shown.linked]),
             image=shown.image,
             image_id=record.image_id,
-            command=_quoted(command_line(record.config)),
+            command=_quote_command(command_line(record.config)),
             created=record.created_ns // NS,
             ports=ports_of(sandbox),
             labels=record.config.labels or {},
@@ -87,7 +87,7 @@ def health_of(container: Container) -> str:
     return str(container.health.status) if container.running else "unhealthy"
 
 
-def _quoted(line: Sequence[str]) -> str:
+def _quote_command(line: Sequence[str]) -> str:
     """The arguments are quoted where they have spaces, the program never, as with dockerd."""
     quoted = (f"'{word}'" if any(char.isspace() for char in word) else word for word in line[1:])
     return " ".join([*line[:1], *quoted])
@@ -113,14 +113,14 @@ def port_map(sandbox: Sandbox | None) -> dict[str, list[PortBinding] | None]:
     return {port: list(bindings) if bindings is not None else None for port, bindings in sandbox.ports.items()}
 
 
-def _number(port: str) -> int:
+def _port_number(port: str) -> int:
     return int(port.partition("/")[0])
 
 
 def ports_of(sandbox: Sandbox | None) -> list[Port]:
     """The list's `Ports`: exposed ports without a host side, published ports once for each binding."""
     found: list[Port] = []
-    for key, bindings in sorted(port_map(sandbox).items(), key=lambda each: (_number(each[0]), each[0])):
+    for key, bindings in sorted(port_map(sandbox).items(), key=lambda each: (_port_number(each[0]), each[0])):
         number, _, protocol = key.partition("/")
         if not bindings:
             found.append(Port(private_port=int(number), type=protocol))

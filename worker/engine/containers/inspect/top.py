@@ -17,7 +17,7 @@ from pathlib import Path
 from api.errors import InvalidArgument
 from api.types.container import TopResponse
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.states import not_running
+from worker.engine.containers.states import not_running_error
 
 DEFAULT_ARGS = "-ef"
 TITLES = ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]
@@ -36,8 +36,8 @@ class Top:
         """Raises Conflict for a stopped container, InvalidArgument for arguments refused by ps."""
         container = self._deps.store.get(ref)
         if not container.running:
-            raise not_running(container.id)
-        pids = await self._pids(container.id)
+            raise not_running_error(container.id)
+        pids = await self._list_pids(container.id)
         arguments = ps_args.split() or [DEFAULT_ARGS]
         if "\0" in ps_args:
             raise InvalidArgument("ps_args: a NUL can't be an argument's")
@@ -51,18 +51,18 @@ class Top:
         self._deps.events.publish("container", "top", container.id, container.attributes())
         return response
 
-    async def _pids(self, container_id: str) -> list[int]:
+    async def _list_pids(self, container_id: str) -> list[int]:
         """The container's processes. Processes of the runtime are waited for until they have become the user's
         programs."""
         deadline = time.monotonic() + BEGIN_S
         while True:
             pids = await self._deps.runtime.pids(container_id)
-            if time.monotonic() > deadline or not any(begins(pid, container_id) for pid in pids):
+            if time.monotonic() > deadline or not any(is_starting(pid, container_id) for pid in pids):
                 return pids
             await asyncio.sleep(0.002)
 
 
-def begins(pid: int, container_id: str, proc: Path = Path("/proc")) -> bool:
+def is_starting(pid: int, container_id: str, proc: Path = Path("/proc")) -> bool:
     """Whether a process has yet to become the user's program. Until then the process has the command line of an OCI
     runtime at work on this container, and for an instant none: the kernel has not set the program's."""
     try:
@@ -133,13 +133,13 @@ def from_proc(pids: Sequence[int], proc: Path = Path("/proc")) -> TopResponse:
     rows = []
     for pid in sorted(pids):
         try:
-            rows.append(_row(proc / str(pid), ticks, boot))
+            rows.append(_read_row(proc / str(pid), ticks, boot))
         except (FileNotFoundError, ProcessLookupError):
             continue  # the process ended meanwhile
     return TopResponse(titles=list(TITLES), processes=rows)
 
 
-def _row(directory: Path, ticks: int, boot: float) -> list[str]:
+def _read_row(directory: Path, ticks: int, boot: float) -> list[str]:
     text = (directory / "stat").read_text(errors="replace")
     comm, _, rest = text.partition("(")[2].rpartition(")")
     fields = rest.split()
@@ -150,25 +150,25 @@ def _row(directory: Path, ticks: int, boot: float) -> list[str]:
     stamp = "%H:%M" if age_s < _DAY_S else "%b%d"
     uid = directory.stat().st_uid
     return [
-        _user(uid),
+        _user_name(uid),
         directory.name,
         fields[1],
         str(int(100 * used_s / age_s) if age_s else 0),
         time.strftime(stamp, time.localtime(started)),
-        _tty(int(fields[4])),
+        _tty_name(int(fields[4])),
         time.strftime("%H:%M:%S", time.gmtime(used_s)),
         command or f"[{comm}]",
     ]
 
 
-def _user(uid: int) -> str:
+def _user_name(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
         return str(uid)
 
 
-def _tty(device: int) -> str:
+def _tty_name(device: int) -> str:
     """The terminal's name. As with ps, a terminal of the container has a name if the host has a terminal of the same
     number."""
     major, minor = os.major(device), os.minor(device)

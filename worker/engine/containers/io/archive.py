@@ -76,7 +76,7 @@ class Archiver:
         """The entry at `path`. Raises NotFound, InvalidArgument (a file in place of an asserted directory)."""
         archive_path = ArchivePath.parse(path)
         container = self._deps.store.get(ref)
-        async with self._view(container) as access:
+        async with self._open_view(container) as access:
             return await access.run(_look, access.view.root, archive_path, ref)
 
     async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]:
@@ -84,20 +84,20 @@ class Archiver:
         archive_path = ArchivePath.parse(path)
         container = self._deps.store.get(ref)
         async with contextlib.AsyncExitStack() as stack:
-            access = await stack.enter_async_context(self._view(container))
+            access = await stack.enter_async_context(self._open_view(container))
             view = access.view
             found = await access.run(_look, view.root, archive_path, ref)
-            with _translated(archive_path, ref):  # the container may go away meanwhile
-                start = await access.run(_real, view.root, archive_path)
+            with _translate_errors(archive_path, ref):  # the container may go away meanwhile
+                start = await access.run(_real_path, view.root, archive_path)
                 tar = Tree(view.root, start, archive_path.name, ids=self._deps.remap_of(container.record).ids).pieces()
                 access.on_close(tar.close)
                 first = await access.run(next, tar)
-            pieces = self._pieces(access, first, tar, stack.pop_all())
+            pieces = self._stream_chunks(access, first, tar, stack.pop_all())
         self._deps.events.publish("container", "archive-path", container.id, container.attributes())
         await anext(pieces)  # the view is the generator's from here on, however early the client leaves
         return found, pieces
 
-    async def _pieces(
+    async def _stream_chunks(
         self, access: ViewAccess, first: bytes, rest: Iterator[bytes], stack: contextlib.AsyncExitStack
     ) -> AsyncGenerator[bytes, None]:
         async with stack:
@@ -120,7 +120,7 @@ class Archiver:
         archive_path = ArchivePath.parse(path)
         container = self._deps.store.get(ref)
         source = _Body(body)
-        async with self._view(container) as access:
+        async with self._open_view(container) as access:
             try:
                 await access.run(
                     self._unpack, access.view, archive_path, container.record, ref, source, keep_kinds, as_user
@@ -150,7 +150,7 @@ class Archiver:
         if as_user and record.config.user:
             here = Root(root)
             passwd, group = read_text(here, "/etc/passwd"), read_text(here, "/etc/group")
-            owner = users.owner(record.config.user, passwd, group)
+            owner = users.resolve_owner(record.config.user, passwd, group)
         remap = self._deps.remap_of(record)
         options = ExtractOptions(
             keep_kinds=keep_kinds,
@@ -160,19 +160,21 @@ class Archiver:
             below=archive_path.path or ".",
             may_fill=True,
         )
-        with io.BufferedReader(source, FETCH_BYTES) as reader, remap.acting():
+        with io.BufferedReader(source, FETCH_BYTES) as reader, remap.act_as_container_root():
             extract(open_plain(cast(io.BufferedReader, reader)), root, options)
 
     # --- the view ----------------------------------------------------------------------------------------------
 
     @contextlib.asynccontextmanager
-    async def _view(self, container: Container) -> AsyncIterator[ViewAccess]:
+    async def _open_view(self, container: Container) -> AsyncIterator[ViewAccess]:
         """The container's file system, for the length of a block."""
         deps, record = self._deps, container.record
         image = await deps.images.resolve(record.image_id)
         holder = f"{record.id}:archive-{hex_id()[:12]}"
         async with contextlib.AsyncExitStack() as stack:
-            root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, deps.remap_of(record)))
+            root = await stack.enter_async_context(
+                self._rootfs.hold_mounted(record.id, image.layers, deps.remap_of(record))
+            )
             sources: dict[str, Path] = {}
             user_paths: list[Path] = []
             for mount in record.mounts:
@@ -180,12 +182,12 @@ class Archiver:
                     whole = await deps.volumes.mount(mount.name, holder, mount.event_attributes())
                     stack.push_async_callback(deps.volumes.unmount, mount.name, holder)
                     user_paths.append(whole)
-                    part = deps.subpaths.mounted(whole, mount.subpath)
+                    part = deps.subpaths.mount_subpath(whole, mount.subpath)
                     sources[mount.destination] = await stack.enter_async_context(part)
                 elif mount.type == "image":
                     layers = (await deps.images.resolve(mount.source)).layers
-                    whole = await stack.enter_async_context(deps.subpaths.image(layers, deps.remap_of(record)))
-                    part = deps.subpaths.mounted(whole, mount.subpath)
+                    whole = await stack.enter_async_context(deps.subpaths.mount_image(layers, deps.remap_of(record)))
+                    part = deps.subpaths.mount_subpath(whole, mount.subpath)
                     sources[mount.destination] = await stack.enter_async_context(part)
                 elif mount.type == "bind":
                     sources[mount.destination] = Path(mount.source)
@@ -208,7 +210,7 @@ class Archiver:
         make_working_directory(record, root, remap)
         directory = self._deps.layout.directory(record.id)
         grafts = [
-            Graft(f"/etc/{name}", remap.seen(directory / name), readonly=record.host_config.readonly_rootfs)
+            Graft(f"/etc/{name}", remap.remapped_path(directory / name), readonly=record.host_config.readonly_rootfs)
             for name in _NETWORK_FILES
             if (directory / name).exists()
         ]
@@ -252,7 +254,7 @@ class ArchivePath(msgspec.Struct, frozen=True):
 
 
 def _look(root: int, archive_path: ArchivePath, called: str) -> PathStat:
-    with _translated(archive_path, called):
+    with _translate_errors(archive_path, called):
         fd = open_in_root(root, archive_path.path or ".", os.O_PATH | (0 if archive_path.directory else os.O_NOFOLLOW))
     with closing_fd(fd):
         info = os.fstat(fd)
@@ -260,7 +262,7 @@ def _look(root: int, archive_path: ArchivePath, called: str) -> PathStat:
             raise InvalidArgument(f"not a directory: {archive_path.path}")
         target = ""
         if stat.S_ISLNK(info.st_mode):
-            target = _target(root, archive_path.path, os.readlink("", dir_fd=fd))
+            target = _resolve_link_target(root, archive_path.path, os.readlink("", dir_fd=fd))
     return PathStat(
         name=archive_path.name,
         size=info.st_size,
@@ -270,7 +272,7 @@ def _look(root: int, archive_path: ArchivePath, called: str) -> PathStat:
     )
 
 
-def _real(root: int, archive_path: ArchivePath) -> str:
+def _real_path(root: int, archive_path: ArchivePath) -> str:
     """The place, with a link at its end resolved if the path asserts a directory."""
     if not archive_path.directory:
         return archive_path.path
@@ -278,7 +280,7 @@ def _real(root: int, archive_path: ArchivePath) -> str:
         return os.readlink(f"/proc/self/fd/{fd}").lstrip("/")
 
 
-def _target(root: int, path: str, link: str) -> str:
+def _resolve_link_target(root: int, path: str, link: str) -> str:
     """The final target of a link, as a path of the container; the link's text for a dangling link."""
     try:
         fd = open_in_root(root, path, os.O_PATH)
@@ -290,7 +292,7 @@ def _target(root: int, path: str, link: str) -> str:
 
 def _open_target(root: int, archive_path: ArchivePath, called: str) -> int:
     """The directory to extract into."""
-    with _translated(archive_path, called):
+    with _translate_errors(archive_path, called):
         fd = open_in_root(root, archive_path.path or ".", os.O_PATH)
     if not stat.S_ISDIR(os.fstat(fd).st_mode):
         os.close(fd)
@@ -299,7 +301,7 @@ def _open_target(root: int, archive_path: ArchivePath, called: str) -> int:
 
 
 @contextlib.contextmanager
-def _translated(archive_path: ArchivePath, called: str) -> Iterator[None]:
+def _translate_errors(archive_path: ArchivePath, called: str) -> Iterator[None]:
     """`called`: the client's name for the container."""
     try:
         yield
@@ -339,13 +341,13 @@ class _Body(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         if not self._rest:
-            self._rest = memoryview(self._next())
+            self._rest = memoryview(self._next_chunk())
         taken = min(len(buffer), len(self._rest))
         buffer[:taken] = self._rest[:taken]
         self._rest = self._rest[taken:]
         return taken
 
-    def _next(self) -> bytes:
+    def _next_chunk(self) -> bytes:
         waiting = self._ahead or asyncio.run_coroutine_threadsafe(self._fetch(), self._loop)
         while True:
             try:

@@ -64,7 +64,7 @@ class AttachSession:
             if self._options.logs:
                 await self._replay(connection)
             if self._future is not None:
-                stream = await self._stream(connection)
+                stream = await self._wait_for_stream(connection)
                 if stream is not None:
                     await self._pump(stream, connection)
             await connection.write_eof()
@@ -90,10 +90,10 @@ class AttachSession:
         end, future = self._quiet, self._future
         if future is not None and future.done() and future.exception() is None and self._quiet is None:
             end = future.result().log_end
-        async for data in self._logs.frames(self._container, options, raw=self._options.raw, end=end):
+        async for data in self._logs.stream_frames(self._container, options, raw=self._options.raw, end=end):
             await connection.write(data)
 
-    async def _stream(self, connection: Connection) -> Stream | None:
+    async def _wait_for_stream(self, connection: Connection) -> Stream | None:
         """The process's stream once the process exists; None if the client left before."""
         assert self._future is not None
         future = self._future

@@ -23,11 +23,11 @@ class Exporter:
         """The tar in pieces. Raises NotFound before the first of them."""
         container = self._deps.store.get(ref)
         image = await self._deps.images.resolve(container.record.image_id)
-        return self._pieces(container, list(image.layers))
+        return self._stream_archive(container, list(image.layers))
 
-    async def _pieces(self, container: Container, layers: list[Path]) -> AsyncIterator[bytes]:
+    async def _stream_archive(self, container: Container, layers: list[Path]) -> AsyncIterator[bytes]:
         remap = self._deps.remap_of(container.record)
-        async with self._rootfs.mounted(container.id, layers, remap) as root:
+        async with self._rootfs.hold_mounted(container.id, layers, remap) as root:
             await self._deps.disk.run(make_working_directory, container.record, root, remap)
             pieces = tar_tree(root, remap.ids)
             while piece := await self._deps.disk.run(next, pieces, b""):
@@ -37,5 +37,5 @@ class Exporter:
 
 def tar_tree(root: Root, ids: IdMap = SAME) -> Iterator[bytes]:
     """A tar of everything in `root` on its own file system, in pieces; blocking."""
-    with root.opened() as top:
+    with root.open_top() as top:
         yield from Tree(top, one_device=True, ids=ids).pieces()

@@ -10,11 +10,11 @@ from api.types.stream import LogOptions
 from api.wire.loglines import as_json, details_of, format_line
 from api.wire.stdcopy import encode_frame
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.lifecycle.logshipper import about, attributes
+from worker.engine.containers.lifecycle.logshipper import container_info_of, log_attributes
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import Container
 from worker.engine.interfaces import STDERR, STDOUT, LogEnd
-from worker.engine.logs.drivers.options import readable
+from worker.engine.logs.drivers.options import is_readable
 from worker.engine.logs.entries import LogLine, Selection
 from worker.engine.logs.following import Follow, read_logs
 
@@ -28,14 +28,16 @@ class Logs:
 
     def open(self, ref: str, options: LogOptions) -> AsyncIterator[bytes]:
         """The log as bytes for the wire. Raises NotFound, and NotSupported if the container keeps no log."""
-        return self.frames(self._readable(ref), options)
+        return self.stream_frames(self._require_readable(ref), options)
 
     def open_json(self, ref: str, options: LogOptions, separator: bytes) -> AsyncIterator[bytes]:
         """The log as JSON objects, each after `separator`. Raises as `open`."""
-        return self._objects(self._readable(ref), options, separator)
+        return self._stream_json_objects(self._require_readable(ref), options, separator)
 
-    async def _objects(self, container: Container, options: LogOptions, separator: bytes) -> AsyncIterator[bytes]:
-        details = _attributes(container.record) if options.details else {}
+    async def _stream_json_objects(
+        self, container: Container, options: LogOptions, separator: bytes
+    ) -> AsyncIterator[bytes]:
+        details = _attributes_or_empty(container.record) if options.details else {}
         async for some in self._read(container, options, options.follow and container.live, container.run_ended):
             if some:
                 yield b"".join(separator + as_json(line.log, line.stream, line.time_ns, details) for line in some)
@@ -43,29 +45,29 @@ class Logs:
     def lines(self, ref: str, options: LogOptions, over: asyncio.Event) -> AsyncGenerator[list[LogLine], None]:
         """The log in small lists, in the order of the file. With `follow` the log ends with `over`, and need not exist
         yet. Raises as `open`."""
-        container = self._readable(ref)
+        container = self._require_readable(ref)
         return self._read(container, options, options.follow, over, pace=PACE_BYTES)
 
     def attributes(self, ref: str) -> dict[str, str]:
         """The attributes of every line, chosen by the log options `labels`, `env` and `tag`."""
-        return _attributes(self._deps.store.get(ref).record)
+        return _attributes_or_empty(self._deps.store.get(ref).record)
 
-    def _readable(self, ref: str) -> Container:
+    def _require_readable(self, ref: str) -> Container:
         container = self._deps.store.get(ref)
-        if not readable(container.record.host_config.log_config):
+        if not is_readable(container.record.host_config.log_config):
             raise NotSupported("configured logging driver does not support reading")
         return container
 
-    async def frames(
+    async def stream_frames(
         self, container: Container, options: LogOptions, *, raw: bool = False, end: LogEnd | None = None
     ) -> AsyncIterator[bytes]:
         """Like `open`, but empty for a container without a log. `raw` is without frames even without a terminal. `end`:
         nothing written after this moment, but incomplete lines too."""
-        if not readable(container.record.host_config.log_config):
+        if not is_readable(container.record.host_config.log_config):
             return
         raw = raw or container.record.config.tty
         lines = self._read(container, options, options.follow and container.live, container.run_ended, end)
-        details = details_of(_attributes(container.record)) if options.details else None
+        details = details_of(_attributes_or_empty(container.record)) if options.details else None
         plain = not (options.timestamps or options.details)
         async for some in lines:
             if plain:
@@ -102,8 +104,8 @@ class Logs:
         )
 
 
-def _attributes(record: ContainerRecord) -> dict[str, str]:
+def _attributes_or_empty(record: ContainerRecord) -> dict[str, str]:
     try:
-        return attributes(record)
+        return log_attributes(record)
     except InvalidArgument:  # the tag: earlier releases started such containers
-        return dict(about(record).extra)
+        return dict(container_info_of(record).extra)

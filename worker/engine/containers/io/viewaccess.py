@@ -33,7 +33,7 @@ class ViewAccess:
 
     async def run(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """Raises Unavailable if a source does not respond, and the errors of `function`."""
-        call = partial(self._counted, partial(function, *args, **kwargs))
+        call = partial(self._call_and_release, partial(function, *args, **kwargs))
         return await (pathcalls.run_long(self._sources, call) if self._sources else self._pool.run(call))
 
     def on_close(self, cleanup: Callable[[], None]) -> None:
@@ -47,7 +47,7 @@ class ViewAccess:
         else:
             self._release()
 
-    def _counted(self, call: Callable[[], R]) -> R:
+    def _call_and_release(self, call: Callable[[], R]) -> R:
         with self._lock:
             if not self._references:
                 raise Cancelled("the request has ended")

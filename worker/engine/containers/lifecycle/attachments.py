@@ -94,7 +94,7 @@ class Attachments:
         mode = record.host_config.network_mode
         if mode == "host" or mode.startswith("container:") or (mode == "none" and not record.left_mode):
             return
-        sandbox = await self._deps.networks.sandbox(record.id)
+        sandbox = await self._deps.networks.sandbox_of(record.id)
         if sandbox is None or any(label.startswith(SWARM_LABELS) for label in record.config.labels or {}):
             return
         if set(sandbox.endpoints) != set(networks_of(record, None)):

@@ -19,28 +19,28 @@ from base.ids import hex_id, short_id
 from worker.engine.containers.config import mounts
 from worker.engine.containers.config.binds import check_destination, check_over_proc
 from worker.engine.containers.config.config import check_command, check_own, command_line, merge_config
-from worker.engine.containers.config.conflicts import agree, check_removal
+from worker.engine.containers.config.conflicts import check_conflicts, check_removal
 from worker.engine.containers.config.hostconfig import (
     check_isolation,
     check_options,
     check_realtime,
     normalise,
+    parse_device_limits,
     precheck,
     storage_size,
-    throttled,
 )
 from worker.engine.containers.config.links import check_links, check_target, on_default_bridge, parse_link
 from worker.engine.containers.config.names import check_name
-from worker.engine.containers.config.security import unlabelled
+from worker.engine.containers.config.security import disable_label_if_shared
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.namespaces import network_request, with_joined_network
-from worker.engine.containers.lifecycle.oci import resources, tmpfs_options
+from worker.engine.containers.lifecycle.oci import build_resources, tmpfs_options
 from worker.engine.containers.lifecycle.sources import check_exists
 from worker.engine.containers.model import BUILD_LABEL, ContainerRecord, MountRecord
 from worker.engine.containers.rootfs.layered import check_volume_targets, check_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
-from worker.engine.images.platforms import HOST, Platform, mismatch, parse_platform, suited
+from worker.engine.images.platforms import HOST, Platform, choose_best, describe_mismatch, parse_platform
 from worker.engine.interfaces import ImageView
 from worker.engine.logs.drivers.options import check_files, log_config
 from worker.engine.runtime import spec
@@ -66,15 +66,15 @@ class Creator:
         options = options or CreateOptions()
         if not body.image:
             raise InvalidArgument("No image specified: Image is empty")
-        host, warnings = await self._settings(body)
-        image = await self._image(options.image_id or body.image, options.platform, warnings)
+        host, warnings = await self._resolve_settings(body)
+        image = await self._resolve_image(options.image_id or body.image, options.platform, warnings)
         warnings += options.warnings
         config = merge_config(body, image.config if options.image_volumes else {**image.config, "Volumes": None})
         if config.stop_timeout is msgspec.UNSET and self._deps.defaults.stop_timeout is not None:
             config.stop_timeout = self._deps.defaults.stop_timeout
         if config.domainname and host.uts_mode == "host":
             warnings.append("Domainname is discarded: with the UTS mode host, the container has the host's names")
-        endpoints = _endpoints(body, host)
+        endpoints = _requested_endpoints(body, host)
         record = ContainerRecord(
             id=hex_id(),
             name=name or "",
@@ -91,28 +91,28 @@ class Creator:
         )
         await self._check_networks(record)
         check_command(config)
-        host = self._joined(host, "ipc_mode", "pid_mode")
+        host = self._resolve_container_modes(host, "ipc_mode", "pid_mode")
         host.log_config = log_config(host.log_config, self._deps.log_default, self._deps.find_log_plugin)
-        host.security_opt = unlabelled(host)
+        host.security_opt = disable_label_if_shared(host)
         checked = check_name(name) if name else None
         self._deps.runtime.expect()  # most containers are started at once
         with self._deps.store.reserve(checked, record.id) as chosen:
             record = msgspec.structs.replace(record, name=chosen, host_config=host)
             return await self._create(record, image, options, warnings)
 
-    async def _settings(self, body: CreateBody) -> tuple[HostConfig, list[str]]:
+    async def _resolve_settings(self, body: CreateBody) -> tuple[HostConfig, list[str]]:
         """The host configuration with all defaults, and warnings in dockerd's order. Raises InvalidArgument for
         settings that can't be, whatever else is on this host."""
         deps, host = self._deps, body.host_config
-        agree(body, host)
+        check_conflicts(body, host)
         check_isolation(host)
         check_realtime(host, supported=deps.host.realtime)
         check_own(body)
         check_removal(host)
-        for mount in mounts.typed(host):
+        for mount in mounts.parse_mounts_field(host):
             if mount.must_exist and await deps.docker_paths.of(mount.source) is None:
                 await check_exists(mount)
-        host, warnings = normalise(host, cpus.for_containers(), memory_nodes(), deps.defaults)
+        host, warnings = normalise(host, cpus.cpus_for_containers(), memory_nodes(), deps.defaults)
         # Plain containers keep Docker's behavior, and share only the limit of all containers.
         is_managed = not {TASK_ID_LABEL, BUILD_LABEL}.isdisjoint(body.labels or ())
         if is_managed and not host.pids_limit and deps.defaults.task_pids_limit and deps.host.pids:
@@ -122,16 +122,16 @@ class Creator:
         host.cgroupns_mode = host.cgroupns_mode or ("private" if deps.host.cgroup_version == 2 else "host")
         if deps.remap.directory is not None and host.userns_mode != "host":
             _check_remapped(host)
-        requested = {name: [spec.Throttle(0, 0, 0)] for name in throttled(host)}
-        warnings += spec.warnings(replace(resources(host), throttles=requested), deps.host)
+        requested = {name: [spec.Throttle(0, 0, 0)] for name in parse_device_limits(host)}
+        warnings += spec.resource_warnings(replace(build_resources(host), throttles=requested), deps.host)
         if host.port_bindings and host.network_mode == "host":
             warnings.append("Published ports are discarded when using host network mode")
         return host, warnings
 
-    async def _image(self, name: str, platform: str, warnings: list[str]) -> ImageView:
+    async def _resolve_image(self, name: str, platform: str, warnings: list[str]) -> ImageView:
         image = await self._deps.images.resolve(name)
         if platform and image.platforms:
-            suiting = suited(image.platforms, parse_platform(platform))
+            suiting = choose_best(image.platforms, parse_platform(platform))
             image = await self._deps.images.resolve(suiting) if suiting is not None else image
         _check_platform(name, image, platform, warnings)
         return image
@@ -150,14 +150,14 @@ class Creator:
         check_options(host, quotas=bool(host.storage_opt) and await self._rootfs.has_quotas())
         mount_requests = self._requested_mounts(record, options)
         if check_links(host) and on_default_bridge(host):  # on other networks the embedded DNS finds the name later
-            host = msgspec.structs.replace(host, links=[self._linked(link) for link in host.links or ()])
+            host = msgspec.structs.replace(host, links=[self._resolve_link(link) for link in host.links or ()])
         precheck(host)
         check_files(host.log_config)
         for destination, text in (host.tmpfs or {}).items():
             check_over_proc(check_destination(destination), "")
             tmpfs_options(text)
         config, host = with_joined_network(deps, config, host)
-        config.hostname = config.hostname or _hostname(record.id, host)
+        config.hostname = config.hostname or _default_hostname(record.id, host)
         line = command_line(config)
         record = msgspec.structs.replace(record, config=config, host_config=host, path=line[0], args=line[1:])
         layers = [*image.layers, deps.layout.init]
@@ -180,18 +180,18 @@ class Creator:
         deps.events.publish("container", "create", record.id, container.attributes())
         return CreateResponse(id=record.id, warnings=warnings)
 
-    def _joined(self, host: HostConfig, *fields: str) -> HostConfig:
+    def _resolve_container_modes(self, host: HostConfig, *fields: str) -> HostConfig:
         """As the modes of these fields are kept: `container:<name>` by id, so a rename does not break them. Raises
         InvalidArgument."""
         modes = {field: getattr(host, field) for field in fields}
         found = {
-            field: "container:" + self._other(mode.removeprefix("container:")).id
+            field: "container:" + self._find_other_container(mode.removeprefix("container:")).id
             for field, mode in modes.items()
             if mode.startswith("container:")
         }
         return msgspec.structs.replace(host, **found)
 
-    def _linked(self, link: str) -> str:
+    def _resolve_link(self, link: str) -> str:
         """The link as it is kept. A link to a container that shares a network leads to the network's owner, and
         outlives the named container. Raises InvalidArgument."""
         name, alias = parse_link(link)
@@ -202,7 +202,7 @@ class Creator:
         check_target(owner.record.host_config)
         return link if owner is self._deps.store.get(name) else f"{owner.record.name}:{alias}"
 
-    def _other(self, reference: str) -> Container:
+    def _find_other_container(self, reference: str) -> Container:
         """A container named in the request. Raises InvalidArgument: on a NotFound, clients would pull the image."""
         try:
             return self._deps.store.get(reference)
@@ -210,17 +210,17 @@ class Creator:
             raise InvalidArgument(error.message) from None
 
     def _requested_mounts(self, record: ContainerRecord, options: CreateOptions) -> list[MountRecord]:
-        return mounts.wanted(
+        return mounts.plan_mounts(
             record.config,
             record.host_config,
-            lambda name: self._other(name).record.mounts,
+            lambda name: self._find_other_container(name).record.mounts,
             data_root=self._deps.layout.data_root,
             readonly_recursive=options.readonly_recursive,
         )
 
     async def _ensure(self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack) -> MountRecord:
         if mount.type == "image":
-            return await self._held(mount, container_id, undo)
+            return await self._hold_mounted_image(mount, container_id, undo)
         if mount.type != "volume":
             return mount
         volumes = self._deps.volumes
@@ -238,7 +238,9 @@ class Creator:
             labels={},
         )
 
-    async def _held(self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack) -> MountRecord:
+    async def _hold_mounted_image(
+        self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack
+    ) -> MountRecord:
         """The mount of an image, which can't be removed before the container. Raises NotFound."""
         images = self._deps.images
         image = await images.resolve(mount.source or mount.name)
@@ -247,7 +249,7 @@ class Creator:
         return msgspec.structs.replace(mount, source=image.id)
 
 
-def _hostname(container_id: str, host: HostConfig) -> str:
+def _default_hostname(container_id: str, host: HostConfig) -> str:
     return socket.gethostname() if host.network_mode == "host" else short_id(container_id)
 
 
@@ -257,7 +259,7 @@ def _check_platform(name: str, image: ImageView, wanted: str, warnings: list[str
     if wanted:
         requested = parse_platform(wanted)
         if (requested.os, requested.architecture) != (own.os, own.architecture):
-            raise NotFound(mismatch(name, requested, own))
+            raise NotFound(describe_mismatch(name, requested, own))
     elif own != HOST:
         warnings.append(
             f"The requested image's platform ({own}) does not match the detected host platform ({HOST}) and no "
@@ -265,7 +267,7 @@ def _check_platform(name: str, image: ImageView, wanted: str, warnings: list[str
         )
 
 
-def _endpoints(body: CreateBody, host: HostConfig) -> dict[str, EndpointSettings]:
+def _requested_endpoints(body: CreateBody, host: HostConfig) -> dict[str, EndpointSettings]:
     wanted = dict(body.networking_config.endpoints_config or {})
     found = {name or host.network_mode: settings for name, settings in wanted.items()}
     if host.links and not on_default_bridge(host):

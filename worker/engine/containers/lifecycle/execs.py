@@ -29,13 +29,13 @@ from worker.engine.containers.lifecycle.oci import chosen_capabilities, process_
 from worker.engine.containers.lifecycle.start import exit_code_of
 from worker.engine.containers.lifecycle.streamcopy import Connection, EndReason, Wiring, pump
 from worker.engine.containers.rootfs.inroot import is_missing, read_text
-from worker.engine.containers.states import Status, not_running
+from worker.engine.containers.states import Status, not_running_error
 from worker.engine.containers.store import Container
 from worker.engine.files import pathcalls
 from worker.engine.files.root import Root
 from worker.engine.interfaces import STDOUT, CheckLimits, CheckResult, Process, ProcessIO, Stream
 from worker.engine.runtime import apparmor, capabilities, errors, users
-from worker.engine.runtime.spec import ProcessSettings, Rlimit, process
+from worker.engine.runtime.spec import ProcessSettings, Rlimit, build_process
 
 log = logging.getLogger(__name__)
 
@@ -97,7 +97,7 @@ class ExecSession:
                 stream = await self._execs.launch(self._item, attached=True)
             except ShoalError as error:
                 text = f"{error.message}\r\n".encode()
-                await connection.write(self._wiring.dress(STDOUT, text))
+                await connection.write(self._wiring.encode_output(STDOUT, text))
             else:
                 assert stream is not None
                 await self._serve(stream, connection)
@@ -112,7 +112,7 @@ class ExecSession:
         if over is EndReason.DETACHED:
             self._execs.publish(self._item, "exec_detach")
         elif over is EndReason.ENDED:
-            await self._execs.settled(self._item)
+            await self._execs.wait_for_exit_code(self._item)
 
     async def close(self) -> None:
         """Leave without having run."""
@@ -154,7 +154,7 @@ class Execs:
             log.error("exec can't be adopted exec=%s error=%s", item.id[:12], error)
             process = None
         if process is None:  # the process never started, or left no trace
-            await self._ended(item, LOST_CODE)
+            await self._on_exit(item, LOST_CODE)
             return
         item.process, item.running = process, True
         item.pid = item.pid or process.pid
@@ -178,12 +178,12 @@ class Execs:
         if not command or not command[0]:
             raise InvalidArgument("No exec command specified")
         container = self._deps.store.get(ref)
-        await _thawed(container)
+        await _wait_until_thawed(container)
         _check_running(container, ref)
         parse_keys(body.detach_keys)
         check_console_size(body.console_size)
         if body.user:  # an unknown user is an error of the request, not of the command
-            await self._identity(container, body.user)
+            await self._resolve_identity(container, body.user)
         item = Exec(hex_id(), container, body, command)
         await self._save(item)
         self._execs[item.id] = item
@@ -213,7 +213,7 @@ class Execs:
         command has a terminal.
         """
         item = self.get(exec_id)
-        await _thawed(item.container)
+        await _wait_until_thawed(item.container)
         _check_running(item.container, item.container.id)
         if item.started:
             state = "is already running" if item.running else "has already run"
@@ -241,13 +241,13 @@ class Execs:
         io = ProcessIO(tty=body.tty, stdin=attached and body.attach_stdin, stdin_once=True, detached=not attached)
         io = replace(io, keep_exit=True, owner=self._deps.remap_of(item.container.record).ids.root)
         try:
-            settings = await self._settings(item)
+            settings = await self._process_settings(item)
             await self._save(item)
             self.publish(
                 item, f"exec_start: {_event_text(item.command)}"
             )  # as with dockerd, also if the command can't start
-            container, spec = item.container, process(settings, self._deps.host)
-            await _thawed(container)
+            container, spec = item.container, build_process(settings, self._deps.host)
+            await _wait_until_thawed(container)
             container.launching_execs += 1
             try:
                 running = await self._deps.runtime.exec(container.id, item.id, spec, io)
@@ -257,14 +257,14 @@ class Execs:
             finally:
                 container.launching_execs -= 1
         except NotFound as error:  # the container has just ended
-            await self._not_launched(item, error)
-            raise not_running(item.container.id) from error
+            await self._record_launch_failure(item, error)
+            raise not_running_error(item.container.id) from error
         except ShoalError as error:
-            await self._not_launched(item, error)
+            await self._record_launch_failure(item, error)
             raise
         except OSError as error:  # no open files are left, or the like
             failure = Internal(f"exec failed: {error}")
-            await self._not_launched(item, failure)
+            await self._record_launch_failure(item, failure)
             raise failure from error
         item.process, item.pid, item.running = running, running.pid, True
         stream = await running.attach() if attached else None
@@ -273,7 +273,7 @@ class Execs:
         )
         return stream
 
-    async def _not_launched(self, item: Exec, error: ShoalError) -> None:
+    async def _record_launch_failure(self, item: Exec, error: ShoalError) -> None:
         """Clients take a missing exit code for success."""
         item.exit_code = exit_code_of(error.message)
         item.container.execs.discard(item.id)
@@ -283,20 +283,20 @@ class Execs:
     async def run(self, container: Container, command: list[str]) -> tuple[Process, Stream]:
         """A command of the engine's own (a backup hook) with the container's settings; not kept here."""
         item = Exec(hex_id(), container, ExecBody(), command)
-        settings = await self._settings(item)
+        settings = await self._process_settings(item)
         io = ProcessIO(owner=self._deps.remap_of(container.record).ids.root)
-        running = await self._deps.runtime.exec(container.id, item.id, process(settings, self._deps.host), io)
+        running = await self._deps.runtime.exec(container.id, item.id, build_process(settings, self._deps.host), io)
         return running, await running.attach()
 
     async def run_check(
         self, container: Container, command: list[str], timeout_s: float, output_bytes: int
     ) -> CheckResult:
         """A health check, with the container's settings. It is in no list of execs."""
-        settings = await self._settings(Exec("", container, ExecBody(), command))
+        settings = await self._process_settings(Exec("", container, ExecBody(), command))
         limits = CheckLimits(timeout_s, output_bytes, self._deps.remap_of(container.record).ids.root)
-        return await self._deps.runtime.run_check(container.id, process(settings, self._deps.host), limits)
+        return await self._deps.runtime.run_check(container.id, build_process(settings, self._deps.host), limits)
 
-    async def _identity(self, container: Container, user: str) -> users.Identity:
+    async def _resolve_identity(self, container: Container, user: str) -> users.Identity:
         """The user by the files of the running container. Raises InvalidArgument."""
         # Through the process: the overlay may be mounted in the namespace of an earlier daemon only.
         root = Root(Path(f"/proc/{container.record.pid}/root"))
@@ -308,16 +308,16 @@ class Execs:
         passwd, group = await (pathcalls.run(over_etc[0], read) if over_etc else self._deps.disk.run(read))
         return users.resolve(user, passwd, group, container.record.host_config.group_add or [])
 
-    async def _settings(self, item: Exec) -> ProcessSettings:
+    async def _process_settings(self, item: Exec) -> ProcessSettings:
         record, body = item.container.record, item.body
         config, host_config = record.config, record.host_config
-        identity = await self._identity(item.container, body.user or config.user)
+        identity = await self._resolve_identity(item.container, body.user or config.user)
         env = merge_env(config.env or [], await namespaces.link_env(self._deps, record))
         env = [*env, *secretenv.of_run(self._deps.layout, record), *(body.env or [])]
         security = check_security(host_config.security_opt or [])
         profile = apparmor_profile(host_config, self._deps.host)
         if profile:
-            await self._deps.disk.run(apparmor.need, profile)
+            await self._deps.disk.run(apparmor.ensure_profile, profile)
         chosen = chosen_capabilities(host_config, self._deps.host)
         if body.privileged:
             chosen = capabilities.choose(privileged=True, bounding=self._deps.host.capabilities)
@@ -337,9 +337,9 @@ class Execs:
 
     async def _watch(self, item: Exec, running: Process) -> None:
         ended = await running.wait()
-        await self._ended(item, ended.code)
+        await self._on_exit(item, ended.code)
 
-    async def _ended(self, item: Exec, code: int) -> None:
+    async def _on_exit(self, item: Exec, code: int) -> None:
         item.exit_code, item.running, item.process = code, False, None
         item.container.execs.discard(item.id)
         self.publish(item, "exec_die", exitCode=str(code))
@@ -351,7 +351,7 @@ class Execs:
             log.error("the exit of an exec is kept in memory only exec=%s error=%s", item.id[:12], error.message)
         await self._deps.runtime.forget_exec(item.container.id, item.id)
 
-    async def settled(self, item: Exec) -> None:
+    async def wait_for_exit_code(self, item: Exec) -> None:
         """Wait until the exit code can be read: a client may ask for the exit code as soon as the output ends."""
         if item.process is not None:
             ended = await item.process.wait()
@@ -425,10 +425,10 @@ async def _check_working_directory(container: Container, spec: dict[str, Any]) -
     """crun looks for the command first, and blames it when `./run` is missing because the directory is."""
     root, directory = Path(f"/proc/{container.record.pid}/root"), spec["cwd"]
     if await pathcalls.run(f"{root}{directory}", partial(is_missing, Root(root), directory)):
-        raise errors.failure("exec", "chdir: No such file or directory", spec)
+        raise errors.to_docker_error("exec", "chdir: No such file or directory", spec)
 
 
-async def _thawed(container: Container) -> None:
+async def _wait_until_thawed(container: Container) -> None:
     while not container.thawed.is_set():  # the next freeze may begin before a waiter runs
         await container.thawed.wait()
 
@@ -440,4 +440,4 @@ def _check_running(container: Container, called: str) -> None:
     if container.record.status is Status.RESTARTING:
         raise Conflict(f"Container {called} is restarting, wait until the container is running")
     if not container.running:
-        raise not_running(container.id)
+        raise not_running_error(container.id)

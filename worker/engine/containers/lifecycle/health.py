@@ -78,7 +78,7 @@ class Watch(msgspec.Struct):
     """Set and replaced when the status changes."""
 
 
-def command(config: HealthConfig | None, shell: Sequence[str] | None = None) -> list[str] | None:
+def command_of(config: HealthConfig | None, shell: Sequence[str] | None = None) -> list[str] | None:
     """The command to run, None without a check."""
     test = (config.test if config else None) or []
     if len(test) < 2 or test[0] not in ("CMD", "CMD-SHELL"):  # dockerd takes other words, and checks nothing
@@ -120,7 +120,7 @@ class HealthChecks:
     def begin(self, container: Container) -> None:
         """Watch a run from its start or adoption, if the container has a health check."""
         config = container.record.config.healthcheck
-        line = command(config, container.record.config.shell)
+        line = command_of(config, container.record.config.shell)
         before, container.health = container.health, None
         if line is None and config is not None and (config.test or ["NONE"])[0] not in ("", "NONE"):
             log.warning("no health check: Test begins with neither CMD nor CMD-SHELL container=%s", container.id[:12])
@@ -203,7 +203,7 @@ class HealthChecks:
         code, output = await self._probe(container, line, (config.timeout or TIMEOUT_NS) / NS)
         now = self._deps.clock.now_ns()
         watch.last_took_ns = now - begun
-        if code == KILLED_EXIT_CODE or (code == HUNG_EXIT_CODE and _exiting(container.record.pid)):
+        if code == KILLED_EXIT_CODE or (code == HUNG_EXIT_CODE and _is_exiting(container.record.pid)):
             # The kernel ends all processes of a container, and lets no more in, before the engine hears of the end.
             await _is_set_within(ended, _END_HEARD_S)
         if ended.is_set() or not container.running:
@@ -251,9 +251,9 @@ class HealthChecks:
         except ShoalError as error:
             return HUNG_EXIT_CODE, error.message
         if result.code is not None:
-            return result.code, _text(result.output)
+            return result.code, _decode_output(result.output)
         time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
-        text = f": {_text(result.output)}" if result.output else ""
+        text = f": {_decode_output(result.output)}" if result.output else ""
         return HUNG_EXIT_CODE, f"{_TIMED_OUT} ({time}){text}"
 
 
@@ -264,12 +264,12 @@ async def _is_set_within(event: asyncio.Event, seconds: float) -> bool:
     return event.is_set()
 
 
-def _text(output: bytes) -> str:
+def _decode_output(output: bytes) -> str:
     more = "..." if len(output) > OUTPUT_BYTES_MAX else ""
     return output[:OUTPUT_BYTES_MAX].decode("utf-8", "replace") + more
 
 
-def _exiting(pid: int) -> bool:
+def _is_exiting(pid: int) -> bool:
     """Whether a process has ended, or will as soon as its children are gone."""
     try:
         state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()

@@ -26,7 +26,7 @@ from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.store import Container
 from worker.engine.logs.drivers.connections import Link
 from worker.engine.logs.drivers.driver import Driver
-from worker.engine.logs.drivers.info import ContainerInfo, chosen, tag
+from worker.engine.logs.drivers.info import ContainerInfo, render_tag, select_attributes
 from worker.engine.logs.drivers.options import REMOTE, is_remote
 from worker.engine.logs.drivers.plugin import PluginDriver
 from worker.engine.logs.entries import LogLine
@@ -52,9 +52,9 @@ class LogShipper:
         not."""
         try:
             if is_remote(record.host_config.log_config):
-                await self._driver(record).check()
+                await self._make_driver(record).check()
             else:
-                attributes(record)
+                log_attributes(record)
         except InvalidArgument as error:
             raise Internal(f"failed to initialize logging driver: {error.message}") from None
         except OSError as error:
@@ -65,7 +65,7 @@ class LogShipper:
         if not is_remote(container.record.host_config.log_config) or container.id in self._shipments:
             return
         try:
-            driver = self._driver(container.record)
+            driver = self._make_driver(container.record)
         except InvalidArgument:
             return  # the tag is bad: the container never started
         shipment = _Shipment(self._deps, container, driver)
@@ -79,12 +79,12 @@ class LogShipper:
         waiting = (each for each, _ in self._shipments.values() if not each.reachable and each.container.running)
         return [(each.container.record, each.error) for each in waiting]
 
-    def _driver(self, record: ContainerRecord) -> Driver | PluginDriver:
+    def _make_driver(self, record: ContainerRecord) -> Driver | PluginDriver:
         """Raises InvalidArgument for a malformed tag."""
         wanted = record.host_config.log_config
         if wanted.type in REMOTE:
-            return Driver(wanted.type, wanted.config or {}, about(record))
-        return PluginDriver(wanted.type, about(record), self._deps.plugins)
+            return Driver(wanted.type, wanted.config or {}, container_info_of(record))
+        return PluginDriver(wanted.type, container_info_of(record), self._deps.plugins)
 
     async def _ship(self, shipment: _Shipment) -> None:
         while not await shipment.run():
@@ -122,7 +122,7 @@ class _Shipment:
         """Send until the container has ended and all lines are sent. False if the container runs again meanwhile."""
         deps, container = self._deps, self.container
         reader = LogReader(deps.layout.log(container.id))
-        path = deps.layout.sent(container.id)
+        path = deps.layout.log_position_file(container.id)
         with deps.directories.watch(deps.layout.directory(container.id)) as changed:
             return await self._run(reader, path, changed)
 
@@ -179,14 +179,14 @@ class _Shipment:
             link.close()
 
 
-def attributes(record: ContainerRecord) -> dict[str, str]:
+def log_attributes(record: ContainerRecord) -> dict[str, str]:
     """The attributes of every line for `docker logs --details`. Raises InvalidArgument for a malformed tag."""
-    facts = about(record)
+    facts = container_info_of(record)
     template = facts.options.get("tag", "")
-    return {**facts.extra, "tag": tag(template, facts)} if template else dict(facts.extra)
+    return {**facts.extra, "tag": render_tag(template, facts)} if template else dict(facts.extra)
 
 
-def about(record: ContainerRecord) -> ContainerInfo:
+def container_info_of(record: ContainerRecord) -> ContainerInfo:
     """The container as log drivers know it."""
     config, options = record.config, record.host_config.log_config.config or {}
     labels, env = config.labels or {}, config.env or []
@@ -199,7 +199,7 @@ def about(record: ContainerRecord) -> ContainerInfo:
         created=rfc3339nano(record.created_ns),
         hostname=socket.gethostname(),
         pid=os.getpid(),
-        extra=chosen(options, labels, env),
+        extra=select_attributes(options, labels, env),
         options=options,
         labels=labels,
         env=env,

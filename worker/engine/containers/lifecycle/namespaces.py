@@ -37,7 +37,7 @@ def network_request(
         mode, alone = own if own in left else next(iter(left), ""), not left
     join = None
     if mode.startswith("container:") and not checking:
-        join = Path(namespace(deps, mode, "net"))
+        join = Path(resolve_namespace(deps, mode, "net"))
     return NetworkRequest(
         container_id=record.id,
         container_name=record.name,
@@ -87,37 +87,37 @@ def without_ipv6(sysctls: Mapping[str, str]) -> bool:
     return any(sysctls.get(f"net.ipv6.conf.{link}.disable_ipv6", "0").strip() != "0" for link in ("all", "lo"))
 
 
-async def linked(deps: Deps, record: ContainerRecord) -> list[links.Linked]:
+async def resolve_links(deps: Deps, record: ContainerRecord) -> list[links.Linked]:
     """The targets of the container's links on the default bridge. Raises Conflict for a target that has stopped. A link
     to a removed container is left out, as in dockerd, until another container has its name."""
-    existing = [(name, alias) for name, alias in _links(record) if deps.store.find(name) is not None]
-    return [await _target(deps, record, name, alias) for name, alias in existing]
+    existing = [(name, alias) for name, alias in _parse_links(record) if deps.store.find(name) is not None]
+    return [await _resolve_target(deps, record, name, alias) for name, alias in existing]
 
 
 async def link_env(deps: Deps, record: ContainerRecord) -> list[str]:
     """Variables of the container's links, for a command in it. Links whose target has stopped or gone have none: the
     command can run without them."""
     found: list[str] = []
-    for name, alias in _links(record):
+    for name, alias in _parse_links(record):
         with contextlib.suppress(Conflict, NotFound):
-            found += links.variables(record.name, await _target(deps, record, name, alias))
+            found += links.link_variables(record.name, await _resolve_target(deps, record, name, alias))
     return found
 
 
-def _links(record: ContainerRecord) -> list[tuple[str, str]]:
+def _parse_links(record: ContainerRecord) -> list[tuple[str, str]]:
     host_config = record.host_config
     linked = links.on_default_bridge(host_config) and "bridge" in networks_of(record, None)
     return [links.parse_link(link) for link in host_config.links or ()] if linked else []
 
 
-async def _target(deps: Deps, record: ContainerRecord, name: str, alias: str) -> links.Linked:
+async def _resolve_target(deps: Deps, record: ContainerRecord, name: str, alias: str) -> links.Linked:
     try:
         other = deps.store.network_owner(name)
     except NotFound:  # a 404 would say that the container with the link is not there
-        raise _not_running(name, record, alias) from None
-    sandbox = await deps.networks.sandbox(other.id)
+        raise _not_running_error(name, record, alias) from None
+    sandbox = await deps.networks.sandbox_of(other.id)
     if not other.running:
-        raise _not_running(other.record.name, record, alias)
+        raise _not_running_error(other.record.name, record, alias)
     if "bridge" not in networks_of(other.record, sandbox):
         legacy_message = f"Cannot link to /{other.record.name}, as it does not belong to the default network"
         raise Conflict(f"container {other.id} not attached to default bridge network", legacy_message=legacy_message)
@@ -134,11 +134,11 @@ async def _target(deps: Deps, record: ContainerRecord, name: str, alias: str) ->
     )
 
 
-def _not_running(name: str, record: ContainerRecord, alias: str) -> Conflict:
+def _not_running_error(name: str, record: ContainerRecord, alias: str) -> Conflict:
     return Conflict(f"Cannot link to a non running container: /{name} AS /{record.name}/{alias}")
 
 
-def namespace(deps: Deps, mode: str, kind: str) -> str:
+def resolve_namespace(deps: Deps, mode: str, kind: str) -> str:
     """A namespace mode in the runtime's form: "", `host`, or a path."""
     if not mode.startswith("container:"):
         return mode if mode == "host" else ""

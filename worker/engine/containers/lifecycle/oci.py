@@ -30,7 +30,7 @@ from worker.engine.runtime.spec import (
     Resources,
     Rlimit,
     Throttle,
-    environment,
+    build_environment,
 )
 from worker.engine.runtime.users import Identity
 
@@ -78,7 +78,7 @@ class StartInputs(msgspec.Struct, frozen=True):
     remap: Remap = NOT_REMAPPED
 
 
-def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host: Host) -> ContainerSettings:
+def build_settings(record: ContainerRecord, layout: Layout, around: StartInputs, host: Host) -> ContainerSettings:
     """The runtime's settings for a run."""
     config, host_config = record.config, record.host_config
     security = check_security(host_config.security_opt or [])
@@ -99,18 +99,18 @@ def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host:
             rlimits=[Rlimit(limit.name, limit.soft, limit.hard) for limit in host_config.ulimits or []],
             oom_score_adj=host_config.oom_score_adj,
         ),
-        rootfs=layout.merged(record.id).host_path(),
+        rootfs=layout.merged_root(record.id).host_path(),
         readonly_rootfs=host_config.readonly_rootfs,
         privileged=host_config.privileged,
         hostname=config.hostname,
         domainname=config.domainname,
-        mounts=[*mounts(record, around, host), *around.secret_paths],
+        mounts=[*build_mounts(record, around, host), *around.secret_paths],
         netns=around.sandbox.netns,
         pid_ns=around.pid_ns,
         ipc_ns=around.ipc_ns,
         uts_ns="host" if host_config.uts_mode == "host" else "",
         shm_bytes=0 if host_config.ipc_mode == "none" else host_config.shm_size,
-        resources=replace(resources(host_config), throttles=around.throttles),
+        resources=replace(build_resources(host_config), throttles=around.throttles),
         devices=around.devices,
         device_rules=host_config.device_cgroup_rules or (),
         masked_paths=host_config.masked_paths,
@@ -118,7 +118,7 @@ def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host:
         writable_cgroups=security.writable_cgroups,
         own_cgroups=host_config.cgroupns_mode == "private" if host_config.cgroupns_mode else None,
         annotations=host_config.annotations or {},
-        sysctls=_sysctls(host_config, all_groups=host.all_ids and around.remap.namespace is None),
+        sysctls=_build_sysctls(host_config, all_groups=host.all_ids and around.remap.namespace is None),
         seccomp_profile=oci_seccomp(security.seccomp, chosen, host),
         cgroup_parent=host_config.cgroup_parent or around.cgroup_parent,
         userns=around.remap.namespace,
@@ -126,7 +126,7 @@ def settings(record: ContainerRecord, layout: Layout, around: StartInputs, host:
     )
 
 
-def _sysctls(host_config: HostConfig, *, all_groups: bool) -> dict[str, str]:
+def _build_sysctls(host_config: HostConfig, *, all_groups: bool) -> dict[str, str]:
     """The user's, and dockerd's defaults for a network namespace that belongs to the container: all users in the
     container may listen on ports below 1024, and ping. A user namespace lacks some of the groups for the latter."""
     defaults: dict[str, str] = {}
@@ -169,13 +169,13 @@ def chosen_capabilities(host_config: HostConfig, host: Host) -> tuple[str, ...]:
 
 def process_env(record: ContainerRecord, identity: Identity, env: Sequence[str], *, tty: bool) -> list[str]:
     """Docker's defaults, then `env`. HOME comes from the user unless `env` has a value for it, and then stands last."""
-    found = [entry for entry in environment(env, hostname=record.config.hostname, tty=tty) if entry != "HOME="]
+    found = [entry for entry in build_environment(env, hostname=record.config.hostname, tty=tty) if entry != "HOME="]
     if not any(entry.startswith("HOME=") for entry in found):
         found.append(f"HOME={identity.home}")
     return found
 
 
-def resources(limits: Limits) -> Resources:
+def build_resources(limits: Limits) -> Resources:
     """Limits in the runtime's form: 0 and "" mean none."""
     quota, period = limits.cpu_quota, limits.cpu_period
     if limits.nano_cpus:
@@ -199,7 +199,7 @@ def resources(limits: Limits) -> Resources:
     )
 
 
-def mounts(record: ContainerRecord, around: StartInputs, host: Host) -> list[Mount]:
+def build_mounts(record: ContainerRecord, around: StartInputs, host: Host) -> list[Mount]:
     """Network files, volumes and binds, tmpfs; a user's own mount at a path takes the place of ours."""
     found: dict[str, Mount] = {}
     access = "ro" if record.host_config.readonly_rootfs else "rw"
@@ -208,25 +208,25 @@ def mounts(record: ContainerRecord, around: StartInputs, host: Host) -> list[Mou
         ("/etc/hostname", around.sandbox.hostname),
         ("/etc/hosts", around.sandbox.hosts),
     ):
-        found[target] = Mount(target, str(around.remap.seen(path)), "bind", ("rbind", access, "rprivate"))
+        found[target] = Mount(target, str(around.remap.remapped_path(path)), "bind", ("rbind", access, "rprivate"))
     for mount in record.mounts:
         if mount.type == "tmpfs":
             found[mount.destination] = Mount(
-                mount.destination, "tmpfs", "tmpfs", _tmpfs(mount.tmpfs, mount.destination, around)
+                mount.destination, "tmpfs", "tmpfs", _tmpfs_options(mount.tmpfs, mount.destination, around)
             )
         else:
-            whole = _readonly_below(mount, host) and mount.destination not in around.flat
+            whole = _is_recursively_readonly(mount, host) and mount.destination not in around.flat
             limits = around.limits.get(mount.destination, ())
             found[mount.destination] = _bind(
                 mount, around.sources[mount.destination], readonly_below=whole, limits=limits
             )
     for target, options in (record.host_config.tmpfs or {}).items():
-        found[target] = Mount(target, "tmpfs", "tmpfs", _tmpfs(options, target, around))
+        found[target] = Mount(target, "tmpfs", "tmpfs", _tmpfs_options(options, target, around))
     # mounts closer to the root come first, so none hides another
     return sorted(found.values(), key=lambda mount: mount.target.rstrip("/").count("/"))
 
 
-def _readonly_below(mount: MountRecord, host: Host) -> bool:
+def _is_recursively_readonly(mount: MountRecord, host: Host) -> bool:
     """Whether the mounts below a read-only bind become read-only, too. Raises InvalidArgument if the user needs this
     and the kernel lacks it."""
     if mount.readonly_below == "needed" and not host.readonly_below:
@@ -245,7 +245,7 @@ def _bind(mount: MountRecord, source: Path, *, readonly_below: bool, limits: Seq
     return Mount(mount.destination, str(source), "bind", options)
 
 
-def _tmpfs(text: str, target: str, around: StartInputs) -> tuple[str, ...]:
+def _tmpfs_options(text: str, target: str, around: StartInputs) -> tuple[str, ...]:
     """The user's options, and the mode of the directory below unless they name one."""
     wanted = tmpfs_options(text)
     named = any(option.startswith("mode=") for option in wanted)

@@ -7,13 +7,13 @@ import logging
 from collections.abc import Awaitable, Sequence
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotModified, ShoalError
-from worker.engine.containers.config.links import renamed
+from worker.engine.containers.config.links import rename_target
 from worker.engine.containers.config.names import check_name
 from worker.engine.containers.config.signals import SIGKILL, SIGTERM, parse_signal
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.supervisor import Supervisor
 from worker.engine.containers.model import ContainerRecord
-from worker.engine.containers.states import WITH_PROCESS, Status, not_running
+from worker.engine.containers.states import WITH_PROCESS, Status, not_running_error
 from worker.engine.containers.store import Container
 
 log = logging.getLogger(__name__)
@@ -115,16 +115,16 @@ class Lifecycle:
 
     async def _end(self, container: Container, number: int, wait_s: int) -> None:
         """A signal, then SIGKILL after a while; below 0: never."""
-        await self._signal(container, number)
-        if not await _ends(container, max(wait_s, STOP_WAIT_S_MIN) if wait_s >= 0 else None):
+        await self._send_signal(container, number)
+        if not await _wait_for_end(container, max(wait_s, STOP_WAIT_S_MIN) if wait_s >= 0 else None):
             await self._kill(container)
 
     async def _kill(self, container: Container) -> None:
-        await self._signal(container, SIGKILL)
-        if not await _ends(container, KILL_WAIT_S):
+        await self._send_signal(container, SIGKILL)
+        if not await _wait_for_end(container, KILL_WAIT_S):
             raise Conflict(f"container {container.id} did not end {KILL_WAIT_S:.0f} s after SIGKILL")
 
-    async def _signal(self, container: Container, number: int) -> None:
+    async def _send_signal(self, container: Container, number: int) -> None:
         """Send a signal. An ended process is no error. A paused process has to wake to receive the signal; signals that
         may be commands wait until the user wakes the process."""
         try:
@@ -174,24 +174,24 @@ class Lifecycle:
                     f"{_KILLING}{ref}: {error.message}", legacy_message=error.legacy_message
                 ) from None
             unsupported = f"linux daemon does not support signal {signal}"
-            raise _not_killed(ref, InvalidArgument(f"the {unsupported}", legacy_message=f"The {unsupported}")) from None
+            raise _kill_error(ref, InvalidArgument(f"the {unsupported}", legacy_message=f"The {unsupported}")) from None
         try:
             container = self._deps.store.get(ref)
         except NotFound as error:
-            raise _not_killed(ref, error) from None
+            raise _kill_error(ref, error) from None
         async with container.lock:
             if container.record.status is Status.RESTARTING:
                 await self._runs.call_off(container)
                 return
             if not container.running:
-                raise _not_killed(ref, not_running(container.id))
+                raise _kill_error(ref, not_running_error(container.id))
             if _ends_with(container, number):
                 await self._mark_stopped(container)
             if number == SIGKILL:
                 await self._kill(container)
                 await self._runs.call_off(container)
             else:
-                await self._signal(container, number)
+                await self._send_signal(container, number)
 
     async def pause(self, ref: str) -> None:
         container = self._deps.store.get(ref)
@@ -199,10 +199,10 @@ class Lifecycle:
             if container.record.status is Status.PAUSED:
                 raise Conflict(f"Container {container.id} is already paused")
             if container.record.status is not Status.RUNNING:
-                raise not_running(container.id)
+                raise not_running_error(container.id)
             await self._deps.runtime.pause(container.id)
             if not await self._move(container, Status.RUNNING, Status.PAUSED):
-                raise not_running(container.id)
+                raise not_running_error(container.id)
         self._deps.events.publish("container", "pause", container.id, container.attributes())
 
     async def unpause(self, ref: str) -> None:
@@ -223,9 +223,9 @@ class Lifecycle:
 
     async def wait(self, ref: str) -> int:
         """The exit code of the next run to end, also if a restart follows; at once if the container does not run."""
-        return await self.waiter(ref, "not-running")
+        return await self.register_waiter(ref, "not-running")
 
-    def waiter(self, ref: str, condition: str) -> Awaitable[int]:
+    def register_waiter(self, ref: str, condition: str) -> Awaitable[int]:
         """Registers at once, and answers with the exit code.
 
         Args:
@@ -234,14 +234,14 @@ class Lifecycle:
         """
         container = self._deps.store.find(ref)
         if container is None and ref in self._gone:
-            return _at_once(self._gone[ref])
+            return _return_at_once(self._gone[ref])
         container = self._deps.store.get(ref)
         if condition == "removed":
             return container.removal()
         ending = container.live or not container.settled.is_set()
         if condition == "next-exit" or (ending and container.outcome is not None):
             return asyncio.shield(container.next_exit())
-        return _at_once(container.record.exit_code)
+        return _return_at_once(container.record.exit_code)
 
     def goes_by_itself(self, container: Container) -> None:
         """Keep the exit code of a container with `--rm`. SDKs start a container and wait in a second request: by then
@@ -266,26 +266,26 @@ class Lifecycle:
                 raise type(error)(f"Error when allocating new name: {error.message}") from None
             await self._deps.networks.rename(container.id, checked)
             for other in self._deps.store.all():
-                await self._deps.store.change(other, lambda record: _led_on(record, old, checked))
+                await self._deps.store.change(other, lambda record: _changes_for_renamed_link(record, old, checked))
         self._deps.events.publish("container", "rename", container.id, container.attributes(oldName=f"/{old}"))
 
     async def resize(self, ref: str, height: int, width: int) -> None:
         """Height and width in characters. Raises Conflict if the container does not run."""
         container = self._deps.store.get(ref)
         if container.process is None or not container.running:
-            raise not_running(container.id)
+            raise not_running_error(container.id)
         await container.process.resize(height, width)
         sizes = {"height": str(height), "width": str(width)}
         self._deps.events.publish("container", "resize", container.id, container.attributes(**sizes))
 
 
-def _not_killed(ref: str, error: ShoalError) -> ShoalError:
+def _kill_error(ref: str, error: ShoalError) -> ShoalError:
     """The error, with the words for the failed kill before it."""
     legacy_message = f"Cannot kill container: {ref}: {error.legacy_message or error.message}"
     return type(error)(f"{_KILLING}{ref}: {error.message}", legacy_message=legacy_message)
 
 
-async def _at_once(code: int) -> int:
+async def _return_at_once(code: int) -> int:
     return code
 
 
@@ -301,12 +301,12 @@ def _stop_timeout(container: Container, otherwise: int) -> int:
     return own if isinstance(own, int) else otherwise
 
 
-def _led_on(record: ContainerRecord, old: str, new: str) -> dict[str, object] | None:
-    host = renamed(record.host_config, old, new)
+def _changes_for_renamed_link(record: ContainerRecord, old: str, new: str) -> dict[str, object] | None:
+    host = rename_target(record.host_config, old, new)
     return {"host_config": host} if host is not None else None
 
 
-async def _ends(container: Container, within_s: float | None) -> bool:
+async def _wait_for_end(container: Container, within_s: float | None) -> bool:
     """Wait for the end of the present run, and until its ports and mounts are free again."""
     try:
         async with asyncio.timeout(within_s):

@@ -34,7 +34,7 @@ class Orphans:
 
     async def list(self) -> Sequence[Orphan]:
         """By id."""
-        processes = set(await self._deps.runtime.known()) if self.ids else set()
+        processes = set(await self._deps.runtime.known_ids()) if self.ids else set()
         return [await self._look(each, running=each in processes) for each in sorted(self.ids)]
 
     async def _look(self, container_id: str, *, running: bool) -> Orphan:

@@ -37,13 +37,15 @@ class VolumePopulator:
         deps, holder = self._deps, f"{record.id}{FILLING}{hex_id()[:12]}"
         image = await deps.images.resolve(record.image_id)
         async with contextlib.AsyncExitStack() as stack:
-            root = await stack.enter_async_context(self._rootfs.mounted(record.id, image.layers, deps.remap_of(record)))
+            root = await stack.enter_async_context(
+                self._rootfs.hold_mounted(record.id, image.layers, deps.remap_of(record))
+            )
             for mount in waiting:
                 whole = await deps.volumes.mount(mount.name, holder, mount.event_attributes())
                 stack.push_async_callback(deps.volumes.unmount, mount.name, holder)
-                part = await stack.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
+                part = await stack.enter_async_context(deps.subpaths.mount_subpath(whole, mount.subpath))
                 await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, part))
-        await deps.store.save(container, mounts=[mount.filled() for mount in record.mounts])
+        await deps.store.save(container, mounts=[mount.as_filled() for mount in record.mounts])
 
     async def fill_earlier(self, record: ContainerRecord) -> None:
         """Before a start: fill the volumes of the container that an earlier one has as well, and has not filled yet."""

@@ -79,15 +79,15 @@ class Remover:
             if respond is not None:
                 await respond()
         finally:
-            self._destroyed(container)
+            self._on_destroyed(container)
 
-    def after_end(self, container: Container) -> None:
+    def remove_after_end(self, container: Container) -> None:
         """Remove an ended container with `--rm`, and its anonymous volumes."""
         record = container.record
         if record.host_config.auto_remove and not container.live and record.status is not Status.REMOVING:
-            self._deps.owner.spawn(self._by_itself(container), name=f"remove {container.id[:12]}")
+            self._deps.owner.spawn(self._auto_remove(container), name=f"remove {container.id[:12]}")
 
-    async def _by_itself(self, container: Container) -> None:
+    async def _auto_remove(self, container: Container) -> None:
         self._lifecycle.goes_by_itself(container)
         try:
             await self.remove(container.id, volumes=True)
@@ -146,7 +146,7 @@ class Remover:
     async def finish_interrupted(self, container: Container) -> None:
         """Finish a removal that a crash of the daemon interrupted."""
         await self._finish(container, volumes=container.record.remove_volumes)
-        self._destroyed(container)
+        self._on_destroyed(container)
 
     async def _finish(self, container: Container, *, volumes: bool) -> None:
         """Take away everything of a marked container. Every step may be taken twice."""
@@ -184,7 +184,7 @@ class Remover:
             await container.settled.wait()
             return container.record.status is Status.EXITED and await self._rootfs.clear(container.id)
 
-    def _destroyed(self, container: Container) -> None:
+    def _on_destroyed(self, container: Container) -> None:
         self._deps.events.publish("container", "destroy", container.id, container.attributes())
         self._deps.events.unmute(container.id)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from api.types.container import RestartPolicy
-from base.backoff import backoff
+from base.backoff import backoff_delay
 from base.clock import NS
 
 FIRST_DELAY_S = 0.1
@@ -23,7 +23,7 @@ class RestartDecision(msgspec.Struct, frozen=True):
     failures: int
 
 
-def after_exit(
+def decide_after_exit(
     policy: RestartPolicy, *, exit_code: int, ran_ns: int, failures: int, manually_stopped: bool
 ) -> RestartDecision | None:
     """The consequence of the end of a run.
@@ -38,11 +38,11 @@ def after_exit(
     if policy.name == "on-failure" and (exit_code == 0 or (limit and failures >= limit)):
         return None
     steady = ran_ns >= STEADY_NS
-    delay_s = FIRST_DELAY_S if steady else backoff(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
+    delay_s = FIRST_DELAY_S if steady else backoff_delay(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
     return RestartDecision(delay_s, 1 if steady and not limit else failures + 1)
 
 
-def at_daemon_start(
+def starts_with_daemon(
     policy: RestartPolicy, *, exit_code: int, failures: int, manually_stopped: bool, ever_started: bool
 ) -> bool:
     """Whether a stopped container starts with the daemon. `always`: in any case. `unless-stopped`: unless a user

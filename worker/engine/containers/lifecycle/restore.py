@@ -23,7 +23,7 @@ from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.lifecycle.oci import process_io
 from worker.engine.containers.lifecycle.orphans import Orphans
 from worker.engine.containers.lifecycle.remove import Remover
-from worker.engine.containers.lifecycle.restarts import at_daemon_start
+from worker.engine.containers.lifecycle.restarts import starts_with_daemon
 from worker.engine.containers.lifecycle.supervisor import Supervisor
 from worker.engine.containers.rootfs.rootfs import DIRECTORY_MODE, Rootfs
 from worker.engine.containers.rootfs.secrets import SecretMounts
@@ -62,7 +62,8 @@ class Restorer:
         self._unknown = unknown
         self._starts: dict[str, asyncio.Task[None]] = {}
         self._due: list[Container] = []
-        """The containers without a process at the daemon's start; `returned` waits for their restart policies."""
+        """The containers without a process at the daemon's start; `wait_for_restarts` waits for their restart
+        policies."""
 
     async def restore(self) -> None:
         """Everything; restart policies go on in the background."""
@@ -95,9 +96,9 @@ class Restorer:
                 await self._finish_removal(container)
         self._apply_policies(without_files)
         for container in deps.store.all():
-            self._remover.after_end(container)
+            self._remover.remove_after_end(container)
 
-    async def returned(self) -> None:
+    async def wait_for_restarts(self) -> None:
         """Wait until restart policies have tried to start their containers, for `RETURN_S` at most."""
         due, self._due = self._due, []
         with contextlib.suppress(TimeoutError):
@@ -105,10 +106,10 @@ class Restorer:
                 for container in due:
                     # A container that gets the API's socket can start only after this wait.
                     if not any(self._deps.docker_paths.is_socket(mount.source) for mount in container.record.mounts):
-                        await self._tried(container)
+                        await self._wait_for_start_attempt(container)
         self._starts.clear()
 
-    async def _tried(self, container: Container) -> None:
+    async def _wait_for_start_attempt(self, container: Container) -> None:
         if container.process is not None and container.process.ended:
             await container.run_ended.wait()
         await container.settled.wait()
@@ -161,7 +162,7 @@ class Restorer:
             return
         log.warning("container exited without leaving an exit status container=%s", container.id[:12])
         lost = Exit(LOST_EXIT_CODE, self._deps.clock.now_ns(), error=LOST)
-        await self._runs.ended(container, lost)
+        await self._runs.handle_exit(container, lost)
 
     async def _renew_sockets(self, running: list[Container]) -> None:
         """Mount the new API socket in running containers: the socket of the former daemon is dead."""
@@ -179,7 +180,7 @@ class Restorer:
 
     async def _sweep_runtime(self, alive: set[str]) -> None:
         """Remove half-created containers, and remains of ended runs."""
-        for container_id in await self._deps.runtime.known():
+        for container_id in await self._deps.runtime.known_ids():
             if container_id not in alive:
                 if self._deps.store.find(container_id) is None and not await self._may_end(container_id):
                     log.warning("a process of no known container is left alone container=%s", container_id)
@@ -193,7 +194,7 @@ class Restorer:
     async def _may_end(self, container_id: str) -> bool:
         """Whether an unknown process may be ended: yes, if the container's creation or removal was interrupted. Also
         yes for a container of another user namespace, because a change of `userns-remap` ends such containers."""
-        if await self._rootfs.abandoned(container_id):
+        if await self._rootfs.is_abandoned(container_id):
             return True
         return await self._deps.disk.run(self._deps.layout.is_elsewhere, container_id)
 
@@ -202,7 +203,7 @@ class Restorer:
         deps = self._deps
         for name in await deps.disk.run(os.listdir, deps.layout.containers):
             container = deps.store.find(name)
-            if container is None and await self._rootfs.abandoned(name):
+            if container is None and await self._rootfs.is_abandoned(name):
                 log.info("removing what a crash left container=%s", name[:12])
                 await self._rootfs.remove(name)
             elif container is None:
@@ -253,7 +254,7 @@ class Restorer:
             if record.status is Status.RESTARTING:
                 container.begin_run()
                 self._runs.restart_later(container, 0.0)
-            elif record.status is Status.EXITED and at_daemon_start(
+            elif record.status is Status.EXITED and starts_with_daemon(
                 record.host_config.restart_policy,
                 exit_code=record.exit_code,
                 failures=record.failures,
@@ -278,7 +279,7 @@ def _missing_directories(layout: Layout, container_ids: list[str]) -> dict[str, 
     missing = {}
     for container_id in container_ids:
         upper = layout.upper(container_id).host_path()
-        merged = layout.merged(container_id).host_path()
+        merged = layout.merged_root(container_id).host_path()
         for path in (layout.directory(container_id), upper, layout.work(container_id), merged):
             if not os.path.isdir(path):
                 missing[container_id] = path

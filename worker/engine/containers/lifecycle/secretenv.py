@@ -23,7 +23,7 @@ Source = Callable[[str], Awaitable[Sequence[str]]]
 """`NAME=VALUE` for each variable of a container, by its id. Raises an error kind if they are unavailable."""
 
 
-async def nobody(container_id: str) -> Sequence[str]:
+async def no_secret_variables(container_id: str) -> Sequence[str]:
     """The source of an engine without a swarm."""
     raise Conflict(f"container {container_id} can't start: its secrets belong to a swarm that this node has left")
 
@@ -33,9 +33,9 @@ class SecretEnv:
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
-        self.source: Source = nobody
+        self.source: Source = no_secret_variables
 
-    async def for_start(self, record: ContainerRecord) -> Sequence[str]:
+    async def prepare_for_start(self, record: ContainerRecord) -> Sequence[str]:
         """Raises Conflict if the runtime's files would put the values on a disk."""
         if not record.secret_env:
             return ()
@@ -44,7 +44,7 @@ class SecretEnv:
                 f"secrets as variables would be written to a disk: the exec-root {self._layout.exec_root} is no tmpfs"
             )
         entries = await self.source(record.id)
-        smallfiles.write(str(_path(self._layout, record)), msgspec.json.encode(entries), 0o600)
+        smallfiles.write(str(_file_path(self._layout, record)), msgspec.json.encode(entries), 0o600)
         return entries
 
 
@@ -53,10 +53,10 @@ def of_run(layout: Layout, record: ContainerRecord) -> list[str]:
     if not record.secret_env:
         return []
     try:
-        return msgspec.json.decode(_path(layout, record).read_bytes(), type=list[str])
+        return msgspec.json.decode(_file_path(layout, record).read_bytes(), type=list[str])
     except (OSError, msgspec.DecodeError):
         raise Internal(f"cannot read the secret variables of container {record.id[:12]}: restart it") from None
 
 
-def _path(layout: Layout, record: ContainerRecord) -> Path:
+def _file_path(layout: Layout, record: ContainerRecord) -> Path:
     return layout.bundle(record.id) / FILE

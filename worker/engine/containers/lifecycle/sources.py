@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import InvalidArgument
-from worker.engine.containers.config.mounts import near
+from worker.engine.containers.config.mounts import overlaps_data_root
 from worker.engine.containers.model import MountRecord
 from worker.engine.files import pathcalls
 from worker.engine.remap import Remap
@@ -65,7 +65,7 @@ def _prepare_bind(mount: MountRecord, remap: Remap, data_root: Path) -> Source:
     _check_exists(mount)
     path = Path(mount.source)
     try:
-        with remap.acting():
+        with remap.act_as_container_root():
             os.makedirs(mount.source, 0o755, exist_ok=True)
         is_directory = True
     except FileExistsError:
@@ -79,7 +79,7 @@ def _prepare_bind(mount: MountRecord, remap: Remap, data_root: Path) -> Source:
 
 def _propagation_error(mount: MountRecord, data_root: Path) -> str:
     wanted = mount.propagation.removeprefix("r")
-    if wanted not in ("shared", "slave") or near(mount.source, data_root):
+    if wanted not in ("shared", "slave") or overlaps_data_root(mount.source, data_root):
         return ""
     point, found = propagation_of(Path(mount.source))
     if found == "private" or (wanted, found) == ("shared", "slave"):

@@ -23,12 +23,12 @@ from base.histogram import DurationHistogram
 from base.supervise import to_its_end
 from worker.engine.containers.config import links
 from worker.engine.containers.config.binds import check_over_proc
-from worker.engine.containers.config.hostconfig import throttled
+from worker.engine.containers.config.hostconfig import parse_device_limits
 from worker.engine.containers.config.security import apparmor_profile
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.lifecycle import earlychecks, namespaces
 from worker.engine.containers.lifecycle.logshipper import LogShipper
-from worker.engine.containers.lifecycle.oci import StartInputs, host_programs, process_io, settings
+from worker.engine.containers.lifecycle.oci import StartInputs, build_settings, host_programs, process_io
 from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.lifecycle.secretenv import SecretEnv
 from worker.engine.containers.lifecycle.sources import Source, examine, prepare_bind
@@ -40,7 +40,7 @@ from worker.engine.containers.rootfs.inroot import (
     make_directories,
     make_working_directory,
     read_text,
-    resolved,
+    resolve_in_root,
 )
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.rootfs.secrets import SecretMounts
@@ -76,7 +76,7 @@ class Starter:
     async def start(self, container: Container) -> Process:
         """Start the container. The caller watches the process. On failure everything is undone, the record has exit
         code and error, and the error is raised."""
-        with self.starts.timed():
+        with self.starts.measure():
             return await self._start(container)
 
     async def _start(self, container: Container) -> Process:
@@ -99,15 +99,15 @@ class Starter:
                     started_ns=deps.clock.now_ns(),
                     finished_ns=container.record.finished_ns,
                     manually_stopped=False,
-                    mounts=[mount.filled() for mount in container.record.mounts],
+                    mounts=[mount.as_filled() for mount in container.record.mounts],
                 )
                 undo.pop_all()
         except ShoalError as error:
-            await self._failed(container, error)
+            await self._record_failure(container, error)
             raise
         except OSError as error:
             failure = Internal(f"failed to start container {container.record.name}: {error}")
-            await self._failed(container, failure)
+            await self._record_failure(container, failure)
             raise failure from error
         container.process = process
         deps.events.publish("container", "start", container.id, container.attributes())
@@ -122,17 +122,17 @@ class Starter:
         record = container.record
         await self._log_shipper.check(record)
         if profile := apparmor_profile(record.host_config, deps.host):
-            await deps.disk.run(apparmor.need, profile)
+            await deps.disk.run(apparmor.ensure_profile, profile)
         await self._populator.fill_earlier(record)
         image = await deps.images.resolve(record.image_id)
         await self._rootfs.mount(record.id, image.layers, deps.remap_of(record), step=record.hidden)
-        undo.push_async_callback(_quietly, "unmount root", self._rootfs.unmount, record.id)
+        undo.push_async_callback(_undo_quietly, "unmount root", self._rootfs.unmount, record.id)
         async with contextlib.AsyncExitStack() as made_for_runtime:
             container.new_data = NewData(record.config.volumes or ()) if earlychecks.is_eligible(record) else None
-            sources = await self._sources(record, container.new_data, undo, made_for_runtime)
-            linked = await namespaces.linked(deps, record)
+            sources = await self._prepare_sources(record, container.new_data, undo, made_for_runtime)
+            linked = await namespaces.resolve_links(deps, record)
             request = namespaces.network_request(deps, record, linked=linked)
-            undo.push_async_callback(_quietly, "detach network", deps.networks.detach, record.id)
+            undo.push_async_callback(_undo_quietly, "detach network", deps.networks.detach, record.id)
             try:
                 async with asyncio.TaskGroup() as group:
                     placed: asyncio.Future[Sandbox] = asyncio.get_running_loop().create_future()
@@ -141,8 +141,8 @@ class Starter:
                     files = self.secret_mounts.laid_out(record, host_programs(record, deps.host))
                     around = replace(
                         around,
-                        private_env=[*container.private_env, *await self.secret_env.for_start(record)],
-                        link_env=[line for each in linked for line in links.variables(record.name, each)],
+                        private_env=[*container.private_env, *await self.secret_env.prepare_for_start(record)],
+                        link_env=[line for each in linked for line in links.link_variables(record.name, each)],
                         secret_paths=await made_for_runtime.enter_async_context(files),
                     )
                     if self._needs_links(record):
@@ -152,7 +152,7 @@ class Starter:
                     except ShoalError:
                         await attaching  # a network that fails takes the namespace away, and is the cause to report
                         raise
-                    undo.push_async_callback(_quietly, "delete container", deps.runtime.delete, record.id)
+                    undo.push_async_callback(_undo_quietly, "delete container", deps.runtime.delete, record.id)
             except BaseExceptionGroup as errors:
                 raise errors.exceptions[0] from None
         if around.ipc_owner:  # POSIX shared memory consists of files: sharing the mount shares the memory
@@ -173,7 +173,7 @@ class Starter:
         return ContainerPlan(
             id=record.id,
             bundle=deps.layout.bundle(record.id),
-            spec=apply(build(settings(record, deps.layout, around, deps.host), deps.host), around.edits),
+            spec=apply(build(build_settings(record, deps.layout, around, deps.host), deps.host), around.edits),
             io=replace(
                 process_io(record, deps.layout, rotate_logs=deps.defaults.rotate_logs),
                 owner=deps.remap_of(record).ids.root,
@@ -183,7 +183,7 @@ class Starter:
             runtime=record.host_config.runtime,
         )
 
-    async def _sources(
+    async def _prepare_sources(
         self,
         record: ContainerRecord,
         new_data: NewData | None,
@@ -193,13 +193,13 @@ class Starter:
         """Mount the volumes, make missing bind sources. Returns the source of each destination. `made_for_runtime`
         takes away what nobody needs once the runtime has made the container."""
         deps = self._deps
-        root, remap = deps.layout.merged(record.id), deps.remap_of(record)
+        root, remap = deps.layout.merged_root(record.id), deps.remap_of(record)
         sources: dict[str, Source] = {}
         for mount in record.mounts:
             if mount.type == "volume":
                 whole = await deps.volumes.mount(mount.name, record.id, mount.event_attributes())
-                undo.push_async_callback(_quietly, "unmount volume", deps.volumes.unmount, mount.name, record.id)
-                path = await made_for_runtime.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
+                undo.push_async_callback(_undo_quietly, "unmount volume", deps.volumes.unmount, mount.name, record.id)
+                path = await made_for_runtime.enter_async_context(deps.subpaths.mount_subpath(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
                 if new_data is not None and mount.rw:
                     await new_data.note(whole, mount.destination, mount.subpath)
@@ -207,8 +207,8 @@ class Starter:
                     await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, path))
             elif mount.type == "image":
                 layers = (await deps.images.resolve(mount.source)).layers
-                whole = await made_for_runtime.enter_async_context(deps.subpaths.image(layers, remap))
-                path = await made_for_runtime.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
+                whole = await made_for_runtime.enter_async_context(deps.subpaths.mount_image(layers, remap))
+                path = await made_for_runtime.enter_async_context(deps.subpaths.mount_subpath(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
             elif mount.type == "bind":
                 if stand_in := await deps.docker_paths.of(mount.source):
@@ -228,9 +228,9 @@ class Starter:
         deps, host_config = self._deps, record.host_config
         edits: list[Edits] = []
         if host_config.device_requests:
-            edits = await deps.disk.run(cdi.edits, host_config.device_requests, deps.defaults.cdi_spec_dirs)
-        pid_ns = namespaces.namespace(deps, host_config.pid_mode, "pid")
-        ipc_ns = namespaces.namespace(deps, host_config.ipc_mode, "ipc")
+            edits = await deps.disk.run(cdi.resolve_edits, host_config.device_requests, deps.defaults.cdi_spec_dirs)
+        pid_ns = namespaces.resolve_namespace(deps, host_config.pid_mode, "pid")
+        ipc_ns = namespaces.resolve_namespace(deps, host_config.ipc_mode, "ipc")
         for path in _device_paths(record):  # `_prepare` reads them in a shared thread
             await pathcalls.probe(path)
         # A single job in a thread: each change of thread costs as much as the whole job. It ends before the root is
@@ -261,7 +261,7 @@ class Starter:
             if not future.done():
                 future.set_result(await process.attach())
 
-    async def _failed(self, container: Container, error: ShoalError) -> None:
+    async def _record_failure(self, container: Container, error: ShoalError) -> None:
         code = exit_code_of(error.message)
         if not error.message.startswith("OCI runtime"):  # there was no program: the last one's code still counts
             code = container.record.exit_code or code
@@ -292,7 +292,7 @@ def _resolve(future: asyncio.Future[Sandbox], sandbox: Sandbox) -> None:
         future.set_result(sandbox)
 
 
-async def _quietly(what: str, step: Callable[..., Awaitable[None]], *args: object) -> None:
+async def _undo_quietly(what: str, step: Callable[..., Awaitable[None]], *args: object) -> None:
     """Take a step back. A failure is logged, and the other steps are still taken."""
     try:
         await step(*args)
@@ -310,9 +310,9 @@ def _prepare(
 ) -> tuple[users.Identity, list[DeviceNode], dict[str, list[Throttle]], dict[str, tuple[str, ...]]]:
     """Look up the user, the devices, and what the mounts of `sources` forbid; make the working directory and a fresh
     bundle."""
-    config, host_config, root = record.config, record.host_config, layout.merged(record.id)
+    config, host_config, root = record.config, record.host_config, layout.merged_root(record.id)
     # Devices first: dockerd reports a missing device before a missing user.
-    devices, throttles = _devices(record), device_throttles(throttled(host_config), host)
+    devices, throttles = _list_devices(record), device_throttles(parse_device_limits(host_config), host)
     passwd, group = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
     identity = users.resolve(config.user, passwd, group, host_config.group_add or [])
     make_working_directory(record, root, remap)
@@ -340,7 +340,7 @@ def _mount_points(record: ContainerRecord, root: Root, remap: Remap, sources: di
     # Checked again in the image: a link may lead to a forbidden path.
     others = [(path, "") for path in [*tmpfs, *record.secret_paths]]
     for path, source in [(mount.destination, mount.source) for mount in record.mounts] + others:
-        check_over_proc(resolved(root, path), source)
+        check_over_proc(resolve_in_root(root, path), source)
 
 
 def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) -> dict[str, tuple[str, ...]]:
@@ -348,7 +348,7 @@ def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) ->
     nothing: every user may write there, at each start."""
     found: dict[str, tuple[str, ...]] = {}
     for target in [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]:
-        path = resolved(root, target)
+        path = resolve_in_root(root, target)
         # By `layered`, which follows no link to the host's directories.
         in_image = layered.find(list(map(str, layers)), path)
         if in_image is not None and in_image.is_directory and (present := root.stat_directory(path)) is not None:
@@ -357,11 +357,11 @@ def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) ->
 
 
 def _device_paths(record: ContainerRecord) -> list[str]:
-    limited = [path for devices in throttled(record.host_config).values() for path, _ in devices]
+    limited = [path for devices in parse_device_limits(record.host_config).values() for path, _ in devices]
     return [*(device.path_on_host for device in record.host_config.devices or []), *limited]
 
 
-def _devices(record: ContainerRecord) -> list[DeviceNode]:
+def _list_devices(record: ContainerRecord) -> list[DeviceNode]:
     host_config = record.host_config
     nodes = all_devices() if host_config.privileged else []
     wanted = [

@@ -60,13 +60,13 @@ class Wiring(msgspec.Struct, frozen=True):
     leave_with_input: bool = False
     """The client's half-close ends the pump: the process can't hear of the input's end, and would never answer it."""
 
-    def wants(self, stream_id: int) -> bool:
+    def wants_stream(self, stream_id: int) -> bool:
         """All output of a terminal is stdout, as with dockerd: who asks for stderr alone gets none of it."""
         if self.tty:
             return self.stdout
         return (stream_id == STDOUT and self.stdout) or (stream_id == STDERR and self.stderr)
 
-    def dress(self, stream_id: int, data: bytes) -> bytes:
+    def encode_output(self, stream_id: int, data: bytes) -> bytes:
         return encode_frame(stream_id, data) if self.framed else data
 
 
@@ -74,8 +74,8 @@ async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> EndRea
     """Run until the end. Closes the stream; the connection is the caller's."""
     try:
         async with asyncio.TaskGroup() as group:
-            output = group.create_task(_output(stream, connection, wiring))
-            typed = group.create_task(_input(stream, connection, wiring))
+            output = group.create_task(_copy_output(stream, connection, wiring))
+            typed = group.create_task(_copy_input(stream, connection, wiring))
             lost = group.create_task(connection.wait_lost())
             waiting: set[asyncio.Task[Any]] = {output, typed, lost}
             leaves = wiring.stdin and wiring.leave_with_input
@@ -90,18 +90,18 @@ async def pump(stream: Stream, connection: Connection, wiring: Wiring) -> EndRea
         await stream.close()
 
 
-async def _output(stream: Stream, connection: Connection, wiring: Wiring) -> bool:
+async def _copy_output(stream: Stream, connection: Connection, wiring: Wiring) -> bool:
     """True once all output is sent."""
     try:
         async for stream_id, data in stream:
-            if wiring.wants(stream_id):
-                await connection.write(wiring.dress(stream_id, data))
+            if wiring.wants_stream(stream_id):
+                await connection.write(wiring.encode_output(stream_id, data))
     except ConnectionResetError:
         return False
     return True
 
 
-async def _input(stream: Stream, connection: Connection, wiring: Wiring) -> bool:
+async def _copy_input(stream: Stream, connection: Connection, wiring: Wiring) -> bool:
     """True when the client typed the detach keys."""
     scanner = DetachScanner(wiring.keys) if wiring.tty and wiring.keys else None
     while data := await connection.read():

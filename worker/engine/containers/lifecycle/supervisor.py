@@ -21,7 +21,7 @@ from base.clock import NS
 from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
-from worker.engine.containers.lifecycle.restarts import RestartDecision, after_exit
+from worker.engine.containers.lifecycle.restarts import RestartDecision, decide_after_exit
 from worker.engine.containers.lifecycle.start import Starter
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
@@ -81,7 +81,7 @@ class Supervisor:
         if killed_by_host and ended.code and not ended.error:
             ended = replace(ended, error=HOST_OUT_OF_MEMORY)
         if container.process is process:
-            await self.ended(container, ended)
+            await self.handle_exit(container, ended)
 
     async def _oom_killed(self, container: Container, process: Process, kill: OomKill) -> None:
         """The kernel killed a process, and the container may still run."""
@@ -89,18 +89,18 @@ class Supervisor:
             if kill.by_host:
                 self.host_kills.append(HostKill(self._deps.clock.monotonic(), container.record, kill.peak_bytes))
             if not container.record.oom_killed:
-                await _step("record OOM kill", self._deps.store.save(container, oom_killed=True))
+                await _try_step("record OOM kill", self._deps.store.save(container, oom_killed=True))
             self._deps.events.publish("container", "oom", container.id, container.attributes())
 
-    async def ended(self, container: Container, ended: Exit) -> None:
+    async def handle_exit(self, container: Container, ended: Exit) -> None:
         """Carry out all consequences of the end of a run."""
         deps = self._deps
         again: RestartDecision | None = None
         oom_reported = container.record.oom_killed
 
-        def written(record: ContainerRecord) -> dict[str, Any]:
+        def exit_fields(record: ContainerRecord) -> dict[str, Any]:
             nonlocal again
-            again = _follows(record, ended.code, ended.at_ns - record.started_ns, record.failures)
+            again = _decide_restart(record, ended.code, ended.at_ns - record.started_ns, record.failures)
             return {
                 "status": Status.RESTARTING if again else Status.EXITED,
                 "pid": 0,
@@ -115,7 +115,7 @@ class Supervisor:
         container.settled.clear()
         try:
             removed_next = container.going or container.record.host_config.auto_remove
-            await deps.store.change(container, written, fleeting=removed_next)
+            await deps.store.change(container, exit_fields, fleeting=removed_next)
             container.process = None
             if ended.oom and not oom_reported:
                 deps.events.publish("container", "oom", container.id, container.attributes())
@@ -138,13 +138,13 @@ class Supervisor:
         """Free the resources of a run. A failing step does not keep the other steps from being taken."""
         deps = self._deps
         async with asyncio.TaskGroup() as both:  # the process is dead, and neither needs the other
-            both.create_task(_step("delete", deps.runtime.delete(container.id)))
-            both.create_task(_step("detach network", deps.networks.detach(container.id)))
+            both.create_task(_try_step("delete", deps.runtime.delete(container.id)))
+            both.create_task(_try_step("detach network", deps.networks.detach(container.id)))
         for mount in container.record.mounts:
             if mount.type == "volume":
-                await _step("unmount volume", deps.volumes.unmount(mount.name, container.id))
-        await _step("unmount root", self._rootfs.unmount(container.id))
-        await _step("forget execs", self._execs.forget_unstarted(container))
+                await _try_step("unmount volume", deps.volumes.unmount(mount.name, container.id))
+        await _try_step("unmount root", self._rootfs.unmount(container.id))
+        await _try_step("forget execs", self._execs.forget_unstarted(container))
 
     def restart_later(self, container: Container, delay_s: float) -> None:
         """Start the container again after a while. `call_off` cancels this."""
@@ -166,11 +166,11 @@ class Supervisor:
                 await self.start(container)
             except ShoalError as error:
                 log.warning("restart failed container=%s error=%s", container.id[:12], error.message)
-                await self._not_started(container, failures)
+                await self._handle_failed_start(container, failures)
 
-    async def _not_started(self, container: Container, failures: int) -> None:
+    async def _handle_failed_start(self, container: Container, failures: int) -> None:
         """A failed start counts as a run with an immediate end."""
-        again = _follows(container.record, container.record.exit_code, 0, failures)
+        again = _decide_restart(container.record, container.record.exit_code, 0, failures)
         await self._deps.store.save(
             container,
             status=Status.RESTARTING if again else Status.EXITED,
@@ -192,9 +192,9 @@ class Supervisor:
             container.finish()
 
 
-def _follows(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> RestartDecision | None:
+def _decide_restart(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int) -> RestartDecision | None:
     """The restart policy's response to the end of a run."""
-    return after_exit(
+    return decide_after_exit(
         record.host_config.restart_policy,
         exit_code=exit_code,
         ran_ns=ran_ns,
@@ -203,7 +203,7 @@ def _follows(record: ContainerRecord, exit_code: int, ran_ns: int, failures: int
     )
 
 
-async def _step(what: str, work: Awaitable[None]) -> None:
+async def _try_step(what: str, work: Awaitable[None]) -> None:
     try:
         await work
     except (ShoalError, OSError) as error:

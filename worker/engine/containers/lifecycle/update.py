@@ -11,17 +11,22 @@ import msgspec
 from api.errors import Conflict, InvalidArgument
 from api.types.container import DEVICE_LIMITS, HostConfig, UpdateBody, WarningsResponse
 from base import cpus
-from worker.engine.containers.config.hostconfig import NO_KERNEL_MEMORY, check_realtime, resources_ok, throttled
+from worker.engine.containers.config.hostconfig import (
+    NO_KERNEL_MEMORY,
+    check_realtime,
+    parse_device_limits,
+    resources_ok,
+)
 from worker.engine.containers.config.restartpolicy import check_policy
 from worker.engine.containers.deps import Deps
-from worker.engine.containers.lifecycle.oci import resources
+from worker.engine.containers.lifecycle.oci import build_resources
 from worker.engine.containers.lifecycle.start import device_throttles
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
 from worker.engine.runtime import devicelimits
 from worker.engine.runtime.cgroups import find_groups
 from worker.engine.runtime.host import memory_nodes
-from worker.engine.runtime.spec import Resources, Throttle, oci_resources, warnings
+from worker.engine.runtime.spec import Resources, Throttle, oci_resources, resource_warnings
 
 _FIELDS = (
     "blkio_weight",
@@ -60,7 +65,7 @@ class Updater:
             check_policy(body.restart_policy)
         swap = body.memory_swap if body.memory else 0
         alone = msgspec.structs.replace(body, memory_swap=swap, cpu_shares=0, blkio_weight=0)
-        resources_ok(alone, cpus.for_containers(), [], memory_nodes())
+        resources_ok(alone, cpus.cpus_for_containers(), [], memory_nodes())
         container = self._deps.store.get(ref)
         found: list[str] = []
         async with container.lock:
@@ -75,15 +80,15 @@ class Updater:
             # A reservation above the limit can't be asked for in one request, but the kernel takes it.
             together = body.memory and body.memory_reservation
             checked = after if together else msgspec.structs.replace(after, memory_reservation=0)
-            resources_ok(checked, cpus.for_containers(), [], memory_nodes())
+            resources_ok(checked, cpus.cpus_for_containers(), [], memory_nodes())
             if body.kernel_memory:
                 found.append(NO_KERNEL_MEMORY)
             # Only the changed limits cause warnings: users heard of the others when they were set.
-            found += warnings(resources(merge(HostConfig(), body)), self._deps.host)
+            found += resource_warnings(build_resources(merge(HostConfig(), body)), self._deps.host)
             try:
-                if throttled(after) != throttled(before):
+                if parse_device_limits(after) != parse_device_limits(before):
                     found += await self._deps.disk.run(self._change_devices, container, after)
-                if container.running and _limits(after) != _limits(before):
+                if container.running and _limits_of(after) != _limits_of(before):
                     found += await self._apply(container, before, after)
                 await self._deps.store.save(container, host_config=after)
             finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
@@ -93,29 +98,29 @@ class Updater:
     async def _apply(self, container: Container, before: HostConfig, after: HostConfig) -> list[str]:
         """Change the limits of a running container. Returns warnings. Raises Conflict."""
         runtime, host = self._deps.runtime, self._deps.host
-        others = msgspec.structs.replace(resources(after), cpu_realtime_runtime=None)
+        others = msgspec.structs.replace(build_resources(after), cpu_realtime_runtime=None)
         await runtime.update(container.id, oci_resources(others, host))
         await self._deps.disk.run(_lift_limits, runtime.cgroup(container.record.pid), before, after)
         if after.cpu_realtime_runtime != before.cpu_realtime_runtime:
             try:
-                await runtime.update(container.id, oci_resources(resources(after), host))
+                await runtime.update(container.id, oci_resources(build_resources(after), host))
             except Conflict:  # dockerd only stores it, so its clients expect no error
                 return [_REALTIME_STORED]
         return []
 
     def _change_devices(self, container: Container, after: HostConfig) -> list[str]:
         """Returns warnings. Blocking. Raises InvalidArgument."""
-        host, wanted = self._deps.host, throttled(after)
+        host, wanted = self._deps.host, parse_device_limits(after)
         new = device_throttles(wanted, host)
         if cgroup := self._deps.runtime.cgroup(container.record.pid if container.running else 0):
-            groups, old = find_groups(cgroup), device_throttles(throttled(container.record.host_config), host)
+            groups, old = find_groups(cgroup), device_throttles(parse_device_limits(container.record.host_config), host)
             try:
                 devicelimits.change(groups, old, new)
             except OSError as error:
                 with contextlib.suppress(OSError):
                     devicelimits.change(groups, new, old)
                 raise InvalidArgument(f"cannot limit the devices of container {container.id}: {error}") from None
-        return warnings(Resources(throttles={name: [Throttle(0, 0, 0)] for name in wanted}), host)
+        return resource_warnings(Resources(throttles={name: [Throttle(0, 0, 0)] for name in wanted}), host)
 
 
 def merge(host: HostConfig, body: UpdateBody) -> HostConfig:
@@ -154,5 +159,5 @@ def _lift_limits(cgroup: str, before: HostConfig, after: HostConfig) -> None:
             (groups.directory("cpu") / name).write_text(unlimited)
 
 
-def _limits(host: HostConfig) -> list[Any]:
+def _limits_of(host: HostConfig) -> list[Any]:
     return [getattr(host, name) for name in _FIELDS]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from api.errors import InvalidArgument
 from api.types.swarm import DIRECTORY_BYTES_MAX, DIRECTORY_TOP
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.root import Root
 from worker.engine.idmap import IdMap
@@ -25,7 +25,7 @@ def unpack(data: bytes, directory: Path, ids: IdMap) -> Path:
     if len(archive) > DIRECTORY_BYTES_MAX or not inflater.eof:
         raise InvalidArgument(f"it is truncated, or unpacks to more than {DIRECTORY_BYTES_MAX} bytes")
     directory.mkdir()
-    with opened(directory, os.O_RDONLY | os.O_DIRECTORY) as root:
+    with open_descriptor(directory, os.O_RDONLY | os.O_DIRECTORY) as root:
         options = ExtractOptions(ids=ids, may_fill=True, holes_max=DIRECTORY_BYTES_MAX)
         written = extract(io.BytesIO(archive), root, options).bytes
     if written > DIRECTORY_BYTES_MAX:

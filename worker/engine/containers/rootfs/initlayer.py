@@ -48,10 +48,10 @@ def make(path: Path, attributes: dict[str, Attributes] | None = None, *, marked:
             os.setxattr(path / name, key, value)
 
 
-def over(layers: Sequence[Path], common: Path, own: Path, *, marked: bool = True) -> Path:
+def choose_layer(layers: Sequence[Path], common: Path, own: Path, *, marked: bool = True) -> Path:
     """The layer for an image, whose layers are given lowest first: `common`, which fits nearly all images, or a new
     layer `own`."""
-    attributes = _unusual(tuple(map(os.fspath, layers)))
+    attributes = _find_custom_attributes(tuple(map(os.fspath, layers)))
     if not attributes:
         return common
     if not own.exists():
@@ -63,21 +63,21 @@ def over(layers: Sequence[Path], common: Path, own: Path, *, marked: bool = True
 
 
 @lru_cache(maxsize=128)
-def _unusual(layers: tuple[str, ...]) -> dict[str, Attributes]:
+def _find_custom_attributes(layers: tuple[str, ...]) -> dict[str, Attributes]:
     """Attributes of our directories in the image, where they differ from the default. Layers never change."""
-    found = [(name, _attributes(layers, name)) for name in DIRECTORIES]
+    found = [(name, _read_attributes(layers, name)) for name in DIRECTORIES]
     return {name: each for name, each in found if each is not None and each != Attributes()}
 
 
-def _attributes(layers: Sequence[str], name: str) -> Attributes | None:
+def _read_attributes(layers: Sequence[str], name: str) -> Attributes | None:
     """The attributes of the image's directory `name`. None if the image has no directory there."""
     found = layered.find(layers, name)
     if found is None or not found.is_directory:
         return None
     info = found.info
-    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _xattrs(found.host_path))
+    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _read_xattrs(found.host_path))
 
 
-def _xattrs(path: str) -> tuple[tuple[str, bytes], ...]:
+def _read_xattrs(path: str) -> tuple[tuple[str, bytes], ...]:
     keys = [key for key in os.listxattr(path) if not key.startswith(overlayxattrs.PRIVATE)]
     return tuple((key, os.getxattr(path, key)) for key in keys)

@@ -12,7 +12,7 @@ from pathlib import Path
 from api.errors import InvalidArgument
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.files import directories
-from worker.engine.files.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.files.root import Root
 from worker.engine.files.tree import copy_tree
@@ -35,7 +35,7 @@ def read_text(root: Root, path: str) -> str:
 
 def is_missing(root: Root, path: str) -> bool:
     """False if that cannot be determined."""
-    with contextlib.suppress(OSError), root.opened() as top:
+    with contextlib.suppress(OSError), root.open_top() as top:
         try:
             os.close(open_in_root(top, path, os.O_PATH))
         except FileNotFoundError:
@@ -47,7 +47,7 @@ def make_directories(root: Root, path: str, remap: Remap = NOT_REMAPPED) -> None
     """`mkdir -p` below the root. Links are followed inside the root, dangling links too. Raises InvalidArgument if a
     file is in the way."""
     try:
-        with root.opened() as top, remap.acting():
+        with root.open_top() as top, remap.act_as_container_root():
             directories.make_directories(top, path, remap.ids.root)
     except NotADirectoryError as error:
         raise InvalidArgument(f"Cannot mkdir: {error.filename} is not a directory") from None
@@ -57,9 +57,9 @@ def make_directories(root: Root, path: str, remap: Remap = NOT_REMAPPED) -> None
         raise InvalidArgument(f"Cannot mkdir: {path}: too many links") from None
 
 
-def resolved(root: Root, path: str) -> str:
+def resolve_in_root(root: Root, path: str) -> str:
     """The target of a path in the container, with all existing links followed. Never outside the root."""
-    with root.opened() as top:
+    with root.open_top() as top:
         there, rest = path, ""
         while True:
             try:
@@ -85,12 +85,12 @@ def copy_up(root: Root, path: str, volume: Path) -> None:
     then a file."""
     if not volume.is_dir() or not Root(volume).is_empty():
         return
-    with root.opened() as top:
+    with root.open_top() as top:
         try:
             source = open_in_root(top, path, _DIRECTORY)
         except (FileNotFoundError, NotADirectoryError):
             return
-    with closing_fd(source), opened(volume, _DIRECTORY) as target:
+    with closing_fd(source), open_descriptor(volume, _DIRECTORY) as target:
         copy_tree(source, target)
         found = os.fstat(source)
         os.fchown(target, found.st_uid, found.st_gid)

@@ -46,7 +46,7 @@ def names_in(layers: Sequence[str], path: str) -> set[str]:
     """Return the names that the overlay shows in a directory, and none for a path that is no directory."""
     directories = [entry.host_path for entry in _find_merged(layers, path) if entry.is_directory]
     names = {name for directory in directories for name in Root(Path(directory)).names()}
-    return {name for name in names if _merged(directories, name, f"{path}/{name}")}
+    return {name for name in names if _visible_entries(directories, name, f"{path}/{name}")}
 
 
 def _find_merged(layers: Sequence[str], path: str) -> list[Entry]:
@@ -55,7 +55,7 @@ def _find_merged(layers: Sequence[str], path: str) -> list[Entry]:
     merged: list[Entry] = []
     for name in filter(None, posixpath.normpath(f"/{path}").split("/")):
         walked += f"/{name}"
-        merged = _merged(directories, name, walked)
+        merged = _visible_entries(directories, name, walked)
         if not merged or not merged[0].is_directory:
             break
         directories = [entry.host_path for entry in merged]
@@ -77,7 +77,7 @@ def check_volume_targets(layers: Sequence[Path], volumes: Iterable[str]) -> None
             raise InvalidArgument(f"cannot mount volume over existing file, file exists {found.path}")
 
 
-def _merged(directories: Sequence[str], name: str, path: str) -> list[Entry]:
+def _visible_entries(directories: Sequence[str], name: str, path: str) -> list[Entry]:
     """The entries of this name that the overlay shows, topmost first: several directories, or a single other entry."""
     found: list[Entry] = []
     for directory in directories:

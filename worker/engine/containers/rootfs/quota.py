@@ -20,7 +20,7 @@ _MOUNT_BYTES = 1 << 20
 _choosing = threading.Lock()
 
 
-def limit(upper: Path, work: Path, size: int) -> None:
+def set_limit(upper: Path, work: Path, size: int) -> None:
     """Give the empty directories of a new container a project with this limit. Raises OSError."""
     with _choosing:
         project = secrets.choice(PROJECTS)

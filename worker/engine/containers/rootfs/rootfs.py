@@ -75,7 +75,7 @@ class Rootfs:
 
     async def has_quotas(self) -> bool:
         """Whether the size of a writable layer can be limited."""
-        return await self._disk.run(projectquota.enforced, self._layout.containers)
+        return await self._disk.run(projectquota.is_enforced, self._layout.containers)
 
     async def create(self, container_id: str, size: int = 0) -> None:
         """Make the directories of a new container. `size`: the limit of its writable layer in bytes, or 0."""
@@ -85,21 +85,21 @@ class Rootfs:
         layout = self._layout
         os.makedirs(layout.directory(container_id), DIRECTORY_MODE | stat.S_ISVTX)  # see `mirror.abandon`
         upper = layout.upper(container_id).host_path()
-        for path in (upper, layout.work(container_id), layout.merged(container_id).host_path()):
+        for path in (upper, layout.work(container_id), layout.merged_root(container_id).host_path()):
             path.mkdir()
         if size:
             try:
-                quota.limit(upper, layout.work(container_id), size)
+                quota.set_limit(upper, layout.work(container_id), size)
             except OSError as error:
                 raise Internal(f"cannot set the container's size limit: {error.strerror}") from error
         if self._docker_layout:
             dockerlayout.link_container(layout.directory(container_id))
 
-    async def abandoned(self, container_id: str) -> bool:
+    async def is_abandoned(self, container_id: str) -> bool:
         """Whether the container's directory is marked as abandoned. `container_id` may be the beginning of an id."""
-        return await self._disk.run(self._abandoned, container_id)
+        return await self._disk.run(self._has_abandoned_mark, container_id)
 
-    def _abandoned(self, container_id: str) -> bool:
+    def _has_abandoned_mark(self, container_id: str) -> bool:
         found = list(self._layout.containers.glob(f"{container_id}*"))
         return len(found) == 1 and mirror.is_abandoned(found[0])
 
@@ -113,18 +113,18 @@ class Rootfs:
                 await to_its_end(self._disk.run(self._mount, container_id, list(layers), remap, step))
                 self._mounted.add(container_id)
             self._users[container_id] = self._users.get(container_id, 0) + 1
-        return self._layout.merged(container_id)
+        return self._layout.merged_root(container_id)
 
     def _mount(self, container_id: str, layers: list[Path], remap: Remap, step: bool) -> None:
         layout = self._layout
-        target = layout.merged(container_id).host_path()
+        target = layout.merged_root(container_id).host_path()
         upper = layout.upper(container_id).host_path()
         _unmount_all(target)
         try:
             common = layout.init_of_steps if step else layout.init
-            init = initlayer.over(layers, common, layout.directory(container_id) / "init", marked=not step)
+            init = initlayer.choose_layer(layers, common, layout.directory(container_id) / "init", marked=not step)
             with quota.room_to_mount(layout.work(container_id)):
-                remap.overlay([*layers, init], upper, layout.work(container_id), target)
+                remap.mount_overlay([*layers, init], upper, layout.work(container_id), target)
         except OSError as error:
             raise Internal(f"error creating overlay mount to {target}: {error}") from error
         faultpoint.reach("root.mounted")
@@ -141,15 +141,15 @@ class Rootfs:
             self._users[container_id] = users - 1
             return
         self._users.pop(container_id, None)
-        await self._later(container_id, self._unmount_unused)
+        await self._run_in_background(container_id, self._unmount_unused)
 
     async def _unmount_unused(self, container_id: str) -> None:
         if not self._users.get(container_id):
-            await self._reclaim.run(_unmount_all, self._layout.merged(container_id).host_path())
+            await self._reclaim.run(_unmount_all, self._layout.merged_root(container_id).host_path())
             self._mounted.discard(container_id)
 
     @contextlib.asynccontextmanager
-    async def mounted(
+    async def hold_mounted(
         self, container_id: str, layers: Sequence[Path], remap: Remap = NOT_REMAPPED
     ) -> AsyncIterator[Root]:
         """The merged root for the length of a block."""
@@ -179,14 +179,14 @@ class Rootfs:
         """
         await self._disk.run(mirror.abandon, self._layout.directory(container_id))
         self._users.pop(container_id, None)
-        await self._later(container_id, self._remove_all)
+        await self._run_in_background(container_id, self._remove_all)
 
     async def _remove_all(self, container_id: str) -> None:
         await self._reclaim.run(self._remove, container_id)
         self._mounted.discard(container_id)
 
     def _remove(self, container_id: str) -> None:
-        _unmount_all(self._layout.merged(container_id).host_path())
+        _unmount_all(self._layout.merged_root(container_id).host_path())
         remove_tree(self._layout.bundle(container_id))
         faultpoint.reach("root.removing")
         quota.release(self._layout.work(container_id))
@@ -204,12 +204,12 @@ class Rootfs:
         await self._owner.close()
         self._reclaim.close()
 
-    async def _later(self, container_id: str, step: Callable[[str], Awaitable[None]]) -> None:
+    async def _run_in_background(self, container_id: str, step: Callable[[str], Awaitable[None]]) -> None:
         """Take a step in the background, in order with the root's other changes."""
         await self._behind.acquire()
-        self._owner.spawn(self._in_turn(container_id, step), name=f"reclaim {container_id[:12]}")
+        self._owner.spawn(self._run_locked(container_id, step), name=f"reclaim {container_id[:12]}")
 
-    async def _in_turn(self, container_id: str, step: Callable[[str], Awaitable[None]]) -> None:
+    async def _run_locked(self, container_id: str, step: Callable[[str], Awaitable[None]]) -> None:
         try:
             async with self._locks.of(container_id):
                 await step(container_id)

@@ -48,7 +48,7 @@ Source = Callable[[str], Awaitable[Sequence[SecretFile]]]
 """The files of a container, by its id. Raises an error kind if the files are unavailable."""
 
 
-async def nobody(container_id: str) -> Sequence[SecretFile]:
+async def no_secret_files(container_id: str) -> Sequence[SecretFile]:
     """The source of an engine without a swarm."""
     raise Conflict(
         f"container {container_id} can't start: its secrets and configs belong to a swarm that this node has left"
@@ -62,7 +62,7 @@ class SecretMounts:
         self._layout = layout
         self._disk = disk
         self._remap_of = remap_of
-        self.source: Source = nobody
+        self.source: Source = no_secret_files
 
     @contextlib.asynccontextmanager
     async def laid_out(self, record: ContainerRecord, programs: Mapping[str, Path]) -> AsyncIterator[list[Mount]]:
@@ -120,7 +120,7 @@ def _write(path: Path, file: SecretFile, ids: IdMap) -> Path:
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     with os.fdopen(fd, "wb") as opened:
         opened.write(file.data)
-        os.fchown(fd, *ids.outside(file.uid, file.gid))
+        os.fchown(fd, *ids.to_host_ids(file.uid, file.gid))
         os.fchmod(fd, file.mode)
     return path
 

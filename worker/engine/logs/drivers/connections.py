@@ -86,7 +86,7 @@ class StreamLink(_Wordless):
         async with asyncio.timeout(SETTLE_S):
             self._writer.writelines(messages)
             await self._writer.drain()
-            while self._unsent():
+            while self._has_unsent_data():
                 if self._reader.at_eof():
                     raise ConnectionResetError("the receiver hung up")
                 await asyncio.sleep(LOOK_S)
@@ -97,7 +97,7 @@ class StreamLink(_Wordless):
                     raise ConnectionResetError("the receiver hung up before it acknowledged")
                 heard += data
 
-    def _unsent(self) -> bool:
+    def _has_unsent_data(self) -> bool:
         transport = self._writer.transport
         if transport.is_closing():
             raise ConnectionResetError("the connection was lost")
@@ -126,22 +126,22 @@ async def connect(transport: str, host: str, port: int = 0, tls: ssl.SSLContext 
             if transport == "unix":
                 return StreamLink(*await asyncio.open_unix_connection(host))
             if transport == "unixgram":
-                return DatagramLink(await _datagram(socket.AF_UNIX, host))
+                return DatagramLink(await _open_datagram_socket(socket.AF_UNIX, host))
             loop = asyncio.get_running_loop()
             found = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-            return DatagramLink(await _datagram(found[0][0], found[0][4]))
+            return DatagramLink(await _open_datagram_socket(found[0][0], found[0][4]))
     except OSError as error:
-        reason = "i/o timeout" if isinstance(error, TimeoutError) else _reason(error)
+        reason = "i/o timeout" if isinstance(error, TimeoutError) else _describe_error(error)
         address = host if transport.startswith("unix") else f"{host}:{port}"
         raise OSError(error.errno, f"dial {transport} {address}: {reason}") from error
 
 
-def _reason(error: OSError) -> str:
+def _describe_error(error: OSError) -> str:
     texts = {errno.ECONNREFUSED: "connect: connection refused", errno.ENOENT: "connect: no such file or directory"}
     return texts.get(error.errno or 0, error.strerror or str(error))
 
 
-async def _datagram(family: int, address: object) -> socket.socket:
+async def _open_datagram_socket(family: int, address: object) -> socket.socket:
     plain = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
     plain.setblocking(False)
     try:
@@ -161,7 +161,7 @@ async def _local_syslog() -> Link:
     raise OSError(errno.ENOENT, "Unix syslog delivery error")
 
 
-async def journal() -> Link:
+async def connect_journal() -> Link:
     """The journal of this host. Raises OSError without a journal."""
     if not Path(JOURNAL).exists():
         raise OSError(errno.ENOENT, "journald is not enabled on this host")

@@ -11,7 +11,7 @@ import msgspec
 
 from worker.engine.logs.drivers import connections, options
 from worker.engine.logs.drivers.formats import Fluentd, Gelf, Journald, Syslog, chunk_name
-from worker.engine.logs.drivers.info import ContainerInfo, tag
+from worker.engine.logs.drivers.info import ContainerInfo, render_tag
 from worker.engine.logs.drivers.splunk import Collector, Splunk
 from worker.engine.logs.drivers.tlsfiles import load_tls
 from worker.engine.logs.entries import LogLine
@@ -30,7 +30,7 @@ class Driver:
     """
 
     def __init__(self, kind: str, config: Mapping[str, str], about: ContainerInfo) -> None:
-        about = msgspec.structs.replace(about, tag=tag(config.get("tag", ""), about))
+        about = msgspec.structs.replace(about, tag=render_tag(config.get("tag", ""), about))
         self._kind = kind
         self._config = config
         self._about = about
@@ -52,7 +52,7 @@ class Driver:
             self._transport, self._host, self._port = options.fluentd_address(config)
             self._acknowledged = options.bool_option(config, "fluentd-request-ack")
             self.may_wait = any(options.bool_option(config, f"fluentd-async{end}") for end in ("", "-connect"))
-            self.retry_s = max(options.seconds(config, "fluentd-retry-wait", RETRY_S), 0.1)
+            self.retry_s = max(options.duration_option(config, "fluentd-retry-wait", RETRY_S), 0.1)
             self._format = Fluentd(config, about)
         elif kind == "splunk":
             self._collector = Collector(config)
@@ -69,7 +69,7 @@ class Driver:
     async def connect(self) -> connections.Link:
         """Raises OSError with dockerd's words when the receiver can't be reached."""
         if self._kind == "journald":
-            return await connections.journal()
+            return await connections.connect_journal()
         if self._kind == "splunk":
             if self._collector.checked:
                 await self._collector.check()

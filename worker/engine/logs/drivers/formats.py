@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from base.clock import NS
-from base.text import one_line
+from base.text import to_one_line
 from worker.engine.logs.drivers.info import ContainerInfo
 from worker.engine.logs.drivers.options import bool_option, syslog_address, syslog_facility
 from worker.engine.logs.entries import LogLine
@@ -30,7 +30,7 @@ _GELF_MAGIC = b"\x1e\x0f"
 _msgpack = msgspec.msgpack.Encoder().encode
 
 
-def _severity(line: LogLine) -> int:
+def _severity_of(line: LogLine) -> int:
     return ERROR if line.stream == "stderr" else INFO
 
 
@@ -45,7 +45,7 @@ class Syslog:
     def __init__(self, options: Mapping[str, str], about: ContainerInfo) -> None:
         self._facility = syslog_facility(options)
         self._about = about
-        self._tag = one_line(about.tag)
+        self._tag = to_one_line(about.tag)
         self._format = options.get("syslog-format", "")
         self._counted = self._format.startswith("rfc5424") and syslog_address(options)[0] == "tcp+tls"
         """A message begins with its length (RFC 5425)."""
@@ -55,7 +55,7 @@ class Syslog:
         if not text:
             return []
         about, moment = self._about, datetime.fromtimestamp(line.time_ns // NS).astimezone()
-        priority = f"<{self._facility * 8 + _severity(line)}>"
+        priority = f"<{self._facility * 8 + _severity_of(line)}>"
         if self._format.startswith("rfc5424"):
             if self._format == "rfc5424micro":
                 moment = moment.replace(microsecond=line.time_ns % NS // 1000)
@@ -102,20 +102,20 @@ class Gelf:
             "host": self._host,
             "short_message": text,
             "timestamp": line.time_ns // 1_000_000 / 1000,
-            "level": _severity(line),
+            "level": _severity_of(line),
             **self._fields,
         }
         message = msgspec.json.encode(whole)
         if not self._udp:
             return [message + b"\0"]
-        return self._chunks(self._compressed(message))
+        return self._split_into_chunks(self._compress(message))
 
-    def _compressed(self, message: bytes) -> bytes:
+    def _compress(self, message: bytes) -> bytes:
         if self._kind == "gzip":
             return gzip.compress(message, self._level, mtime=0)
         return zlib.compress(message, self._level) if self._kind == "zlib" else message
 
-    def _chunks(self, message: bytes) -> list[bytes]:
+    def _split_into_chunks(self, message: bytes) -> list[bytes]:
         """Nothing for a message too long for the protocol."""
         if len(message) <= GELF_CHUNK_BYTES:
             return [message]
@@ -145,17 +145,17 @@ class Fluentd:
             "source": line.stream,
             "log": line.data.removesuffix(b"\n").decode("utf-8", "replace"),
             **about.extra,
-            **self._part(line),
+            **self._partial_fields(line),
         }
         option = {"chunk": chunk_name(about.id, line.time_ns)} if self._acknowledged else {}
-        return [_msgpack([about.tag, self._time(line.time_ns), record, option])]
+        return [_msgpack([about.tag, self._encode_time(line.time_ns), record, option])]
 
-    def _time(self, time_ns: int) -> int | msgspec.msgpack.Ext:
+    def _encode_time(self, time_ns: int) -> int | msgspec.msgpack.Ext:
         if not self._exact:
             return time_ns // NS
         return msgspec.msgpack.Ext(0, struct.pack(">II", time_ns // NS & 0xFFFFFFFF, time_ns % NS))
 
-    def _part(self, line: LogLine) -> dict[str, str]:
+    def _partial_fields(self, line: LogLine) -> dict[str, str]:
         going_on = is_part(line)
         begun = self._parts.pop(line.stream, None)
         if begun is None and not going_on:
@@ -192,7 +192,7 @@ class Journald:
 
     def messages(self, line: LogLine) -> list[bytes]:
         fields: dict[str, bytes] = {name: value.encode() for name, value in self._fields.items()}
-        fields["PRIORITY"] = str(_severity(line)).encode()
+        fields["PRIORITY"] = str(_severity_of(line)).encode()
         stamp = datetime.fromtimestamp(line.time_ns // NS, UTC)
         fields["SYSLOG_TIMESTAMP"] = f"{stamp:%Y-%m-%dT%H:%M:%S}.{line.time_ns % NS:09d}Z".encode()
         if is_part(line):

@@ -44,19 +44,19 @@ class ContainerInfo(msgspec.Struct, frozen=True):
     env: Sequence[str] = ()
 
 
-def chosen(options: Mapping[str, str], labels: Mapping[str, str], env: Sequence[str]) -> dict[str, str]:
+def select_attributes(options: Mapping[str, str], labels: Mapping[str, str], env: Sequence[str]) -> dict[str, str]:
     """The labels and variables chosen by `labels`, `labels-regex`, `env` and `env-regex`."""
     variables = dict(entry.split("=", 1) for entry in env if "=" in entry)
-    return _picked(options, "labels", labels) | _picked(options, "env", variables)
+    return _select_values(options, "labels", labels) | _select_values(options, "env", variables)
 
 
-def _picked(options: Mapping[str, str], name: str, values: Mapping[str, str]) -> dict[str, str]:
+def _select_values(options: Mapping[str, str], name: str, values: Mapping[str, str]) -> dict[str, str]:
     names = {part.strip() for part in options.get(name, "").split(",")}
     pattern = options.get(f"{name}-regex", "")
     return {key: value for key, value in values.items() if key in names or (pattern and regex.finds(pattern, key))}
 
 
-def information(about: ContainerInfo) -> Record:
+def to_plugin_record(about: ContainerInfo) -> Record:
     """The facts for a log driver that is a plugin."""
     return Record(
         Config=_Entries(about.options),
@@ -74,11 +74,11 @@ def information(about: ContainerInfo) -> Record:
     )
 
 
-def tag(template: str, about: ContainerInfo) -> str:
+def render_tag(template: str, about: ContainerInfo) -> str:
     """The tag from a template. Raises InvalidArgument, in the words of Go's templates."""
     extra = _Entries(about.extra)
     known = Record(
-        **information(about),
+        **to_plugin_record(about),
         ExtraAttributes=lambda change: extra,
         Hostname=about.hostname,
         Command=" ".join(about.command),
@@ -111,20 +111,20 @@ class _Entries(dict[str, str]):
 def _of_text(function: Callable[..., object]) -> Callable[..., object]:
     """The function for a text first."""
 
-    def checked(text: object, *others: object) -> object:
+    def call_checked(text: object, *others: object) -> object:
         try:
             return function(text, *others)
         except (AttributeError, TypeError, ValueError):
             raise Failed("wrong type of argument") from None
 
-    return checked
+    return call_checked
 
 
-def _truncated(text: str, length: int) -> str:
+def _truncate(text: str, length: int) -> str:
     return text[: max(length, 0)]
 
 
-def _padded(text: str, before: int, after: int) -> str:
+def _pad(text: str, before: int, after: int) -> str:
     if max(before, after) > PADDING_MAX:
         raise Failed(f"more than {PADDING_MAX} spaces")
     return f"{' ' * before}{text}{' ' * after}" if text else text
@@ -138,7 +138,7 @@ _FUNCTIONS: Final = {
     "title": _of_text(lambda text: re.sub(r"(?<!\w)\w", lambda match: match[0].upper(), text)),
     "lower": _of_text(str.lower),
     "upper": _of_text(str.upper),
-    "pad": _of_text(_padded),
-    "truncate": _of_text(_truncated),
+    "pad": _of_text(_pad),
+    "truncate": _of_text(_truncate),
 }
 """The functions that dockerd offers for tags."""

@@ -17,8 +17,8 @@ from api.types.container import LogConfig
 from api.wire.booleans import FALSE, TRUE, parse_bool
 from base import regex, tlsclient
 from base.clock import NS, parse_duration
-from base.text import size as parse_size
-from base.text import whole
+from base.text import parse_byte_size as parse_size
+from base.text import parse_whole_number
 
 LOCAL = ("json-file", "local", "none")
 REMOTE = ("syslog", "gelf", "fluentd", "journald", "splunk")
@@ -84,12 +84,12 @@ FACILITIES = {name: number for number, name in enumerate(_NAMED)} | {f"local{n}"
 SYSLOG_FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
 
 
-def _no_plugin(name: str) -> None:
+def _raise_no_plugin(name: str) -> None:
     raise NotFound(f'error looking up logging plugin {name}: plugin "{name}" not found')
 
 
 def log_config(
-    wanted: LogConfig, default: LogConfig | None = None, find_plugin: Callable[[str], object] = _no_plugin
+    wanted: LogConfig, default: LogConfig | None = None, find_plugin: Callable[[str], object] = _raise_no_plugin
 ) -> LogConfig:
     """With the default driver filled in. The default driver's options fill gaps if `wanted` names the same driver.
 
@@ -110,7 +110,7 @@ def log_config(
                 error.message, legacy_message=f"logger: no log driver named '{kind}' is registered"
             ) from None
     if kind != "none":
-        _general(options)
+        _check_general(options)
     if kind in _OWN:
         own = {name: value for name, value in options.items() if name not in _GENERAL}
         for name in own:
@@ -127,18 +127,18 @@ def log_config(
 def check_files(config: LogConfig) -> None:
     """Raises InvalidArgument for odd settings of the log file, of which dockerd hears at the container's start."""
     if config.type in ("json-file", "local"):
-        _details(config.config or {})
+        _check_details(config.config or {})
         log_file_limits(config)
 
 
-def _general(options: Mapping[str, str]) -> None:
+def _check_general(options: Mapping[str, str]) -> None:
     mode = options.get("mode", "")
     if mode not in ("", "blocking", "non-blocking"):
         raise InvalidArgument(f"logger: logging mode not supported: {mode}")
     if "max-buffer-size" in options:
         if mode != "non-blocking":
             raise InvalidArgument("logger: max-buffer-size option is only supported with 'mode=non-blocking'")
-        _size("error parsing option max-buffer-size: ", options["max-buffer-size"])
+        _check_size("error parsing option max-buffer-size: ", options["max-buffer-size"])
     disabled = options.get("cache-disabled", "0")
     if disabled not in TRUE + FALSE:
         raise InvalidArgument(f"invalid value for option cache-disabled: {disabled}")
@@ -150,7 +150,7 @@ def is_remote(config: LogConfig) -> bool:
     return config.type not in LOCAL
 
 
-def readable(config: LogConfig) -> bool:
+def is_readable(config: LogConfig) -> bool:
     """Whether `docker logs` may read the log."""
     if config.type == "none":
         return False
@@ -167,7 +167,7 @@ def log_limits(options: Mapping[str, str], *, cache: bool = False) -> tuple[int,
         largest = parse_size(size, base=1000) or 0  # dockerd's units for log files are decimal
         if largest == 0:
             raise InvalidArgument(f"invalid value for {prefix}max-size: {size!r}")
-    files = whole(options.get(f"{prefix}max-file", str(SPOOL_FILES) if cache else "1"))
+    files = parse_whole_number(options.get(f"{prefix}max-file", str(SPOOL_FILES) if cache else "1"))
     if not files:
         raise InvalidArgument(f"{prefix}max-file cannot be less than 1")
     if bool_option(options, f"{prefix}compress") and not cache and not (largest and files > 1):
@@ -185,7 +185,7 @@ def log_file_limits(config: LogConfig, *, rotate: bool = False) -> tuple[int, in
     return log_limits(options, cache=is_remote(config))
 
 
-def _size(prefix: str, text: str) -> None:
+def _check_size(prefix: str, text: str) -> None:
     if parse_size(text) is None:
         raise InvalidArgument(f"{prefix}invalid size: '{text}'")
 
@@ -196,7 +196,7 @@ def bool_option(options: Mapping[str, str], name: str) -> bool:
     return bool(text) and parse_bool(name, text)
 
 
-def seconds(options: Mapping[str, str], name: str, default_s: float) -> float:
+def duration_option(options: Mapping[str, str], name: str, default_s: float) -> float:
     """A duration in Go's form. Raises InvalidArgument."""
     text = options.get(name, "")
     if not text:
@@ -207,10 +207,10 @@ def seconds(options: Mapping[str, str], name: str, default_s: float) -> float:
         raise InvalidArgument(f"{name}: {error}") from None
 
 
-def _details(options: Mapping[str, str]) -> None:
+def _check_details(options: Mapping[str, str]) -> None:
     for name in ("labels-regex", "env-regex"):
         try:
-            regex.compiled(options.get(name, ""))
+            regex.compile_pattern(options.get(name, ""))
         except regex.BadPattern as error:
             raise InvalidArgument(f"{name}: {options[name]!r} is not a valid regular expression: {error}") from None
 
@@ -218,7 +218,7 @@ def _details(options: Mapping[str, str]) -> None:
 # --- single drivers -------------------------------------------------------------------------------------------------
 
 
-def _transport(name: str, address: str) -> SplitResult:
+def _parse_address(name: str, address: str) -> SplitResult:
     parts = urlsplit(address)
     if parts.scheme not in _TRANSPORTS or "://" not in address:
         raise InvalidArgument(f"{name} should be in form proto://address, got {address}")
@@ -234,7 +234,7 @@ def syslog_address(options: Mapping[str, str]) -> tuple[str, str, int]:
     address = options.get("syslog-address", "")
     if not address:
         return "", "", 0
-    parts = _transport("syslog-address", address)
+    parts = _parse_address("syslog-address", address)
     if parts.scheme in ("unix", "unixgram"):
         return parts.scheme, parts.path, 0
     return parts.scheme, parts.hostname or "localhost", parts.port or 514
@@ -256,14 +256,14 @@ def syslog_facility(options: Mapping[str, str]) -> int:
     text = options.get("syslog-facility", "") or "daemon"
     if text in FACILITIES:
         return FACILITIES[text]
-    number = whole(text)
+    number = parse_whole_number(text)
     if number is not None and number <= max(FACILITIES.values()):
         return number
     raise InvalidArgument("invalid syslog facility")
 
 
-def _syslog(options: Mapping[str, str]) -> None:
-    _details(options)
+def _check_syslog(options: Mapping[str, str]) -> None:
+    _check_details(options)
     transport, path, _ = syslog_address(options)
     if transport.startswith("unix") and not os.path.exists(path):
         raise InvalidArgument(f"syslog-address: stat {path}: no such file or directory")
@@ -277,7 +277,7 @@ def gelf_address(options: Mapping[str, str]) -> tuple[str, str, int]:
     address = options.get("gelf-address", "")
     if not address:
         raise InvalidArgument("gelf-address is a required parameter")
-    parts = _transport("gelf-address", address)
+    parts = _parse_address("gelf-address", address)
     if parts.scheme not in ("udp", "tcp"):
         raise InvalidArgument("gelf: endpoint needs to be TCP or UDP")
     if not parts.hostname or not parts.port:
@@ -285,8 +285,8 @@ def gelf_address(options: Mapping[str, str]) -> tuple[str, str, int]:
     return parts.scheme, parts.hostname, parts.port
 
 
-def _gelf(options: Mapping[str, str]) -> None:
-    _details(options)
+def _check_gelf(options: Mapping[str, str]) -> None:
+    _check_details(options)
     scheme, _, _ = gelf_address(options)
     level, kind = options.get("gelf-compression-level"), options.get("gelf-compression-type")
     if scheme == "tcp" and (level is not None or kind is not None):
@@ -316,14 +316,14 @@ def fluentd_address(options: Mapping[str, str]) -> tuple[str, str, int]:
     if scheme != "tcp":
         raise InvalidArgument(f"unsupported scheme {scheme} in fluentd-address {address}")
     host, _, port = rest.rpartition(":") if ":" in rest else (rest, "", "24224")
-    number = whole(port)
+    number = parse_whole_number(port)
     if number is None or number > 65535:
         raise InvalidArgument(f'invalid fluentd-address {address}: strconv.Atoi: parsing "{port}": invalid syntax')
     return "tcp", host or "127.0.0.1", number
 
 
-def _fluentd(options: Mapping[str, str]) -> None:
-    _details(options)
+def _check_fluentd(options: Mapping[str, str]) -> None:
+    _check_details(options)
     fluentd_address(options)
     for name in ("fluentd-async", "fluentd-async-connect", "fluentd-request-ack", "fluentd-sub-second-precision"):
         bool_option(options, name)
@@ -332,18 +332,18 @@ def _fluentd(options: Mapping[str, str]) -> None:
             "conflicting options: cannot specify both 'fluentd-async' and 'fluentd-async-connect"  # sic
         )
     if "fluentd-buffer-limit" in options:
-        _size("fluentd-buffer-limit: ", options["fluentd-buffer-limit"])
+        _check_size("fluentd-buffer-limit: ", options["fluentd-buffer-limit"])
     for name in ("fluentd-retry-wait", "fluentd-async-reconnect-interval", "fluentd-write-timeout"):
-        seconds(options, name, 1.0)
+        duration_option(options, name, 1.0)
     retries = options.get("fluentd-max-retries", "0")
     if not retries.isdecimal():
         raise InvalidArgument(f'fluentd-max-retries: strconv.ParseUint: parsing "{retries}": invalid syntax')
 
 
 _CHECKS = {
-    "syslog": _syslog,
-    "gelf": _gelf,
-    "fluentd": _fluentd,
-    "journald": _details,
-    "splunk": _details,
+    "syslog": _check_syslog,
+    "gelf": _check_gelf,
+    "fluentd": _check_fluentd,
+    "journald": _check_details,
+    "splunk": _check_details,
 }

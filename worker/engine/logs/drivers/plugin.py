@@ -19,7 +19,7 @@ from api.wire.protobuf import Message, encode
 from base.ids import hex_id
 from worker.engine.logs.drivers.connections import LOOK_S, SETTLE_S, Link
 from worker.engine.logs.drivers.formats import is_part
-from worker.engine.logs.drivers.info import ContainerInfo, information
+from worker.engine.logs.drivers.info import ContainerInfo, to_plugin_record
 from worker.engine.logs.entries import LogLine
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.pluginclient.protocol import ASK_S, LOG, LOGGING, Failure, Plugin, Refused
@@ -47,7 +47,7 @@ class PluginDriver:
 
     async def _begin(self, *, first: bool) -> Link:
         try:
-            plugin = await self._finder.driver(self._name, LOG)
+            plugin = await self._finder.get_driver(self._name, LOG)
             return await _begin(plugin, self._about, first=first)
         except ShoalError as error:
             raise OSError(errno.EIO, error.message) from None
@@ -71,7 +71,7 @@ async def _begin(plugin: Plugin, about: ContainerInfo, *, first: bool) -> PipeLi
         # The plugin may wait for a writer before it answers. Open for both, the pipe waits for nobody.
         pipe = os.open(path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOFOLLOW)
         undo.callback(os.close, pipe)
-        body = {"File": f"{LOGGING}/{path.name}", "Info": information(about)}
+        body = {"File": f"{LOGGING}/{path.name}", "Info": to_plugin_record(about)}
         response = await plugin.post("LogDriver.StartLogging", body, ASK_S, Failure)
         if response.err:
             raise Refused(f"error creating logger: {response.err}")

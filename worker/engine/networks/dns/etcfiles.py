@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
-from worker.engine.networks.sanitize import one_line
+from worker.engine.networks.sanitize import to_one_line
 
 EMBEDDED_DNS = "127.0.0.11"
 RESOLVED_STUB = "127.0.0.53"
@@ -30,7 +30,7 @@ def hosts_text(entries: Iterable[tuple[str, str]], *, without_ipv6: bool = False
     """Loopback names, then `address<TAB>names` for each entry."""
     shown = [each for each in entries if not (without_ipv6 and ":" in each[0])]
     loopback = _LOOPBACK if without_ipv6 else _LOOPBACK + _LOOPBACK6
-    return loopback + "".join(f"{one_line(address)}\t{one_line(names)}\n" for address, names in shown)
+    return loopback + "".join(f"{to_one_line(address)}\t{to_one_line(names)}\n" for address, names in shown)
 
 
 def own_names(hostname: str, domainname: str) -> str:
@@ -70,7 +70,7 @@ class Resolver(msgspec.Struct, frozen=True):
         lines += [f"nameserver {server}" for server in self.servers]
         if self.options:
             lines.append("options " + " ".join(self.options))
-        return "\n".join(map(one_line, lines)) + "\n"
+        return "\n".join(map(to_one_line, lines)) + "\n"
 
 
 def parse_resolv_conf(text: str) -> Resolver:
@@ -103,7 +103,7 @@ def _is_local(server: str) -> bool:
         return True  # not an address: no use to a container
 
 
-def reachable(servers: Iterable[str], *, ipv6: bool) -> tuple[str, ...]:
+def reachable_servers(servers: Iterable[str], *, ipv6: bool) -> tuple[str, ...]:
     """Servers that a container can reach: not on the host's loopback, not on a link of the host (`fe80::1%eth0`), and
     with an IPv6 address only if the container has a route to IPv6 networks."""
     return tuple(
@@ -116,7 +116,7 @@ def reachable(servers: Iterable[str], *, ipv6: bool) -> tuple[str, ...]:
 def usable_upstreams(host: Resolver, requested: Sequence[str], *, ipv6: bool = False) -> tuple[str, ...]:
     """Servers for a container's own resolv.conf: the requested servers, or the host's servers that the container can
     reach."""
-    return tuple(requested) or reachable(host.servers, ipv6=ipv6) or FALLBACK_SERVERS
+    return tuple(requested) or reachable_servers(host.servers, ipv6=ipv6) or FALLBACK_SERVERS
 
 
 def container_resolver(
@@ -133,10 +133,10 @@ def container_resolver(
     words = tuple(options) or host.options
     if embedded and not any(word.startswith("ndots:") for word in words):
         words = (*words, "ndots:0")
-    return Resolver(servers, domains(search, host), words)
+    return Resolver(servers, search_domains(search, host), words)
 
 
-def domains(search: Sequence[str], host: Resolver) -> tuple[str, ...]:
+def search_domains(search: Sequence[str], host: Resolver) -> tuple[str, ...]:
     """The requested search domains, or else the host's. `.` is no domain: alone, it asks for none."""
     return tuple(domain for domain in search if domain != ".") if search else host.search
 

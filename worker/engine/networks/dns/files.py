@@ -24,7 +24,7 @@ from worker.engine.networks.model import (
     EndpointRecord,
     SandboxRecord,
 )
-from worker.engine.networks.sanitize import one_line
+from worker.engine.networks.sanitize import to_one_line
 
 _CHARACTERS_MAX = 16 << 20
 _DIGEST = "resolv.conf.hash"
@@ -37,7 +37,7 @@ def write_files(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
     directory = Path(record.directory)
     directory.mkdir(parents=True, exist_ok=True)
     write_hosts(record, config, names)
-    smallfiles.write(f"{directory}/hostname", one_line(record.hostname) + "\n")
+    smallfiles.write(f"{directory}/hostname", to_one_line(record.hostname) + "\n")
     _write_resolver(record, resolver_text(record, config))
 
 
@@ -84,13 +84,13 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
     if record.mode in (HOST, CONTAINER):
         text = _read(config.hosts) or etcfiles.hosts_text(())
         text += "" if text.endswith("\n") else "\n"
-        text += "".join(f"{address}\t{one_line(name)}\n" for address, name in extra)
+        text += "".join(f"{address}\t{to_one_line(name)}\n" for address, name in extra)
     else:
         own = etcfiles.own_names(record.hostname, record.domainname)
         text = etcfiles.hosts_text(
             [
                 *extra,
-                *names.linked(record.endpoints),
+                *names.linked_hosts(record.endpoints),
                 *((address, own) for made in where_found(record.endpoints) for address in made.addresses),
             ],
             without_ipv6=record.without_ipv6,
@@ -116,7 +116,9 @@ def resolver_text(record: SandboxRecord, config: NetworkConfig) -> str:
         return host_text
     host = etcfiles.parse_resolv_conf(host_text)
     if shared:  # the host's loopback is the container's, too
-        return etcfiles.Resolver(dns or host.servers, etcfiles.domains(search, host), options or host.options).text()
+        return etcfiles.Resolver(
+            dns or host.servers, etcfiles.search_domains(search, host), options or host.options
+        ).text()
     if not record.embedded_dns:
         host = _behind_resolved(host, config)
     return etcfiles.container_resolver(
@@ -135,7 +137,7 @@ def _has_ipv6(record: SandboxRecord) -> bool:
     return record.way_out6 is not None
 
 
-def only_host_reaches(record: SandboxRecord, config: NetworkConfig) -> bool:
+def has_host_only_servers(record: SandboxRecord, config: NetworkConfig) -> bool:
     """Whether a container can reach other networks, but none of its name servers. Such servers are on the host's
     loopback or on a link of the host, or have only IPv6 addresses. Then the embedded DNS has to forward the container's
     questions."""
@@ -144,7 +146,9 @@ def only_host_reaches(record: SandboxRecord, config: NetworkConfig) -> bool:
     if requested := record.dns or config.dns:
         return all("%" in server for server in requested)
     host = etcfiles.parse_resolv_conf(_read(config.resolv_conf))
-    return bool(host.servers) and not etcfiles.reachable(_behind_resolved(host, config).servers, ipv6=_has_ipv6(record))
+    return bool(host.servers) and not etcfiles.reachable_servers(
+        _behind_resolved(host, config).servers, ipv6=_has_ipv6(record)
+    )
 
 
 def host_servers(config: NetworkConfig) -> tuple[str, str]:
@@ -152,7 +156,7 @@ def host_servers(config: NetworkConfig) -> tuple[str, str]:
     return _read(config.resolv_conf), _read(config.resolved_conf)
 
 
-def upstreams(record: SandboxRecord, config: NetworkConfig) -> tuple[str, ...]:
+def upstreams_of(record: SandboxRecord, config: NetworkConfig) -> tuple[str, ...]:
     """Servers to which the embedded DNS forwards this container's questions. It asks from the host's namespace, so
     servers on the host's loopback work too."""
     host = etcfiles.parse_resolv_conf(_read(config.resolv_conf))

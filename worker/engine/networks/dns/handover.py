@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.networks.dns import protocol
 
 log = logging.getLogger(__name__)
@@ -80,7 +80,7 @@ class Handover:
 
 def _connect(connection: socket.socket, path: Path) -> None:
     """Through a descriptor, because the path may be too long for a socket address."""
-    with opened(path, os.O_PATH) as descriptor:
+    with open_descriptor(path, os.O_PATH) as descriptor:
         connection.connect(f"/proc/self/fd/{descriptor}")
 
 

@@ -52,16 +52,16 @@ class NameIndex:
         if asking is None or asking.sandbox is None or not asking.sees_names:
             return Found()
         addresses = self._lookup(asking.sandbox, name) if name else None
-        return Found(addresses, self._reverse(asking.sandbox, address) if address else None)
+        return Found(addresses, self._reverse_lookup(asking.sandbox, address) if address else None)
 
-    def upstreams(self, container_id: str) -> Sequence[str]:
+    def upstreams_of(self, container_id: str) -> Sequence[str]:
         return self._containers[container_id].upstreams if container_id in self._containers else ()
 
     def _lookup(self, sandbox: SandboxRecord, name: str) -> list[str] | None:
         """The managers' names come first. The name may end with the name of a network."""
         name = name.rstrip(".").lower()
         known: list[str] | None = None
-        for endpoint in _overlays(sandbox):
+        for endpoint in _overlay_endpoints(sandbox):
             for wanted in dict.fromkeys((name, name.removesuffix("." + endpoint.network_name.lower()))):
                 found = self._swarm.lookup(endpoint.network_id, wanted, endpoint.address)
                 if found:
@@ -69,12 +69,12 @@ class NameIndex:
                 known = known if found is None else found
         return self._local.lookup(sandbox, name) or known
 
-    def _reverse(self, sandbox: SandboxRecord, address: str) -> str | None:
-        for endpoint in _overlays(sandbox):
-            if (found := self._swarm.reverse(endpoint.network_id, address)) is not None:
+    def _reverse_lookup(self, sandbox: SandboxRecord, address: str) -> str | None:
+        for endpoint in _overlay_endpoints(sandbox):
+            if (found := self._swarm.reverse_lookup(endpoint.network_id, address)) is not None:
                 return f"{found}.{endpoint.network_name}"
-        return self._local.reverse(sandbox, address)
+        return self._local.reverse_lookup(sandbox, address)
 
 
-def _overlays(sandbox: SandboxRecord) -> Iterator[EndpointRecord]:
+def _overlay_endpoints(sandbox: SandboxRecord) -> Iterator[EndpointRecord]:
     return (endpoint for endpoint in sandbox.endpoints if endpoint.overlay and not endpoint.ingress)

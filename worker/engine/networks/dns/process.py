@@ -68,7 +68,7 @@ class DnsProcess:
         self._read_updates()  # a change that an API client has seen must not be missed
         return self._index.find(container_id, question.name, question.address)
 
-    async def _upstreams(self, container_id: str) -> Sequence[str]:
+    async def _upstreams_of(self, container_id: str) -> Sequence[str]:
         """A change of the host's servers applies to the next question. Only the daemon can read the host's files."""
         if self._daemon is not None:
             number = self._refreshes = self._refreshes + 1
@@ -80,7 +80,7 @@ class DnsProcess:
                         await refreshed.wait()
             finally:
                 del self._refreshing[number]
-        return self._index.upstreams(container_id)
+        return self._index.upstreams_of(container_id)
 
     def _read_updates(self) -> None:
         while self._daemon is not None:
@@ -111,7 +111,7 @@ class DnsProcess:
                 udp, tcp = sockets
                 find, upstreams = (
                     partial(self._find, update.container_id),
-                    partial(self._upstreams, update.container_id),
+                    partial(self._upstreams_of, update.container_id),
                 )
                 self._servers[update.namespace] = DnsServer(udp, tcp, find, upstreams)
             case Close():

@@ -74,7 +74,7 @@ class Refreshed(msgspec.Struct, tag="refreshed"):
 Update = SetService | SetContainer | Listen | Close | Sync | Refreshed
 
 
-def packets(update: Update) -> Iterator[bytes]:
+def split_into_packets(update: Update) -> Iterator[bytes]:
     data = msgspec.msgpack.encode(update)
     for start in range(0, len(data), PACKET_BYTES):
         yield (MORE if start + PACKET_BYTES < len(data) else LAST) + data[start : start + PACKET_BYTES]

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from worker.engine.networks.config import NetworkConfig
-from worker.engine.networks.dns.files import host_servers, upstreams
+from worker.engine.networks.dns.files import host_servers, upstreams_of
 from worker.engine.networks.dns.protocol import SetContainer, SetService
 from worker.engine.networks.dns.serverlink import DnsServers
 from worker.engine.networks.model import SandboxRecord
@@ -28,8 +28,8 @@ class EmbeddedResolver:
         self._overlays = overlays
         self._host_servers = host_servers(config)
         self._servers = DnsServers(run, run / "netns", self._update_all, self.refresh)
-        overlays.on_services = lambda keys: self._servers.update(keys, self._service)
-        sandboxes.on_change = lambda container_id: self._servers.update((container_id,), self._container)
+        overlays.on_services = lambda keys: self._servers.update(keys, self._service_update)
+        sandboxes.on_change = lambda container_id: self._servers.update((container_id,), self._container_update)
         self.begin_handover = self._servers.begin_handover
         self.finish_handover = self._servers.finish_handover
         self.close = self._servers.close
@@ -57,18 +57,18 @@ class EmbeddedResolver:
         """Update the containers' upstream servers if those of the host have changed."""
         if (now := host_servers(self._config)) != self._host_servers:
             self._host_servers = now
-            self._servers.update(self._sandbox_store.by_container(), self._container)
+            self._servers.update(self._sandbox_store.by_container(), self._container_update)
 
     def _update_all(self) -> None:
-        self._servers.update(self._overlays.state.services, self._service)
-        self._servers.update(self._sandbox_store.by_container(), self._container)
+        self._servers.update(self._overlays.state.services, self._service_update)
+        self._servers.update(self._sandbox_store.by_container(), self._container_update)
 
-    def _service(self, key: str) -> SetService:
+    def _service_update(self, key: str) -> SetService:
         return SetService(key, self._overlays.state.services.get(key))
 
-    def _container(self, container_id: str) -> SetContainer:
+    def _container_update(self, container_id: str) -> SetContainer:
         record = self._sandbox_store.get(container_id)
         if record is None:
             return SetContainer(container_id, None)
-        servers = upstreams(record, self._config) if record.embedded_dns and record.way_out is not None else ()
+        servers = upstreams_of(record, self._config) if record.embedded_dns and record.way_out is not None else ()
         return SetContainer(container_id, record, sandbox_plan.needs_dns(record, self._catalog), tuple(servers))

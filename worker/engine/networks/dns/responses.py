@@ -67,11 +67,11 @@ def read(wire: bytes) -> Question | Reply:
     try:
         message = dns.message.from_wire(wire)
     except dns.exception.DNSException:
-        return Reply(_malformed(wire))
+        return Reply(_build_format_error(wire))
     if message.flags & dns.flags.QR:
         return Reply(b"")
     if message.opcode() != dns.opcode.QUERY or len(message.question) != 1:
-        return Reply(_failure(message, dns.rcode.NOTIMP))
+        return Reply(_build_failure(message, dns.rcode.NOTIMP))
     (question_rrset,) = message.question
     if question_rrset.rdclass != dns.rdataclass.IN:
         return Question(message, question_rrset)
@@ -99,14 +99,14 @@ def answer(
     """
     message = question.message
     if addresses is None and name is None:
-        return Forward(_failure(message, dns.rcode.SERVFAIL))
-    response = _response(message)
-    response.answer.extend(_records(question.rrset, addresses or (), name, chance))
+        return Forward(_build_failure(message, dns.rcode.SERVFAIL))
+    response = _build_response(message)
+    response.answer.extend(_build_records(question.rrset, addresses or (), name, chance))
     size = max(UDP_BYTES_MIN, message.payload) if udp else MESSAGE_BYTES_MAX
-    return Reply(_fitted(response, size))
+    return Reply(_truncate_to_fit(response, size))
 
 
-def _fitted(response: dns.message.Message, size: int) -> bytes:
+def _truncate_to_fit(response: dns.message.Message, size: int) -> bytes:
     """With as many addresses as fit: some clients never retry over TCP."""
     try:
         return response.to_wire(max_size=size)
@@ -120,7 +120,7 @@ def _fitted(response: dns.message.Message, size: int) -> bytes:
     return response.to_wire(max_size=size, prefer_truncation=True)
 
 
-def _records(
+def _build_records(
     question_rrset: dns.rrset.RRset, addresses: Sequence[str], name: str | None, chance: random.Random
 ) -> list[dns.rrset.RRset]:
     """Empty for a known name without a record of the asked type."""
@@ -149,14 +149,14 @@ def dns_name(text: str) -> dns.name.Name | None:
     return None
 
 
-def _response(message: dns.message.Message) -> dns.message.Message:
+def _build_response(message: dns.message.Message) -> dns.message.Message:
     response = dns.message.make_response(message)
     response.flags |= dns.flags.RA
     return response
 
 
-def _failure(message: dns.message.Message, code: dns.rcode.Rcode) -> bytes:
-    response = _response(message)
+def _build_failure(message: dns.message.Message, code: dns.rcode.Rcode) -> bytes:
+    response = _build_response(message)
     response.set_rcode(code)
     try:
         return response.to_wire()
@@ -165,19 +165,19 @@ def _failure(message: dns.message.Message, code: dns.rcode.Rcode) -> bytes:
         return response.to_wire()
 
 
-def _malformed(question: bytes) -> bytes:
+def _build_format_error(question: bytes) -> bytes:
     """A FORMERR reply with the client's id, if the message has an id. Empty for a response, which gets no response."""
     if len(question) < _HEADER_BYTES or question[2] & 0x80:
         return b""
     return question[:2] + bytes((0x80, dns.rcode.FORMERR)) + bytes(8)
 
 
-def declines(response: bytes) -> bool:
+def is_refusal(response: bytes) -> bool:
     """Whether a server has no response and the next server is to be asked. The C library does the same."""
     return response[3] & 0x0F in (dns.rcode.SERVFAIL, dns.rcode.REFUSED)
 
 
-def fits(question: bytes, response: bytes) -> bool:
+def is_response_to(question: bytes, response: bytes) -> bool:
     """Whether a datagram is a response with the id and the question of this request."""
     if len(response) < _HEADER_BYTES or response[:2] != question[:2] or not response[2] & 0x80:
         return False

@@ -24,8 +24,8 @@ from worker.engine.networks.dns.responses import (
     Question,
     Reply,
     answer,
-    declines,
-    fits,
+    is_refusal,
+    is_response_to,
     read,
 )
 
@@ -125,7 +125,7 @@ class DnsServer:
                 writer.close()
                 continue
             self._clients += 1
-            task = self._owner.spawn(self._converse(reader, writer), name="tcp")
+            task = self._owner.spawn(self._serve_tcp_client(reader, writer), name="tcp")
             task.add_done_callback(partial(self._end_connection, writer))
 
     def _end_connection(self, writer: asyncio.StreamWriter, task: asyncio.Task[None]) -> None:
@@ -135,7 +135,7 @@ class DnsServer:
         else:
             writer.close()
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_tcp_client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             while True:
                 async with asyncio.timeout(TCP_IDLE_S):
@@ -170,7 +170,7 @@ class DnsServer:
                 try:
                     async with asyncio.timeout(UPSTREAM_S):
                         wire = await ask(data, server)
-                    if not declines(wire):
+                    if not is_refusal(wire):
                         return wire
                     failed = wire
                 except (OSError, TimeoutError, asyncio.IncompleteReadError) as error:
@@ -180,7 +180,7 @@ class DnsServer:
             self._waiting -= 1
 
 
-async def _connected(server: str, kind: socket.SocketKind) -> socket.socket:
+async def _connect_upstream(server: str, kind: socket.SocketKind) -> socket.socket:
     """A new socket with a random port. Raises OSError."""
     # This turns a link's name, as in fe80::1%eth0, into its number. It never looks up a name: AI_NUMERICHOST allows
     # only addresses.
@@ -199,22 +199,22 @@ async def _connected(server: str, kind: socket.SocketKind) -> socket.socket:
 async def _ask_udp(question: bytes, server: str) -> bytes:
     """Datagrams that don't fit the question are ignored."""
     loop = asyncio.get_running_loop()
-    with await _connected(server, socket.SOCK_DGRAM) as client:
+    with await _connect_upstream(server, socket.SOCK_DGRAM) as client:
         await loop.sock_sendall(client, question)
         while True:
             response = await loop.sock_recv(client, MESSAGE_BYTES_MAX)
-            if fits(question, response):
+            if is_response_to(question, response):
                 return response
 
 
 async def _ask_tcp(question: bytes, server: str) -> bytes:
-    reader, writer = await asyncio.open_connection(sock=await _connected(server, socket.SOCK_STREAM))
+    reader, writer = await asyncio.open_connection(sock=await _connect_upstream(server, socket.SOCK_STREAM))
     try:
         writer.write(struct.pack(">H", len(question)) + question)
         (length,) = struct.unpack(">H", await reader.readexactly(2))
         response = await reader.readexactly(length)
     finally:
         writer.close()
-    if not fits(question, response):
+    if not is_response_to(question, response):
         raise ConnectionResetError(f"{server} answered another question")
     return response

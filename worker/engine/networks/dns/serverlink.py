@@ -102,7 +102,7 @@ class DnsServers:
         self._served: dict[str, _Served] = {}
         """By the name of the namespace file."""
         self._process = Unprivileged(
-            User.NAMES, "worker.engine.networks.dns.process", run, self._connected, network=True, outlives=True
+            User.NAMES, "worker.engine.networks.dns.process", run, self._on_connected, network=True, outlives=True
         )
         self._started = False
         self._queue: UpdateQueue | None = None
@@ -205,7 +205,7 @@ class DnsServers:
             self._checks_left -= 1
             self._send_sync()
 
-    def _connected(self, control: socket.socket) -> None:
+    def _on_connected(self, control: socket.socket) -> None:
         """A new process gets all names before it gets any socket."""
         self._checks_left = FIRST_CHECKS_MAX
         self._queue = UpdateQueue(control)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.types.dataplane import OverlayService, OverlayTask
-from worker.engine.networks.overlay.state import addresses_of, balanced
+from worker.engine.networks.overlay.state import addresses_of, backends_by_vip
 
 _SHORT_ID = 12
 
@@ -21,23 +21,23 @@ class OverlayNames:
         """(network id, address) of a starting task to the names that lead to itself, and its addresses."""
 
     def add(self, service: OverlayService) -> None:
-        for name, addresses in _names(service):
+        for name, addresses in _iter_names(service):
             self._forward.setdefault((service.network_id, name), {})[service.id] = addresses
-        for address, name in _reverse(service):
+        for address, name in _reverse_entries(service):
             self._backward[service.network_id, address] = name
-        for task in _starting(service):
+        for task in _starting_tasks(service):
             names = {name.lower() for name in (service.name, *service.aliases)}
             self._own[service.network_id, task.address] = names, addresses_of(task)
 
     def remove(self, service: OverlayService) -> None:
-        for name, _ in _names(service):
+        for name, _ in _iter_names(service):
             found = self._forward.get((service.network_id, name), {})
             found.pop(service.id, None)
             if not found:
                 self._forward.pop((service.network_id, name), None)
-        for address, _ in _reverse(service):
+        for address, _ in _reverse_entries(service):
             self._backward.pop((service.network_id, address), None)
-        for task in _starting(service):
+        for task in _starting_tasks(service):
             self._own.pop((service.network_id, task.address), None)
 
     def lookup(self, network_id: str, name: str, asking: str = "") -> list[str] | None:
@@ -48,11 +48,11 @@ class OverlayNames:
         found = self._forward.get((network_id, name.lower()))
         return None if found is None else [address for addresses in found.values() for address in addresses]
 
-    def reverse(self, network_id: str, address: str) -> str | None:
+    def reverse_lookup(self, network_id: str, address: str) -> str | None:
         return self._backward.get((network_id, address))
 
 
-def _starting(service: OverlayService) -> list[OverlayTask]:
+def _starting_tasks(service: OverlayService) -> list[OverlayTask]:
     """The tasks that find themselves under the service's names: a health check or a listener may use them. While
     other tasks serve, a new one may want to join them by these names, so that takes a label."""
     if not service.name or (not service.resolves_self and any(task.serving for task in service.tasks)):
@@ -60,12 +60,12 @@ def _starting(service: OverlayService) -> list[OverlayTask]:
     return [task for task in service.tasks if task.pending and not task.serving]
 
 
-def _names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:
+def _iter_names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:
     """Each name once, with its addresses."""
     if not service.name:
         return
     addresses = [address for task in service.tasks if task.serving for address in addresses_of(task)]
-    own = [vip for vip, _ in balanced(service)] or addresses
+    own = [vip for vip, _ in backends_by_vip(service)] or addresses
     names = dict.fromkeys(name.lower() for name in (service.name, *service.aliases))
     for name in names:
         yield name, own
@@ -83,9 +83,9 @@ def _names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:
     yield from (pending | hosts).items()
 
 
-def _reverse(service: OverlayService) -> Iterable[tuple[str, str]]:
+def _reverse_entries(service: OverlayService) -> Iterable[tuple[str, str]]:
     if service.name:
-        for vip, _ in balanced(service):
+        for vip, _ in backends_by_vip(service):
             yield vip, service.name
     for task in service.tasks:
         for address in addresses_of(task):

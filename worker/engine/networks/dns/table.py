@@ -47,19 +47,19 @@ class NameTable:
         name = name.rstrip(".").lower()
         for endpoint in sandbox.endpoints:
             for target, alias in map(split_link, endpoint.links):
-                if alias.lower() == name and (found := self._on(endpoint, target)):
+                if alias.lower() == name and (found := self._look_up_on(endpoint, target)):
                     return found
         for endpoint in sandbox.endpoints:
             bare = name.removesuffix("." + endpoint.network_name.lower())
-            if found := self._on(endpoint, name) or self._on(endpoint, bare):
+            if found := self._look_up_on(endpoint, name) or self._look_up_on(endpoint, bare):
                 return found
         return None
 
-    def _on(self, endpoint: EndpointRecord, name: str) -> list[str]:
+    def _look_up_on(self, endpoint: EndpointRecord, name: str) -> list[str]:
         found = self._forward.get((endpoint.network_id, name.lower()), {})
         return [address for addresses in found.values() for address in addresses]
 
-    def reverse(self, sandbox: SandboxRecord, address: str) -> str | None:
+    def reverse_lookup(self, sandbox: SandboxRecord, address: str) -> str | None:
         """`name.network` for an address on one of the sandbox's networks."""
         for endpoint in sandbox.endpoints:
             found = self._backward.get((endpoint.network_id, address))
@@ -67,13 +67,13 @@ class NameTable:
                 return ".".join(found)
         return None
 
-    def linked(self, endpoints: Iterable[EndpointRecord]) -> list[tuple[str, str]]:
+    def linked_hosts(self, endpoints: Iterable[EndpointRecord]) -> list[tuple[str, str]]:
         """(address, names) of the containers that the endpoints link to, for the hosts file on the default bridge."""
         entries: list[tuple[str, str]] = []
         for endpoint in endpoints:
             for target, alias in map(split_link, endpoint.links):
                 names = " ".join(dict.fromkeys((alias, target)))
-                entries.extend((address, names) for address in self._on(endpoint, target))
+                entries.extend((address, names) for address in self._look_up_on(endpoint, target))
         return entries
 
 

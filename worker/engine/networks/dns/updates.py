@@ -7,7 +7,7 @@ import socket
 from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable, Sequence
 
-from worker.engine.networks.dns.protocol import Update, packets
+from worker.engine.networks.dns.protocol import Update, split_into_packets
 
 Describe = Callable[[], tuple[Update, Sequence[socket.socket]]]
 
@@ -42,7 +42,7 @@ class UpdateQueue:
                     continue
                 key, describe = next(iter(self._waiting.items()))
                 update, sockets = describe()
-                first, *rest = packets(update)
+                first, *rest = split_into_packets(update)
                 assert not (rest and sockets)
                 socket.send_fds(self._connection, [first], [each.fileno() for each in sockets])
                 self._rest.extend(rest)

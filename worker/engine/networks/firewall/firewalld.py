@@ -56,7 +56,7 @@ class Firewalld:
             if bus is None:
                 return False
             if bridges:
-                await _define(bus)
+                await _define_zone_and_policy(bus)
             elif ZONE not in (await bus.call(_ZONES, "getZones"))[0]:
                 return True
             (present,) = await bus.call(_ZONES, "getInterfaces", "s", ZONE)
@@ -87,7 +87,7 @@ async def remove() -> None:
                 await bus.call(dbus.Address(_SERVICE, path, f"{_PERMANENT.interface}.{kind.lower()}"), "remove")
 
 
-async def _define(bus: dbus.Connection) -> None:
+async def _define_zone_and_policy(bus: dbus.Connection) -> None:
     """Create zone and policy where they are missing. Existing ones keep the administrator's changes."""
     if ZONE not in (await bus.call(_PERMANENT, "getZoneNames"))[0]:
         await bus.call(_PERMANENT, "addZone2", "sa{sv}", ZONE, _ZONE_SETTINGS)

@@ -13,7 +13,7 @@ from worker.engine.networks.firewall.firewalld import Firewalld
 from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 from worker.engine.networks.kernel.links import all_links
 from worker.engine.networks.kernel.nft import Nft
-from worker.engine.networks.kernel.sysctls import differing
+from worker.engine.networks.kernel.sysctls import find_differing
 from worker.engine.networks.model import NetworkRecord
 
 log = logging.getLogger(__name__)
@@ -42,22 +42,24 @@ class Firewalls:
     async def let_through(self, networks: Sequence[NetworkRecord]) -> None:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
         links = [*(record.bridge for record in networks), *self.links]
-        in_zone = await self._tried("firewalld", self._firewalld.update(links))
+        in_zone = await self._run_or_log("firewalld", self._firewalld.update(links))
         deciding = set()
         for foreign_chain in foreignrules.FOREIGN_CHAINS:
             # Our chain in firewalld's table is the fallback for a firewalld whose API can't be used.
             through_chain = () if in_zone and foreign_chain.table == "firewalld" else networks
-            if await self._tried(f"nft {foreign_chain.address}", self._by_nft(foreign_chain, through_chain)):
-                deciding.add(foreign_chain.family)
-        for foreign_chain in await self._pool.run(_older):
-            if await self._tried(
-                f"iptables-legacy {foreign_chain.address}", self._by_iptables(foreign_chain, networks)
+            if await self._run_or_log(
+                f"nft {foreign_chain.address}", self._update_by_nft(foreign_chain, through_chain)
             ):
                 deciding.add(foreign_chain.family)
-        self._states = await self._pool.run(_states)
+        for foreign_chain in await self._pool.run(_legacy_chains):
+            if await self._run_or_log(
+                f"iptables-legacy {foreign_chain.address}", self._update_by_iptables(foreign_chain, networks)
+            ):
+                deciding.add(foreign_chain.family)
+        self._states = await self._pool.run(_read_legacy_states)
         self.deciding = frozenset(deciding)
 
-    async def _tried(self, name: str, work: Awaitable[bool]) -> bool:
+    async def _run_or_log(self, name: str, work: Awaitable[bool]) -> bool:
         """Returns the result of `work`, or False if it fails."""
         failure, result = "", False
         try:
@@ -73,82 +75,82 @@ class Firewalls:
     def has_legacy_tables(self) -> bool:
         return bool(self._states)
 
-    def moved(self) -> bool:
+    def has_legacy_changed(self) -> bool:
         """Whether the older iptables have changed since the last call. Blocks the event loop, but for less time than a
         thread takes to start."""
-        return _states() != self._states
+        return _read_legacy_states() != self._states
 
-    async def _by_nft(self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord]) -> bool:
-        theirs = await self._chain(foreign_chain, foreign_chain.chain)
+    async def _update_by_nft(self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord]) -> bool:
+        theirs = await self._read_chain(foreign_chain, foreign_chain.chain)
         if theirs is None:
             return False
-        others = {name: await self._chain(foreign_chain, name) for name in (self._own, *theirs.calls())}
+        others = {name: await self._read_chain(foreign_chain, name) for name in (self._own, *theirs.calls())}
         known = {name: each for name, each in others.items() if each}
         step = await self._decide(foreign_chain, networks, theirs, known)
         if step is not None:
             await self._nft.run(foreignrules.as_nft(foreign_chain, step))
-            self._updated(foreign_chain)
-        return foreignrules.decides(theirs, _refusing(known))
+            self._log_update(foreign_chain)
+        return foreignrules.denies_by_default(theirs, _refusing_chains(known))
 
-    async def _chain(self, foreign_chain: ForeignChain, name: str) -> Chain | None:
+    async def _read_chain(self, foreign_chain: ForeignChain, name: str) -> Chain | None:
         try:
             return foreignrules.read(await self._nft.run(f"list chain {foreign_chain.address} {name}", json=True))
         except Internal:
             return None  # this host has no such chain
 
-    async def _by_iptables(self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord]) -> bool:
-        listing = await self._pool.run(legacy.listed, foreign_chain)
+    async def _update_by_iptables(self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord]) -> bool:
+        listing = await self._pool.run(legacy.list_rules, foreign_chain)
         theirs = legacy.read(listing, foreign_chain.chain)
         others = {name: legacy.read(listing, name) for name in (self._own, *theirs.calls())}
         step = await self._decide(foreign_chain, networks, theirs, others)
         if step is not None:
             await self._pool.run(legacy.perform, foreign_chain, step)
-            self._updated(foreign_chain)
-        return foreignrules.decides(theirs, _refusing(others))
+            self._log_update(foreign_chain)
+        return foreignrules.denies_by_default(theirs, _refusing_chains(others))
 
     async def _decide(
         self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
     ) -> Step | None:
         apart = await self._pool.run(_bridges_apart, {record.bridge for record in networks})
-        rules = foreignrules.wanted(foreign_chain, networks, apart, self.links)
+        rules = foreignrules.build_rules(foreign_chain, networks, apart, self.links)
         now = others.get(self._own, Chain(False, ()))
-        return foreignrules.decide(foreign_chain, theirs, _refusing(others), self._own, now, rules)
+        return foreignrules.decide(foreign_chain, theirs, _refusing_chains(others), self._own, now, rules)
 
-    def _updated(self, foreign_chain: ForeignChain) -> None:
+    def _log_update(self, foreign_chain: ForeignChain) -> None:
         log.info("updated our chain in another program's firewall chain='%s %s'", foreign_chain.address, self._own)
 
 
-def _refusing(others: Mapping[str, Chain]) -> list[str]:
+def _refusing_chains(others: Mapping[str, Chain]) -> list[str]:
     return [name for name, chain in others.items() if chain.refuses_all() and not name.startswith(foreignrules.OWN)]
 
 
-def _older() -> list[ForeignChain]:
-    return [foreign_chain for foreign_chain in foreignrules.FOREIGN_CHAINS if legacy.present(foreign_chain)]
+def _legacy_chains() -> list[ForeignChain]:
+    return [foreign_chain for foreign_chain in foreignrules.FOREIGN_CHAINS if legacy.is_present(foreign_chain)]
 
 
-def _states() -> dict[ForeignChain, bytes]:
+def _read_legacy_states() -> dict[ForeignChain, bytes]:
     try:
-        return {foreign_chain: legacy.state(foreign_chain) for foreign_chain in _older()}
+        return {foreign_chain: legacy.read_state(foreign_chain) for foreign_chain in _legacy_chains()}
     except OSError as error:
         log.debug("failed to watch a firewall error=%s", error)
         return {}
 
 
 def _bridges_apart(ours: set[str]) -> list[str]:
-    return foreignrules.apart(all_links(), ours, _ways_out())
+    return foreignrules.find_foreign_bridges(all_links(), ours, _ways_out())
 
 
 def outward_bridges() -> list[str]:
-    """See `foreignrules.outward`. Blocking."""
-    return foreignrules.outward(all_links(), _ways_out())
+    """See `foreignrules.find_uplink_bridges`. Blocking."""
+    return foreignrules.find_uplink_bridges(all_links(), _ways_out())
 
 
 def uplinks_without_forwarding() -> list[str]:
     """Links with an IPv4 gateway that do not forward, although the host does. Blocking."""
-    if differing({"ipv4/ip_forward": "1"}):
+    if find_differing({"ipv4/ip_forward": "1"}):
         return []
     uplinks = foreignrules.ways_out(_ROUTES.read_text(), "")
-    return sorted(link for link in uplinks if differing({f"ipv4/conf/{link}/forwarding": "1"}))
+    return sorted(link for link in uplinks if find_differing({f"ipv4/conf/{link}/forwarding": "1"}))
 
 
 def _ways_out() -> set[str]:

@@ -55,11 +55,11 @@ class Chain(msgspec.Struct, frozen=True):
     refuses: bool
     """The policy rejects packets."""
     rules: tuple[tuple[str, int], ...]
-    """(text, handle); see `_statement`."""
+    """(text, handle); see `_format_statement`."""
 
     def calls(self) -> list[str]:
         """Chains that every packet goes through."""
-        return [called for text, _ in self.rules if (called := _called(text))]
+        return [called for text, _ in self.rules if (called := _jump_target_of(text))]
 
     def refuses_all(self) -> bool:
         """Whether the chain rejects every packet."""
@@ -73,12 +73,12 @@ def read(listing: str) -> Chain:
         if "chain" in each:
             refuses = each["chain"].get("policy") == "drop"
         elif "rule" in each:
-            texts = [_statement(name, value) for part in each["rule"]["expr"] for name, value in part.items()]
+            texts = [_format_statement(name, value) for part in each["rule"]["expr"] for name, value in part.items()]
             rules.append((" ".join(filter(None, texts)), each["rule"]["handle"]))
     return Chain(refuses, tuple(rules))
 
 
-def _statement(name: str, value: Any) -> str:
+def _format_statement(name: str, value: Any) -> str:
     """A statement of a rule as text. Any unknown statement counts as a condition."""
     match name, value:
         case (("counter" | "log"), _):
@@ -96,7 +96,7 @@ def _statement(name: str, value: Any) -> str:
     return "?"
 
 
-def apart(links: Iterable[LinkSeen], ours: Collection[str], ways_out: Collection[str]) -> list[str]:
+def find_foreign_bridges(links: Iterable[LinkSeen], ours: Collection[str], ways_out: Collection[str]) -> list[str]:
     """Bridges with only other programs' containers and virtual machines.
 
     Args:
@@ -104,11 +104,11 @@ def apart(links: Iterable[LinkSeen], ours: Collection[str], ways_out: Collection
         ways_out: links with a gateway, by which the host reaches other networks.
     """
     links = list(links)
-    outside = {*outward(links, ways_out), *ours}
+    outside = {*find_uplink_bridges(links, ways_out), *ours}
     return sorted(link.name for link in links if link.kind == "bridge" and link.name not in outside)
 
 
-def outward(links: Iterable[LinkSeen], ways_out: Collection[str]) -> list[str]:
+def find_uplink_bridges(links: Iterable[LinkSeen], ways_out: Collection[str]) -> list[str]:
     """Bridges by which this host reaches its neighbours."""
     links = list(links)
     above = {link.master for link in links if link.master and link.kind not in ("veth", "tun", "dummy")}
@@ -125,10 +125,11 @@ def ways_out(routes: str, routes6: str) -> set[str]:
     return found | {fields[-1] for fields in six if len(fields) > 4 and fields[4].strip("0")}
 
 
-def wanted(
+def build_rules(
     foreign_chain: ForeignChain, bridges: Iterable[NetworkRecord], others: Iterable[str], links: Iterable[str] = ()
 ) -> list[str]:
-    """The rules of our chain in the form of a listing. `others`: see `apart`. `links`: ours that are no bridges."""
+    """The rules of our chain in the form of a listing. `others`: see `find_foreign_bridges`. `links`: ours that are no
+    bridges."""
     known = [record for record in bridges if record.ipv6 or foreign_chain.family != "ip6"]
     if not known:
         return []
@@ -169,8 +170,8 @@ def decide(
         own, now: name and present content of our chain.
         rules: wanted content of our chain.
     """
-    mine = tuple(handle for text, handle in theirs.rules if _called(text) == own)
-    limit = _limit(foreign_chain, theirs, refusing)
+    mine = tuple(handle for text, handle in theirs.rules if _jump_target_of(text) == own)
+    limit = _find_insert_limit(foreign_chain, theirs, refusing)
     if not rules or not (foreign_chain.first or theirs.refuses or limit is not None):
         return Step(own, (), mine) if mine or now.rules else None
     order = [handle for _, handle in theirs.rules]
@@ -191,20 +192,20 @@ def as_nft(foreign_chain: ForeignChain, step: Step) -> str:
     return "\n".join((f"add {chain}", f"flush {chain}", *rules, *uncalled, f"{where} jump {step.own}"))
 
 
-def decides(theirs: Chain, refusing: Collection[str]) -> bool:
+def denies_by_default(theirs: Chain, refusing: Collection[str]) -> bool:
     """Whether only packets pass that a rule of `theirs` lets pass. `refusing`: see `decide`."""
     for text, _ in theirs.rules:
         if text == "accept":
             return False
-        if text in REFUSALS or _called(text) in refusing:
+        if text in REFUSALS or _jump_target_of(text) in refusing:
             return True
     return theirs.refuses
 
 
-def _limit(foreign_chain: ForeignChain, theirs: Chain, refusing: Collection[str]) -> int | None:
+def _find_insert_limit(foreign_chain: ForeignChain, theirs: Chain, refusing: Collection[str]) -> int | None:
     """The rule before which our call must come; None if only the policy rejects packets."""
     for text, handle in theirs.rules:
-        called = _called(text)
+        called = _jump_target_of(text)
         if foreign_chain.first and not called.startswith(OWN):
             return handle
         if text in REFUSALS or called in refusing:
@@ -212,7 +213,7 @@ def _limit(foreign_chain: ForeignChain, theirs: Chain, refusing: Collection[str]
     return None
 
 
-def _called(text: str) -> str:
+def _jump_target_of(text: str) -> str:
     """The chain that a rule without conditions jumps to; empty for any other rule."""
     verb, _, chain = text.partition(" ")
     return chain if verb in ("jump", "goto") else ""

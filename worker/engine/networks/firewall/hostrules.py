@@ -76,7 +76,7 @@ class HostRules:
         self._ports: set[PublishedPort] = set()
         """The ports last written."""
         self._outward: dict[Family, list[str]] = {}
-        """Families in which packets between other networks are dropped; see `rules.chains`."""
+        """Families in which packets between other networks are dropped; see `rules.render_chains`."""
         self._outward_bridges: list[str] | None = None
         """The bridges of `_outward`, as of the last check."""
         self._listings: dict[Family, tuple[str, dict[str, str]]] = {}
@@ -94,11 +94,11 @@ class HostRules:
     async def write(self, *, without: Sequence[PublishedPort] = ()) -> None:
         """Bring the rules to the present networks, then let the host forward packets."""
         async with self._writing:
-            await self._bring(await self._to_drop(), without)
+            await self._sync_rules(await self._to_drop(), without)
             await self._firewalls.let_through(self._wanted()[0])
             outward = await self._to_drop()
             if outward != self._outward:
-                await self._bring(outward, without)
+                await self._sync_rules(outward, without)
 
     async def set_relayed_links(self, links: Sequence[str]) -> None:
         """Packets to these links pass other programs' firewalls too. Their owner's table filters them."""
@@ -114,22 +114,26 @@ class HostRules:
             self._written = None
         await self.write(without=without)
 
-    async def _bring(self, outward: dict[Family, list[str]], without: Sequence[PublishedPort]) -> None:
+    async def _sync_rules(self, outward: dict[Family, list[str]], without: Sequence[PublishedPort]) -> None:
         """Add and delete elements if the chains can stay, else replace all rules in one transaction."""
         networks = self._wanted()[0]
-        needed = _needed(networks)
+        needed = _needed_families(networks)
         wanted: dict[Family, Written] = {}
-        for family, bridges in ((IPV4, rules.bridges), (IPV6, rules.bridges6)):
+        for family, bridges in ((IPV4, rules.ipv4_bridge_rules), (IPV6, rules.ipv6_bridge_rules)):
             if family in needed or family in outward:
                 ours = bridges(networks)
-                chains = rules.chains(self.table, ours, family, outward.get(family))
-                wanted[family] = Written(chains, rules.members(ours, family))
-        if self._written is None or _chains(wanted) != _chains(self._written) or not await self._adjust(wanted):
+                chains = rules.render_chains(self.table, ours, family, outward.get(family))
+                wanted[family] = Written(chains, rules.bridge_set_elements(ours, family))
+        if (
+            self._written is None
+            or _chains_by_family(wanted) != _chains_by_family(self._written)
+            or not await self._adjust(wanted)
+        ):
             await self._replace(wanted, without)
         self._written = wanted
         self._outward = outward
         await self._pool.run(self._forwarding.turn_on, [family.word for family in needed])
-        self._settings = _settings(networks, needed)
+        self._settings = _required_sysctls(networks, needed)
 
     async def _adjust(self, wanted: dict[Family, Written]) -> bool:
         """Returns whether the sets have the wanted members now. Another program may have flushed them."""
@@ -166,8 +170,8 @@ class HostRules:
         Args:
             look: list the host's bridges again, which takes long with many links.
         """
-        needed = [family.word for family in _needed(self._wanted()[0])]
-        ours = await self._pool.run(self._forwarding.ours, needed)
+        needed = [family.word for family in _needed_families(self._wanted()[0])]
+        ours = await self._pool.run(self._forwarding.families_enabled_by_us, needed)
         if IPV6.word in ours and IPV6 not in self._families:
             self._families += (IPV6,)
         closed = [each for each in (IPV4, IPV6) if each.word in ours - self._firewalls.deciding]
@@ -193,7 +197,7 @@ class HostRules:
         if not await self._try_to_run(commands):
             await self._rewrite(without=without)
 
-    def concerns(self, change: Change) -> bool:
+    def needs_check_after(self, change: Change) -> bool:
         """Whether a change calls for a check at once. The regular check finds additions to our own tables."""
         return change.table in _THEIRS or (change.deleted and change.table.startswith("shoal_"))
 
@@ -202,21 +206,23 @@ class HostRules:
         """Whether this host has a firewall that reports no changes."""
         return self._firewalls.has_legacy_tables
 
-    def moved(self) -> bool:
+    def has_legacy_changed(self) -> bool:
         """Whether a firewall that reports no changes has changed."""
-        return self._firewalls.moved()
+        return self._firewalls.has_legacy_changed()
 
     # --- others' hands ----------------------------------------------------------------------------------------
 
     async def restore_settings(self) -> str:
         """Restore the kernel settings that other programs have reset. Returns their names. Raises Internal, OSError."""
-        reset = await self._pool.run(sysctls.differing, self._settings)
+        reset = await self._pool.run(sysctls.find_differing, self._settings)
         if not reset:
             return ""
         await self.write()  # it turns forwarding on, after the rules that keep the host from becoming a router
-        left = await self._pool.run(sysctls.differing, self._settings)  # the host's forwarding includes each link's
+        left = await self._pool.run(
+            sysctls.find_differing, self._settings
+        )  # the host's forwarding includes each link's
         for path, value in left.items():
-            await self._pool.run(sysctls.sysctl, path, value)
+            await self._pool.run(sysctls.write_sysctl, path, value)
         names = [f"net.{path.replace('/', '.')}" for path in reset if path in left or path in SWITCHES.values()]
         self.restored_s |= dict.fromkeys(names, time.monotonic())
         return ", ".join(names)
@@ -226,10 +232,10 @@ class HostRules:
 
         Only a difference that is seen twice counts: the first look may fall into a change of our own.
         """
-        wrong = await self._differences()
+        wrong = await self._find_differences()
         if wrong:
             await asyncio.sleep(LOOK_AGAIN_S)
-            wrong &= await self._differences()
+            wrong &= await self._find_differences()
         if not wrong:
             await self._firewalls.let_through(self._wanted()[0])
             if await self._to_drop(look=True) != self._outward:
@@ -241,49 +247,49 @@ class HostRules:
         await self._rewrite()
         return text
 
-    async def _differences(self) -> set[tuple[str, str, str]]:
+    async def _find_differences(self) -> set[tuple[str, str, str]]:
         """Differences between our tables and the expected rules: (name, found, expected)."""
         found: set[tuple[str, str, str]] = set()
         for family, written in list((self._written or {}).items()):
             if family not in self._listings or self._listings[family][0] != written.chains:
                 listed = await self._pool.run(_as_listed, written.chains, family, self.table)
-                self._listings[family] = written.chains, _parts(listed)[0]
+                self._listings[family] = written.chains, _parse_listing(listed)[0]
             try:
                 now = await self._nft.run(f"list table {family.word} {self.table}")
             except Internal:
                 now = ""
-            parts, elements = _parts(now)
+            parts, elements = _parse_listing(now)
             right = self._listings[family][1]
             for name in right.keys() | parts.keys():
                 if right.get(name) != parts.get(name):
                     found.add((f"{family.word} {name}", parts.get(name, ""), right.get(name, "")))
-            ports = {rules.element(port) for port in self._ports if rules.family_of(port) is family}
+            ports = {rules.port_element(port) for port in self._ports if rules.family_of(port) is family}
             wanted = {(name, f"{key} : {target}" if target else key) for name, key, target in ports | written.members}
-            odd = set(map(_normal, elements - wanted)) ^ set(map(_normal, wanted - elements))
+            odd = set(map(_normalize_element, elements - wanted)) ^ set(map(_normalize_element, wanted - elements))
             found |= {(f"{family.word} {name} {text}", "", "") for name, text in odd}
         return found
 
 
-def _chains(written: dict[Family, Written]) -> dict[Family, str]:
+def _chains_by_family(written: dict[Family, Written]) -> dict[Family, str]:
     return {family: each.chains for family, each in written.items()}
 
 
-def _needed(networks: Sequence[NetworkRecord]) -> list[Family]:
+def _needed_families(networks: Sequence[NetworkRecord]) -> list[Family]:
     """The families in which containers need rules and forwarding."""
     if not networks:
         return []
-    has_ipv6 = any(record.ipv6 for record in networks) and links6.usable()
+    has_ipv6 = any(record.ipv6 for record in networks) and links6.is_ipv6_usable()
     return [IPV4, IPV6] if has_ipv6 else [IPV4]
 
 
-def _settings(networks: Sequence[NetworkRecord], families: Sequence[Family]) -> dict[str, str]:
+def _required_sysctls(networks: Sequence[NetworkRecord], families: Sequence[Family]) -> dict[str, str]:
     paths = [SWITCHES[family.word] for family in families]
     for record in networks:
         paths.append(f"ipv4/conf/{record.bridge}/forwarding")
         paths.append(f"ipv4/conf/{record.bridge}/route_localnet")  # for ports that are published on 127.0.0.1
         if not record.icc:  # otherwise the rules do not see packets between its containers
             paths.append("bridge/bridge-nf-call-iptables")
-            if record.ipv6 and record.option(OPTION_MODE6, "") != ISOLATED:
+            if record.ipv6 and record.get_option(OPTION_MODE6, "") != ISOLATED:
                 paths.append("bridge/bridge-nf-call-ip6tables")
     return dict.fromkeys(paths, "1")
 
@@ -296,10 +302,10 @@ def _as_listed(text: str, family: Family, table: str) -> str:
         with Context() as context:
             return context.run(f"list table {family.word} {table}")
 
-    return netns.in_new(work)
+    return netns.run_in_new_namespace(work)
 
 
-def _parts(listing: str) -> tuple[dict[str, str], set[tuple[str, str]]]:
+def _parse_listing(listing: str) -> tuple[dict[str, str], set[tuple[str, str]]]:
     """(text of each chain, set and map, without elements; the elements as (set or map, text))."""
     texts: dict[str, str] = {}
     elements: set[tuple[str, str]] = set()
@@ -314,7 +320,7 @@ def _parts(listing: str) -> tuple[dict[str, str], set[tuple[str, str]]]:
     return texts, elements
 
 
-def _normal(element: tuple[str, str]) -> tuple[str, str]:
+def _normalize_element(element: tuple[str, str]) -> tuple[str, str]:
     """The element in one of the ways to write it. The kernel lists a subnet of a single address without its length, and
     a star in a link's name without a backslash; IPv6 addresses can be written in several ways."""
     name, text = element

@@ -1,6 +1,6 @@
 """The older iptables. nftables does not list their tables, so the host's own iptables program reads and writes them.
 
-The kernel reports no changes of these tables. `state` is cheap and differs after most changes.
+The kernel reports no changes of these tables. `read_state` is cheap and differs after most changes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _RULE = re.compile(r'(?P<side>[io])ifname "(?P<link>[^"]+)" (?P<verdict>accept|r
 _ENDS = {"-j ACCEPT": "accept", "-j DROP": "drop", "-j RETURN": "return"}
 
 
-def present(foreign_chain: ForeignChain) -> bool:
+def is_present(foreign_chain: ForeignChain) -> bool:
     """Whether this host uses such a table."""
     names = _NAMES.get(foreign_chain.family)
     try:
@@ -41,11 +41,11 @@ def read(listing: str, chain: str) -> Chain:
     """Parse a chain from the output of `-S`, as `passage` describes chains. Rules are named by their number. Pure."""
     rules = [line.removeprefix(f"-A {chain} ") for line in listing.splitlines() if line.startswith(f"-A {chain} ")]
     return Chain(
-        f"-P {chain} DROP" in listing.splitlines(), tuple((_words(rule), n) for n, rule in enumerate(rules, 1))
+        f"-P {chain} DROP" in listing.splitlines(), tuple((_to_nft_syntax(rule), n) for n, rule in enumerate(rules, 1))
     )
 
 
-def _words(rule: str) -> str:
+def _to_nft_syntax(rule: str) -> str:
     found = _LINK.fullmatch(rule)
     if found is not None:
         return f'{found["side"]}ifname "{found["link"]}" {found["verdict"].lower()}'
@@ -72,7 +72,7 @@ def as_restored(foreign_chain: ForeignChain, step: Step) -> str:
     return "\n".join((*lines, "COMMIT", ""))
 
 
-def listed(foreign_chain: ForeignChain) -> str:
+def list_rules(foreign_chain: ForeignChain) -> str:
     """All rules of the table. Blocking. Raises Internal."""
     return _run([_PROGRAMS[foreign_chain.family], "-w", "-S"])
 
@@ -92,7 +92,7 @@ def _run(command: list[str], text: str = "") -> str:
         raise Internal(f"{command[0]}: {error}") from None
 
 
-def state(foreign_chain: ForeignChain) -> bytes:
+def read_state(foreign_chain: ForeignChain) -> bytes:
     """Positions and lengths of the table's chains. Raises OSError."""
     family, level = _LEVELS[foreign_chain.family]
     buffer = ctypes.create_string_buffer(struct.pack("32s52x", foreign_chain.table.encode()), _INFO_BYTES)

@@ -92,8 +92,8 @@ class BridgeRules(msgspec.Struct, frozen=True):
         return quote.address(self.subnet)
 
 
-def bridges(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
-    """All networks with a bridge, for the table of IPv4; see `bridges6`."""
+def ipv4_bridge_rules(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
+    """All networks with a bridge, for the table of IPv4; see `ipv6_bridge_rules`."""
     return [
         BridgeRules(
             record.bridge,
@@ -101,8 +101,8 @@ def bridges(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
             record.internal,
             record.icc,
             record.masquerade,
-            record.option(OPTION_SOURCE, ""),
-            record.option(OPTION_MODE, ""),
+            record.get_option(OPTION_SOURCE, ""),
+            record.get_option(OPTION_MODE, ""),
         )
         if record.subnet
         else BridgeRules(record.bridge, "", internal=True, icc=record.icc)
@@ -110,7 +110,7 @@ def bridges(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
     ]
 
 
-def bridges6(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
+def ipv6_bridge_rules(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
     """All networks with a bridge, for the table of IPv6. On a network without IPv6, packets of a container that has
     given itself an address are dropped."""
     return [
@@ -120,8 +120,8 @@ def bridges6(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
             record.internal,
             record.icc,
             record.masquerade,
-            _source6(record),
-            record.option(OPTION_MODE6, ""),
+            _ipv6_source_of(record),
+            record.get_option(OPTION_MODE6, ""),
         )
         if record.ipv6 and record.pool6 is not None
         else BridgeRules(record.bridge, "", internal=True, icc=record.icc)
@@ -129,10 +129,10 @@ def bridges6(networks: Iterable[NetworkRecord]) -> list[BridgeRules]:
     ]
 
 
-def _source6(record: NetworkRecord) -> str:
+def _ipv6_source_of(record: NetworkRecord) -> str:
     """Earlier releases kept this option unread, so a stored network may have any text there."""
     try:
-        return str(parse_address6(OPTION_SOURCE6, record.option(OPTION_SOURCE6, "")))
+        return str(parse_address6(OPTION_SOURCE6, record.get_option(OPTION_SOURCE6, "")))
     except InvalidArgument:
         return ""
 
@@ -142,7 +142,7 @@ def table_name(data_root: str) -> str:
     return "shoal_" + hashlib.sha256(data_root.encode()).hexdigest()[:8]
 
 
-def element(port: PublishedPort) -> Element:
+def port_element(port: PublishedPort) -> Element:
     """The element of a published port."""
     target = f"{quote.address(port.container_ip)} . {port.container_port}"
     if port.direct:
@@ -158,38 +158,38 @@ def family_of(port: PublishedPort) -> Family:
 
 def publish(table: str, ports: Iterable[PublishedPort]) -> str:
     """Commands that add ports to the maps."""
-    return _by_family(add, table, ports)
+    return _render_by_family(add, table, ports)
 
 
 def unpublish(table: str, ports: Iterable[PublishedPort]) -> str:
     """Commands that remove ports from the maps. The ports are added first, so removing a missing port is no error."""
     ports = list(ports)
-    return "\n".join((publish(table, ports), _by_family(delete, table, ports)))
+    return "\n".join((publish(table, ports), _render_by_family(delete, table, ports)))
 
 
-def _by_family(
+def _render_by_family(
     write: Callable[[str, Family, Iterable[Element]], str], table: str, ports: Iterable[PublishedPort]
 ) -> str:
     ports = list(ports)
     found = (
-        write(table, family, [element(port) for port in ports if family_of(port) is family]) for family in FAMILIES
+        write(table, family, [port_element(port) for port in ports if family_of(port) is family]) for family in FAMILIES
     )
     return "\n".join(filter(None, found))
 
 
 def add(table: str, family: Family, elements: Iterable[Element]) -> str:
     """Commands that add elements to sets and maps."""
-    return _elements(
+    return _render_elements(
         "add", table, family, ((name, f"{key} : {target}" if target else key) for name, key, target in elements)
     )
 
 
 def delete(table: str, family: Family, elements: Iterable[Element]) -> str:
     """Commands that delete existing elements from sets and maps."""
-    return _elements("delete", table, family, ((name, key) for name, key, _ in elements))
+    return _render_elements("delete", table, family, ((name, key) for name, key, _ in elements))
 
 
-def _elements(verb: str, table: str, family: Family, elements: Iterable[tuple[str, str]]) -> str:
+def _render_elements(verb: str, table: str, family: Family, elements: Iterable[tuple[str, str]]) -> str:
     texts: dict[str, list[str]] = {}
     for name, text in sorted(elements):
         texts.setdefault(name, []).append(text)
@@ -203,7 +203,7 @@ def remove_table(table: str, family: Family = IPV4) -> str:
     return f"add table {family.word} {table}\ndelete table {family.word} {table}"
 
 
-def chains(
+def render_chains(
     table: str, bridges: Iterable[BridgeRules], family: Family = IPV4, outward: Collection[str] | None = None
 ) -> str:
     """A family's table without elements, as one transaction that replaces the old table. Of the bridges, only their
@@ -213,23 +213,25 @@ def chains(
         outward: bridges by which the host reaches its neighbours, if packets between other networks are to be dropped.
     """
     if family is IPV4:
-        special = _chain("guard", "type filter hook prerouting priority -300; policy accept;", _guard_rules())
+        special = _render_chain("guard", "type filter hook prerouting priority -300; policy accept;", _guard_rules())
     else:
-        special = _chain("refuse", "type filter hook output priority 0; policy accept;", _refuse_rules())
+        special = _render_chain("refuse", "type filter hook output priority 0; policy accept;", _refuse_rules())
     return "\n".join(
         (
             remove_table(table, family),
             f"table {family.word} {table} {{",
-            *_sets(family),
-            _chain("publish", "", _publish_rules(family)),
+            *_render_sets(family),
+            _render_chain("publish", "", _publish_rules(family)),
             special,
-            _chain("prerouting", "type nat hook prerouting priority -100; policy accept;", _prerouting_rules(family)),
-            _chain("output", "type nat hook output priority -100; policy accept;", _output_rules(family)),
-            _chain(
+            _render_chain(
+                "prerouting", "type nat hook prerouting priority -100; policy accept;", _prerouting_rules(family)
+            ),
+            _render_chain("output", "type nat hook output priority -100; policy accept;", _output_rules(family)),
+            _render_chain(
                 "postrouting", "type nat hook postrouting priority 100; policy accept;", _source_rules(bridges, family)
             ),
-            _chain("within", "", _within_rules()),
-            _chain(
+            _render_chain("within", "", _within_rules()),
+            _render_chain(
                 "forward",
                 "type filter hook forward priority 0; policy accept;",
                 (*_forward_rules(family), *(_stranger_rules(outward) if outward is not None else ())),
@@ -239,7 +241,7 @@ def chains(
     )
 
 
-def members(bridges: Iterable[BridgeRules], family: Family = IPV4) -> frozenset[Element]:
+def bridge_set_elements(bridges: Iterable[BridgeRules], family: Family = IPV4) -> frozenset[Element]:
     """The elements of all sets of bridges and subnets."""
     bridges = list(bridges)
     found = []
@@ -256,18 +258,18 @@ def members(bridges: Iterable[BridgeRules], family: Family = IPV4) -> frozenset[
             elif bridge.mode == ROUTED:
                 found.append(("routed", bridge.name))
     masqueraded = [bridge for bridge in bridges if bridge.translated and not bridge.source]
-    found += [("masqueraded", subnet) for subnet in _apart(masqueraded)]
+    found += [("masqueraded", subnet) for subnet in _without_nested_subnets(masqueraded)]
     if family is IPV6:
-        found += [("subnets", subnet) for subnet in _apart(bridges)]
+        found += [("subnets", subnet) for subnet in _without_nested_subnets(bridges)]
     return frozenset((name, key, "") for name, key in found)
 
 
-def _apart(bridges: Iterable[BridgeRules]) -> list[str]:
+def _without_nested_subnets(bridges: Iterable[BridgeRules]) -> list[str]:
     """The subnets, without those inside another: the kernel refuses sets of subnets that overlap, and the operator may
     give the default bridge any address (`bip`)."""
     found: list[str] = []
     end = -1
-    for _, minus_last, text in sorted(_bounds(bridge.addresses) for bridge in bridges if bridge.subnet):
+    for _, minus_last, text in sorted(_subnet_bounds(bridge.addresses) for bridge in bridges if bridge.subnet):
         if -minus_last > end:
             found.append(text)
             end = -minus_last
@@ -275,17 +277,17 @@ def _apart(bridges: Iterable[BridgeRules]) -> list[str]:
 
 
 @lru_cache(4096)
-def _bounds(subnet: str) -> tuple[int, int, str]:
+def _subnet_bounds(subnet: str) -> tuple[int, int, str]:
     """(first address, minus last address, subnet): sorted so, a subnet comes before those inside."""
     network = ip_network(subnet)
     return int(network.network_address), -int(network.broadcast_address), subnet
 
 
-def _chain(name: str, head: str, rules: Iterable[str]) -> str:
+def _render_chain(name: str, head: str, rules: Iterable[str]) -> str:
     return "\n".join((f"  chain {name} {{", *([f"    {head}"] if head else ()), *(f"    {r}" for r in rules), "  }"))
 
 
-def _sets(family: Family) -> Iterable[str]:
+def _render_sets(family: Family) -> Iterable[str]:
     for name in ("bridges", "internal", "talking", "unprotected", "routed"):
         yield f"  set {name} {{ type ifname; }}"
     yield "  set same { type ifname . ifname; }"
@@ -393,9 +395,11 @@ def resolver_table(udp_port: int, tcp_port: int, gateway: str = "") -> str:
             for protocol, port in (("udp", udp_port), ("tcp", tcp_port))
         ]
 
-    chains = [_chain("output", "type nat hook output priority -100; policy accept;", redirects("127.0.0.11", gateway))]
+    chains = [
+        _render_chain("output", "type nat hook output priority -100; policy accept;", redirects("127.0.0.11", gateway))
+    ]
     if gateway:
         chains.append(
-            _chain("prerouting", "type nat hook prerouting priority -100; policy accept;", redirects(gateway))
+            _render_chain("prerouting", "type nat hook prerouting priority -100; policy accept;", redirects(gateway))
         )
     return "\n".join((remove_table(RESOLVER_TABLE), f"table ip {RESOLVER_TABLE} {{", *chains, "}"))

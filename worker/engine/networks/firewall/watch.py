@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from worker.engine.networks.kernel.netlink import attributes, messages
+from worker.engine.networks.kernel.netlink import parse_attributes, parse_messages
 from worker.engine.networks.kernel.nfthelper import THREAD_NAME
 
 _NETLINK_NETFILTER, _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 12, 270, 1, 7
@@ -43,11 +43,11 @@ class Commit(msgspec.Struct, frozen=True):
     by_shoald: bool
 
 
-def changes(data: bytes) -> Iterator[Change | Commit]:
+def parse_changes(data: bytes) -> Iterator[Change | Commit]:
     """The changes in a datagram of netlink messages; other messages are skipped. Pure."""
-    for kind, body in messages(data):
+    for kind, body in parse_messages(data):
         if kind >> 8 == _SUBSYSTEM_NFTABLES and kind & 0xFF in {*_DELETIONS, *_ADDITIONS, _END}:
-            about = attributes(body[_FAMILY_HEADER_BYTES:])
+            about = parse_attributes(body[_FAMILY_HEADER_BYTES:])
             if kind & 0xFF == _END:
                 yield Commit(about.get(_AUTHOR, b"").rstrip(b"\0") == THREAD_NAME)
             else:
@@ -96,7 +96,7 @@ class RuleWatcher:
             except OSError:
                 found = True  # messages were lost, and one of them may concern us
                 continue
-            for change in changes(data):
+            for change in parse_changes(data):
                 if isinstance(change, Change):
                     self._suspect = self._suspect or self._concerns(change)
                 else:

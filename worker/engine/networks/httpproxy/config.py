@@ -245,9 +245,9 @@ def backend_with_rules(pool: str) -> str:
     return f"rules-{pool}"
 
 
-def signature(listeners: HttpListeners, *facts: object) -> str:
+def restart_signature(listeners: HttpListeners, *facts: object) -> str:
     """Changes with everything that a running process cannot change."""
-    text = repr((_frontend(listeners, (), (), "", 0, 0), _BACKEND, POOL, forwardauth.SCRIPT, listeners, facts))
+    text = repr((_render_frontend(listeners, (), (), "", 0, 0), _BACKEND, POOL, forwardauth.SCRIPT, listeners, facts))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
@@ -276,7 +276,7 @@ def backends_in(entries: Mapping[str, str]) -> dict[str, str]:
     return {pool: backend for backend, pool, *_ in fields if backend not in ("-", ONCE)}
 
 
-def files(
+def render_files(
     desired: Desired,
     listeners: HttpListeners,
     *,
@@ -294,7 +294,9 @@ def files(
     backends = dict(zip(plain, names, strict=False)) | {pool: backend_with_rules(pool) for pool in desired.rules}
     rules = desired.rules.values()
     lua = any(each.forward_auth for each in rules)
-    parts = [_frontend(listeners, http_fds, https_fds, description, user, connections, lua=lua, departing=departing)]
+    parts = [
+        _render_frontend(listeners, http_fds, https_fds, description, user, connections, lua=lua, departing=departing)
+    ]
     if lua:
         parts.append(forwardauth.FRONTEND.format(chroot=CHROOT, socket=forwardauth.SOCKET, user=user, routes=ROUTES))
     if userlists := sorted({each.userlist for each in rules if each.userlist}):
@@ -305,18 +307,18 @@ def files(
     parts += (_BACKEND.format(name=name) for name in names[len(plain) :])
     return {
         CONFIG: "".join(parts).encode(),
-        ROUTES: _lines(map_entries(desired, backends).items()),
-        CERTIFICATES: _lines((certificate_file(each), host) for each, host in desired.certificates.items()),
+        ROUTES: _render_lines(map_entries(desired, backends).items()),
+        CERTIFICATES: _render_lines((certificate_file(each), host) for each, host in desired.certificates.items()),
         forwardauth.FILE: forwardauth.SCRIPT.encode(),
         **{policy.page_file(each.page): each.page for each in rules if each.page},
     }
 
 
-def _lines(pairs: Iterable[tuple[str, str]]) -> bytes:
+def _render_lines(pairs: Iterable[tuple[str, str]]) -> bytes:
     return "".join(f"{key} {value}\n" for key, value in pairs).encode()
 
 
-def _frontend(
+def _render_frontend(
     listeners: HttpListeners,
     http_fds: Sequence[int],
     https_fds: Sequence[int],
@@ -329,9 +331,9 @@ def _frontend(
 ) -> str:
     binds = [f"  bind fd@{fd}" for fd in http_fds]
     binds += [f"  bind fd@{fd} ssl strict-sni crt-list {CERTIFICATES} alpn h2,http/1.1" for fd in https_fds]
-    if balancers := _subnets(listeners.proxy_protocol):  # from here on, `src` is the address in their header
+    if balancers := _render_subnets(listeners.proxy_protocol):  # from here on, `src` is the address in their header
         binds.append(f"  tcp-request connection expect-proxy layer4 if {{ src {balancers} }}")
-    trusted = _subnets(listeners.trusted_proxies)
+    trusted = _render_subnets(listeners.trusted_proxies)
     find_route = _FIND_ROUTE.format(
         literal=_LOOK_UP.format(route="txn.route", path="path", routes=ROUTES, when=""),
         tidy=_LOOK_UP.format(route="req.tidy_route", path="var(req.tidy_path)", routes=ROUTES, when="untidy"),
@@ -373,7 +375,7 @@ def _frontend(
     )
 
 
-def _subnets(texts: Iterable[str]) -> str:
+def _render_subnets(texts: Iterable[str]) -> str:
     """Rebuilt from their numbers, because the zone of an IPv6 address may be any text."""
     subnets = map(ip_network, texts)
     return " ".join(f"{type(each.network_address)(int(each.network_address))}/{each.prefixlen}" for each in subnets)

@@ -85,7 +85,9 @@ def derive(
     desired, claims = Desired(), []
     for service in services:
         if service.http is not None and TOKEN.fullmatch(service.id):
-            claims += [_claim(service, route) for route in service.http.served if TOKEN.fullmatch(route.name or "-")]
+            claims += [
+                _make_claim(service, route) for route in service.http.served if TOKEN.fullmatch(route.name or "-")
+            ]
             for certificate in service.http.certificates:
                 host = certificate.host
                 if certificate.id in certificates and host in service.http.hosts and HOST_PATTERN.fullmatch(host):
@@ -96,7 +98,7 @@ def derive(
         route_policy = claim.route.policy or NO_POLICY
         if route_policy.controls_access:
             for host in claim.hosts:
-                for name in _covered(host, claim.service):
+                for name in _covered_hosts(host, claim.service):
                     protected.setdefault(name, set()).update(claim.paths)
                 if not route_policy.strip_prefix:
                     unstripped.setdefault(claim.service.id, set()).update(claim.paths)
@@ -105,8 +107,12 @@ def derive(
                         path[len(prefix) - 1 :] for path in claim.paths if path.startswith(prefix) and path != prefix
                     )
                     unstripped.setdefault(claim.service.id, set()).update(rests)
-    for claim in sorted(claims, key=_precedence):
-        _add_route(desired, claim, _rules(claim, _confined(claim, protected, unstripped), users, listeners))
+    for claim in sorted(claims, key=_precedence_of):
+        _add_route(
+            desired,
+            claim,
+            _route_rules(claim, _find_protected_subpaths(claim, protected, unstripped), users, listeners),
+        )
     asked = {claim.route.policy.forward_auth for claim in claims if claim.route.policy is not None}
     names = {target.service for target in asked if target is not None and SERVICE_PATTERN.fullmatch(target.service)}
     if names:
@@ -117,12 +123,12 @@ def derive(
     return desired
 
 
-def _claim(service: OverlayService, route: HttpRoute) -> _Claim:
+def _make_claim(service: OverlayService, route: HttpRoute) -> _Claim:
     hosts = [host for host in route.hosts if HOST_PATTERN.fullmatch(host)]
     return _Claim(service, route, hosts, [path for path in route.paths if PATH_PATTERN.fullmatch(path)])
 
 
-def _covered(host: str, service: OverlayService) -> list[str]:
+def _covered_hosts(host: str, service: OverlayService) -> list[str]:
     """The host, and those of the service's exact names that it matches as a wildcard. They reach the same tasks."""
     covered = [host]
     if service.http is not None and host.startswith("*."):
@@ -130,12 +136,12 @@ def _covered(host: str, service: OverlayService) -> list[str]:
     return covered
 
 
-def _precedence(claim: _Claim) -> tuple[bool, int, str]:
+def _precedence_of(claim: _Claim) -> tuple[bool, int, str]:
     """Among the services with the same route, the first one gets its requests."""
     return not any(task.serving for task in claim.service.tasks), -claim.route.priority, claim.service.id
 
 
-def _confined(
+def _find_protected_subpaths(
     claim: _Claim, protected: Mapping[str, set[str]], unstripped: Mapping[str, set[str]]
 ) -> list[tuple[str, str]]:
     """(host, prefix) of the paths below the route's own by which its task would be asked for a protected path.
@@ -154,7 +160,7 @@ def _confined(
     return sorted((host, prefix) for host, prefix in found if prefix not in own_paths and prefix.startswith(own_paths))
 
 
-def _rules(
+def _route_rules(
     claim: _Claim, below: Sequence[tuple[str, str]], users: Mapping[str, str], listeners: HttpListeners
 ) -> policy.Rules | None:
     route = claim.route
@@ -163,7 +169,7 @@ def _rules(
     origin = listeners.origin("{}", tls=route.tls)
     lines = users.get(route.users.id, "") if route.users is not None else ""
     subject = policy.Subject(route.policy or NO_POLICY, tuple(claim.paths), origin, lines, route.page, tuple(below))
-    return policy.rules(subject)
+    return policy.render_rules(subject)
 
 
 def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> None:
@@ -173,7 +179,7 @@ def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> N
         rules = rules._replace(text=f"{rules.text}  balance roundrobin\n")
     digest = hashlib.sha256(rules.text.encode()).hexdigest()[:16] if rules is not None else ""
     pool = f"{service.id}.{route.name}.{digest}".rstrip(".")
-    cookie = _cookie(service.id, route.name, paths) if route.sticky else None
+    cookie = _make_cookie(service.id, route.name, paths) if route.sticky else None
     free = [host + path for host in hosts for path in paths if host + path not in desired.routes]
     desired.routes |= dict.fromkeys(free, Route(pool, route.tls, cookie, route.log))
     if TOKEN.fullmatch(route.acme_thumbprint):
@@ -187,7 +193,9 @@ def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> N
 def _add_servers(desired: Desired, pool: str, claim: _Claim) -> None:
     servers = desired.servers[pool] = {}
     for task in claim.service.tasks:
-        name, target = _server(task.id, task.address, claim.route.outdated_backends.get(task.id, claim.route.backend))
+        name, target = _make_server(
+            task.id, task.address, claim.route.outdated_backends.get(task.id, claim.route.backend)
+        )
         if _TASK_NAME.fullmatch(task.name):
             desired.task_names[name] = task.name
         if task.serving:
@@ -196,7 +204,7 @@ def _add_servers(desired: Desired, pool: str, claim: _Claim) -> None:
             desired.idle_servers.add(name)
 
 
-def _cookie(service_id: str, route_name: str, paths: Sequence[str]) -> Cookie:
+def _make_cookie(service_id: str, route_name: str, paths: Sequence[str]) -> Cookie:
     """One cookie for all prefixes. If it needs a path that another route may have, it gets a name of its own."""
     if not route_name and (len(paths) == 1 or "/" in paths):
         return Cookie(min(paths, key=len).rstrip("/") or "/", "shoal_task")
@@ -204,7 +212,7 @@ def _cookie(service_id: str, route_name: str, paths: Sequence[str]) -> Cookie:
 
 
 @lru_cache(maxsize=32768)
-def _server(task_id: str, address: str, backend: HttpBackend) -> tuple[str, str]:
+def _make_server(task_id: str, address: str, backend: HttpBackend) -> tuple[str, str]:
     """The name is the same on every node, because it is the value of the sticky cookie."""
     target = f"{IPv4Address(address)}:{backend.port}" + (" proto h2" if backend.h2c else "")
     return hashlib.sha256(f"{task_id} {target}".encode()).hexdigest()[:16], target

@@ -38,10 +38,10 @@ async def new_connections_held(addresses: Collection[Address], ports: Collection
         yield
         return
     try:
-        await _change_rules(_removal() + _rules(addresses, ports))
+        await _change_rules(_render_removal() + _render_rules(addresses, ports))
         yield
     finally:
-        await _change_rules(_removal())
+        await _change_rules(_render_removal())
 
 
 async def _change_rules(commands: str) -> None:
@@ -51,11 +51,11 @@ async def _change_rules(commands: str) -> None:
         log.warning("cannot change the rules for a floating address error=%s", error)
 
 
-def _removal() -> str:
+def _render_removal() -> str:
     return f"add table inet {TABLE}\ndelete table inet {TABLE}\n"
 
 
-def _rules(addresses: Collection[Address], ports: Collection[int]) -> str:
+def _render_rules(addresses: Collection[Address], ports: Collection[int]) -> str:
     is_new = f"tcp dport {{ {', '.join(map(str, ports))} }} tcp flags & (syn | ack) == syn"
     lines = [
         f"add table inet {TABLE}",
@@ -71,14 +71,14 @@ def _rules(addresses: Collection[Address], ports: Collection[int]) -> str:
 async def has_connections(addresses: Collection[Address], ports: Collection[int]) -> bool:
     if not addresses:
         return False
-    return bool(await asyncio.to_thread(_connections, addresses, ports))
+    return bool(await asyncio.to_thread(_list_connections, addresses, ports))
 
 
 async def finish_connections(addresses: Collection[Address], ports: Collection[int]) -> None:
     """Waits for them to end, and then closes the others. The client of an idle one has to learn of that now, and not
     from the failure of its next request."""
     deadline_s = time.monotonic() + FINISH_S
-    while left := await asyncio.to_thread(_connections, addresses, ports):
+    while left := await asyncio.to_thread(_list_connections, addresses, ports):
         if time.monotonic() >= deadline_s:
             log.info("closing the remaining connections to a floating address count=%d", len(left))
             with contextlib.suppress(OSError):  # then the next node resets them
@@ -87,10 +87,10 @@ async def finish_connections(addresses: Collection[Address], ports: Collection[i
         await asyncio.sleep(POLL_S)
 
 
-def _connections(addresses: Collection[Address], ports: Collection[int]) -> list[tcpsockets.Connection]:
+def _list_connections(addresses: Collection[Address], ports: Collection[int]) -> list[tcpsockets.Connection]:
     """Those that are open, in the calling thread's namespace. Blocking."""
     return [
         connection
-        for connection in tcpsockets.listed(_OPEN_STATES)
+        for connection in tcpsockets.list_connections(_OPEN_STATES)
         if int.from_bytes(connection.local_port) in ports and ip_address(connection.local) in addresses
     ]

@@ -72,7 +72,7 @@ def with_task_names(lines: bytes, names: Mapping[bytes, bytes]) -> bytes:
     return _SERVER.sub(lambda found: names.get(found[0], found[0]), lines)
 
 
-def selector(service_ids: Sequence[str]) -> re.Pattern[bytes]:
+def compile_selector(service_ids: Sequence[str]) -> re.Pattern[bytes]:
     """Matches the complete lines of these services, or all. Group 1 is the time in microseconds."""
     services = (
         b"(?:%s)[.\t]" % b"|".join(re.escape(service_id.encode()) for service_id in service_ids) if service_ids else b""
@@ -80,7 +80,7 @@ def selector(service_ids: Sequence[str]) -> re.Pattern[bytes]:
     return re.compile(rb"^(\d{1,18})\t%s.*\n" % services, re.MULTILINE)
 
 
-def entry(line: bytes) -> AccessEntry | None:
+def parse_entry(line: bytes) -> AccessEntry | None:
     """None for a damaged line."""
     fields = ["" if field == "-" else field for field in line.rstrip(b"\n").decode(errors="replace").split("\t")]
     try:
@@ -91,20 +91,20 @@ def entry(line: bytes) -> AccessEntry | None:
             service_id=pool.partition(".")[0],
             client=client,
             method=method.replace("<BADREQ>", ""),
-            host=_unescaped(host),
+            host=_unescape(host),
             path=path.replace("<BADREQ>", ""),
             status=max(int(status), 0),
             sent_bytes=int(sent),
             duration_ms=max(int(duration), 0),
             task=task,
-            reason=_reason(reason, state, task),
-            user_agent=_unescaped(agent),
+            reason=_describe_reason(reason, state, task),
+            user_agent=_unescape(agent),
         )
     except ValueError:
         return None
 
 
-def _reason(reason: str, state: str, task: str) -> str:
+def _describe_reason(reason: str, state: str, task: str) -> str:
     if reason and reason != "Success":
         return _REASONS.get(reason, reason)
     if state == "SC" and not task:
@@ -112,7 +112,7 @@ def _reason(reason: str, state: str, task: str) -> str:
     return _STATES.get(state) or _STATES.get(state[:1], "")
 
 
-def _unescaped(text: str) -> str:
+def _unescape(text: str) -> str:
     with contextlib.suppress(ValueError):
         return str(json.loads(f'"{text}"')).encode(errors="replace").decode() if "\\" in text else text
     return text

@@ -86,7 +86,7 @@ def page_file(page: bytes) -> str:
 
 
 @lru_cache(maxsize=4096)
-def rules(subject: Subject) -> Rules:
+def render_rules(subject: Subject) -> Rules:
     policy = subject.policy
     page = subject.page[: httppolicy.PAGE_BYTES_MAX]
     if not page and policy.maintenance:
@@ -95,46 +95,46 @@ def rules(subject: Subject) -> Rules:
     try:
         lines = [
             *_allow(policy.allow),
-            *_confine(subject.protected),
+            *_protected_path_rules(subject.protected),
             *_limit_rate(policy),
-            *_redirect(policy.redirect, subject.origin),
-            *_maintenance(policy, page),
-            *_preflight(policy),
+            *_redirect_rules(policy.redirect, subject.origin),
+            *_maintenance_rules(policy, page),
+            *_preflight_rules(policy),
             *_basic_auth(policy, name if subject.users else ""),
             *_forward_auth(policy),
             *_limit_body(policy.body_limit),
             "http-request unset-var(txn.reason)",
-            *_strip(policy, subject.paths),
-            *_response(policy),
+            *_strip_rules(policy, subject.paths),
+            *_response_rules(policy),
         ]
-        return Rules(_indented(lines), _userlist(name, subject.users), page, policy.forward_auth is not None)
+        return Rules(_indent(lines), _render_userlist(name, subject.users), page, policy.forward_auth is not None)
     except ValueError:
-        return Rules(_indented(_refuse("invalid", 503, "the route is invalid")))
+        return Rules(_indent(_refuse("invalid", 503, "the route is invalid")))
 
 
-def _indented(lines: Iterator[str] | Sequence[str]) -> str:
+def _indent(lines: Iterator[str] | Sequence[str]) -> str:
     return "".join(f"  {line}\n" for line in lines)
 
 
-def _valid(pattern: re.Pattern[str], text: str) -> str:
+def _require_match(pattern: re.Pattern[str], text: str) -> str:
     if not pattern.fullmatch(text):
         raise ValueError("invalid policy")
     return text
 
 
-def _data(text: str) -> str:
+def _encode_sample(text: str) -> str:
     """A sample expression with this value."""
     if not (text.isascii() and text.isprintable()):
         raise ValueError("invalid policy")
     return f"str({base64.b64encode(text.encode()).decode()}),b64dec"
 
 
-def _reason(name: str) -> str:
+def _set_reason_rule(name: str) -> str:
     return f"http-request set-var(txn.reason) str({name})"
 
 
 def _refuse(reason: str, status: int, message: str, rest: str = "") -> Iterator[str]:
-    yield _reason(reason)
+    yield _set_reason_rule(reason)
     yield f'http-request return status {status} content-type text/plain string "{message}\\n" {rest}'
 
 
@@ -144,18 +144,18 @@ def _allow(subnets: Sequence[str]) -> Iterator[str]:
         yield from _refuse("allow", 403, "your address is not allowed", "unless allowed")
 
 
-def _confine(protected: Sequence[tuple[str, str]]) -> Iterator[str]:
+def _protected_path_rules(protected: Sequence[tuple[str, str]]) -> Iterator[str]:
     """A program may read `/%61dmin`, `/ADMIN` or `/a/../admin` as `/admin`. A pattern must match for the request to
     pass, so one that exceeds a limit of PCRE refuses it."""
     for host, prefix in protected:
-        segments = (_spellings(segment) for segment in prefix.strip("/").split("/")[:_SEGMENTS_MAX])
+        segments = (_regex_for_spellings(segment) for segment in prefix.strip("/").split("/")[:_SEGMENTS_MAX])
         below = "".join(_BETWEEN_SEGMENTS + pattern for pattern in segments) + _END_OF_SEGMENT
         on_host = f"-m end {host[1:]}" if host.startswith("*") else f"-m str {host}"
         clear = f"path -i -m reg '^(?!{below})(?!.*?({PARENT_SEGMENT}))'"
         yield from _refuse("path", 400, "the path is ambiguous", f"if {{ var(txn.host) {on_host} }} !{{ {clear} }}")
 
 
-def _spellings(segment: str) -> str:
+def _regex_for_spellings(segment: str) -> str:
     return "".join(
         f"([{character}]|%(25)*({ord(character.lower()):x}|{ord(character.upper()):x}))" for character in segment
     )
@@ -171,30 +171,30 @@ def _limit_rate(policy: HttpPolicy) -> Iterator[str]:
         yield "http-request sc-inc-gpc0(0)"
 
 
-def _redirect(host: str, origin: str) -> Iterator[str]:
+def _redirect_rules(host: str, origin: str) -> Iterator[str]:
     if host:
-        location = origin.format(_valid(HOST_PATTERN, host))
-        yield _reason("redirect")
+        location = origin.format(_require_match(HOST_PATTERN, host))
+        yield _set_reason_rule("redirect")
         yield f"http-request redirect code 308 location {location}%[pathq] unless {{ var(txn.host) -m str {host} }}"
 
 
-def _maintenance(policy: HttpPolicy, page: bytes) -> Iterator[str]:
+def _maintenance_rules(policy: HttpPolicy, page: bytes) -> Iterator[str]:
     response = f'status 503 content-type "text/html; charset=utf-8" file {page_file(page)} hdr Cache-Control no-store'
     if policy.maintenance:
-        yield _reason("maintenance")
+        yield _set_reason_rule("maintenance")
         yield f"http-request return {response} if TRUE"
     elif page:
         yield f"http-error {response}"
 
 
-def _userlist(name: str, users: str) -> str:
+def _render_userlist(name: str, users: str) -> str:
     if not users:
         return ""
     lines = []
     for line in users.splitlines():
-        user, _, hashed = _valid(USER_PATTERN, line).partition(":")
+        user, _, hashed = _require_match(USER_PATTERN, line).partition(":")
         lines.append(f"user {user} password '{hashed}'")
-    return f"\nuserlist {name}\n" + _indented(lines)
+    return f"\nuserlist {name}\n" + _indent(lines)
 
 
 def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
@@ -215,18 +215,20 @@ def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
     yield f"http-request set-var(req.valid) bool(true) if known || !wrong {{ http_auth({userlist}) }}"
     yield "http-request track-sc2 var(req.login) table refusals if login !valid"
     challenge = """hdr WWW-Authenticate 'Basic realm="Restricted", charset="UTF-8"'"""
-    yield from _refuse("basic-auth", 401, "authentication is required", f"{challenge} unless valid{_exempt(policy)}")
+    yield from _refuse(
+        "basic-auth", 401, "authentication is required", f"{challenge} unless valid{_exemption_condition(policy)}"
+    )
     yield "http-request track-sc2 var(req.login) table logins if valid"
 
 
-def _preflight(policy: HttpPolicy) -> Iterator[str]:
+def _preflight_rules(policy: HttpPolicy) -> Iterator[str]:
     """Browsers send no credentials with a CORS preflight request."""
     if policy.preflight:
         headers = "{ req.hdr(origin) -m found } { req.hdr(access-control-request-method) -m found }"
         yield f"http-request set-var(req.preflight) bool(true) if METH_OPTIONS {headers}"
 
 
-def _exempt(policy: HttpPolicy) -> str:
+def _exemption_condition(policy: HttpPolicy) -> str:
     """Continues an `unless` condition."""
     return f" || {_IS_PREFLIGHT}" if policy.preflight else ""
 
@@ -234,15 +236,17 @@ def _exempt(policy: HttpPolicy) -> str:
 def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
     """HAProxy continues with the next rule if a Lua action fails."""
     for header in policy.removed_headers:  # a pattern for all of them could be too large for PCRE
-        name = _valid(HEADER_PATTERN, header).lower().replace("-", "[-_.]")  # CGI programs cannot tell these apart
+        name = (
+            _require_match(HEADER_PATTERN, header).lower().replace("-", "[-_.]")
+        )  # CGI programs cannot tell these apart
         yield f"http-request del-header '^({name})$' -m reg"
     if (target := policy.forward_auth) is not None:
-        copied = ",".join(_valid(HEADER_PATTERN, header).lower() for header in policy.identity_headers)
-        yield f"http-request set-var(req.auth_path) {_data(target.path)}"
-        yield _reason("forward-auth")
+        copied = ",".join(_require_match(HEADER_PATTERN, header).lower() for header in policy.identity_headers)
+        yield f"http-request set-var(req.auth_path) {_encode_sample(target.path)}"
+        yield _set_reason_rule("forward-auth")
         when = f" unless {_IS_PREFLIGHT}" if policy.preflight else ""
-        yield f"http-request lua.forward_auth {_valid(SERVICE_PATTERN, target.service)} ,{copied}{when}"
-        rest = f"unless {{ var(req.authorized) -m bool }}{_exempt(policy)}"
+        yield f"http-request lua.forward_auth {_require_match(SERVICE_PATTERN, target.service)} ,{copied}{when}"
+        rest = f"unless {{ var(req.authorized) -m bool }}{_exemption_condition(policy)}"
         yield from _refuse("no-auth", 503, "authentication is not available", rest)
         for number in range(1, COOKIES_MAX + 1):
             cookie = f"var(txn.auth_cookie{number})"
@@ -262,8 +266,8 @@ def _limit_body(limit: int) -> Iterator[str]:
         yield from _refuse("no-length", 411, "the request needs a Content-Length", rest)
 
 
-def _strip(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
-    paths = [_valid(PATH_PATTERN, path).rstrip("/") for path in policy.stripped or own if path != "/"]
+def _strip_rules(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
+    paths = [_require_match(PATH_PATTERN, path).rstrip("/") for path in policy.stripped or own if path != "/"]
     if not policy.strip_prefix or not paths:
         return
     yield "acl prefixed var(txn.route),field(6,|) -m reg '^/.'"
@@ -276,11 +280,11 @@ def _strip(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
     yield rf"http-request replace-path '^(?:{'|'.join(prefixes)})(?:/|$)(.*)' '/\1' if prefixed"
 
 
-def _response(policy: HttpPolicy) -> Iterator[str]:
+def _response_rules(policy: HttpPolicy) -> Iterator[str]:
     for name, value in policy.headers:
-        header = _valid(HEADER_PATTERN, name)
+        header = _require_match(HEADER_PATTERN, name)
         if value:
-            yield f"http-after-response set-header {header} %[{_data(value)}]"
+            yield f"http-after-response set-header {header} %[{_encode_sample(value)}]"
         else:
             yield f"http-after-response del-header {header}"
     if policy.compress:

@@ -11,7 +11,7 @@ from worker.engine.syscalls import netns
 CONNECT_S: Final = 0.5
 
 
-def accepts(namespace: Path, target: str) -> bool:
+def accepts_connections(namespace: Path, target: str) -> bool:
     """`target`: `ADDRESS:PORT`, and options. Blocking."""
     address, _, port = target.split()[0].partition(":")
     try:

@@ -24,7 +24,7 @@ from worker.engine.networks.httpproxy.desired import Desired
 from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi, Stream
 from worker.engine.networks.httpproxy.traffic import OpenRequest
 from worker.engine.networks.kernel import tcpsockets
-from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.syscalls import netns
 
 START_S = 60.0
@@ -51,7 +51,7 @@ def launch(program: str, directory: Path, files: Mapping[str, bytes], fds: Seque
 
     def run() -> int:
         for name, value in _SYSCTLS.items():
-            sysctl(name, value)
+            write_sysctl(name, value)
         with output.open("wb") as log:
             return subprocess.run(
                 argv,
@@ -91,7 +91,7 @@ def _connected_clients() -> set[str]:
     return {
         f"{socket.inet_ntop(socket.AF_INET if len(each.remote) == 4 else socket.AF_INET6, each.remote)}"
         f":{int.from_bytes(each.remote_port)}"
-        for each in tcpsockets.listed([tcpsockets.ESTABLISHED])
+        for each in tcpsockets.list_connections([tcpsockets.ESTABLISHED])
     }
 
 
@@ -172,11 +172,11 @@ class HaproxyProcess:
         self._unused = [name for name in numbered if name not in used and not counts[name].requests]
         loop = asyncio.get_running_loop()
 
-        def exited() -> None:
+        def handle_exit() -> None:
             loop.remove_reader(self._pidfd)
             on_exit()
 
-        loop.add_reader(self._pidfd, exited)
+        loop.add_reader(self._pidfd, handle_exit)
 
     def listening_sockets(self) -> list[socket.socket]:
         return [socket.socket(fileno=pidfd_getfd(self._pidfd, fd)) for fd in self._fds]

@@ -118,7 +118,7 @@ class RuntimeApi:
             raise ConnectionResetError("the connection to HAProxy is closed")
         self._writer.write((f"{command} <<\n{payload.strip()}\n\n" if payload else f"{command}\n").encode())
         try:
-            response = await self._response()
+            response = await self._read_response()
         except BaseException as error:
             self.close()  # a late response would be taken for that of the next command
             if isinstance(error, asyncio.IncompleteReadError):
@@ -126,7 +126,7 @@ class RuntimeApi:
             raise
         return response.removesuffix(_PROMPT).decode(errors="replace").lstrip("+ \n").strip()
 
-    async def _response(self) -> bytes:
+    async def _read_response(self) -> bytes:
         silence: Silence | None = None
         while True:
             try:
@@ -182,7 +182,7 @@ class RuntimeApi:
         rows: dict[str, list[dict[str, str]]] = {}
         for row in csv.DictReader(backends_and_servers.removeprefix("# ").splitlines()):
             rows.setdefault(row["pxname"], []).append(row)
-        return {name: _counters(own) for name, own in rows.items() if name != config.ONCE}
+        return {name: _sum_counters(own) for name, own in rows.items() if name != config.ONCE}
 
     async def forget_maximums(self) -> None:
         """Totals stay."""
@@ -190,14 +190,14 @@ class RuntimeApi:
 
     async def streams(self) -> tuple[list[Stream], set[str]]:
         """Those that wait for the start or the rest of their response, and the ids of the others."""
-        return await asyncio.to_thread(_streams, await self.request("show sess"))
+        return await asyncio.to_thread(_parse_streams, await self.request("show sess"))
 
     async def is_page(self, stream: Stream) -> bool:
         """Whether the response is meant to end. False if the stream has ended."""
         return pages.is_page(await self.request(f"show sess {stream.address}"))
 
 
-def _streams(listing: str) -> tuple[list[Stream], set[str]]:
+def _parse_streams(listing: str) -> tuple[list[Stream], set[str]]:
     """Slow with tens of thousands of WebSockets."""
     waiting, begun = [], set()
     for stream in _STREAM.finditer(listing):
@@ -235,7 +235,7 @@ def _parse_silence(time_left: str) -> int:
     return config.SERVER_TIMEOUT_S - 60 * int(minutes) - int(seconds)
 
 
-def _counters(rows: list[dict[str, str]]) -> Counters:
+def _sum_counters(rows: list[dict[str, str]]) -> Counters:
     backend = [row for row in rows if row["svname"] == "BACKEND"]
     servers = [row for row in rows if row["svname"] != "BACKEND"]
 

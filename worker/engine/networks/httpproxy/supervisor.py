@@ -28,7 +28,7 @@ from api.types.httpproxy import HostCertificate, HttpListeners, HttpUsers
 from api.types.usage import ForwardedCounts, ProxyUsage, RequestCounts
 from base.oldcode import replaced_files
 from base.supervise import OnFailure, TaskOwner
-from base.taskhealth import busy
+from base.taskhealth import mark_busy
 from base.unprivileged import User
 from worker.engine.networks.httpproxy import config, floating, probe
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
@@ -222,7 +222,7 @@ class HttpProxy:
                     await self._changed.wait()
             self._changed.clear()
             if self._assignment is not None:
-                with busy():
+                with mark_busy():
                     await self._reconcile(check=True)
                     await self._probe_unreachable()
 
@@ -231,7 +231,7 @@ class HttpProxy:
         pools = [pool for pool in self._unreachable if self._desired.servers.get(pool)]
         if pools and self._assignment is not None:
             targets = list(self._desired.servers[pool := random.choice(pools)].values())
-            if await asyncio.to_thread(probe.accepts, self._assignment.namespace, random.choice(targets)):
+            if await asyncio.to_thread(probe.accepts_connections, self._assignment.namespace, random.choice(targets)):
                 self._unreachable.discard(pool)
 
     async def _reconcile(self, *, check: bool = False) -> None:
@@ -330,12 +330,12 @@ class HttpProxy:
     async def _start_if_needed(
         self, assignment: Assignment, certificates: Sequence[HostCertificate], *, outdated: bool
     ) -> None:
-        program = _program()
+        program = _find_program()
         # After a reboot the stored routes name certificates whose keys only a leader can send. Clients try another node
         # if the connection is refused, but not if the handshake fails.
         https = bool(self._desired.certificates) or all(each.pem for each in certificates)
         facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https, self._departing)
-        signature = config.signature(assignment.listeners, *facts)
+        signature = config.restart_signature(assignment.listeners, *facts)
         if outdated or self._current is None or self._current.signature != signature:
             if time.monotonic() < self._retry_s:
                 return
@@ -410,7 +410,7 @@ class HttpProxy:
         http_fds, https_fds = self._listen(listeners.http_port), self._listen(listeners.https_port) if https else []
         fds = [*http_fds, *https_fds, *([self._log_socket.fileno()] if self._log_socket else [])]
         _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-        files = config.files(
+        files = config.render_files(
             self._desired,
             listeners,
             http_fds=http_fds,
@@ -491,7 +491,7 @@ async def remove(directory: Path) -> None:
     await proxy.close()
 
 
-def _program() -> str:
+def _find_program() -> str:
     """Raises Internal."""
     found = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/local/sbin:/usr/sbin")
     if found is None:

@@ -138,29 +138,33 @@ class Traffic:
             wait = ended.pop(request.id, None)
             was_stalled = wait is not None and wait.request.silent_s > 0
             if request.silent_s and not was_stalled and not is_first_reading:
-                self._of(request.pool).retracted += 1
+                self._counts_of(request.pool).retracted += 1
             if request.silent_s:
-                wait = _continue_page(self._of(request.pool), wait, request, now_s)
+                wait = _continue_page(self._counts_of(request.pool), wait, request, now_s)
             elif wait is None or request.is_arriving:
                 wait = _Wait(request, now_s, now_s, is_abandoned=False)
             wait = wait._replace(request=request, last_s=now_s)
             # Mostly, a request stays open after its client has left.
             if request.client_left and wait.step_s and not wait.is_abandoned:
-                self._of(request.pool).abandoned[wait.step_s] += 1
+                self._counts_of(request.pool).abandoned[wait.step_s] += 1
                 wait = wait._replace(is_abandoned=True)
             self._waits[request.id] = wait
         for pool, outcomes in pools.items():
             own = [wait for wait in ended.values() if wait.request.pool == pool and not wait.request.is_arriving]
-            self._count(self._of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, own, begun, arrived[pool])
+            self._count(
+                self._counts_of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, own, begun, arrived[pool]
+            )
 
     def read_counters(self, pools: Mapping[str, Outcomes]) -> None:
         """Without the list of open requests, nothing is known of those that have no response."""
         self._waits = {}
         before, self._outcomes = pools if self._outcomes is None else self._outcomes, pools
         for pool, outcomes in pools.items():
-            self._count(self._of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, (), (), outcomes.forwarded)
+            self._count(
+                self._counts_of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, (), (), outcomes.forwarded
+            )
 
-    def _of(self, pool: str) -> _Counts:
+    def _counts_of(self, pool: str) -> _Counts:
         return self._counts.setdefault(_route_of(pool), _Counts())
 
     def _count(

@@ -18,11 +18,11 @@ class UserFiles:
 
     def is_current(self, users: Sequence[HttpUsers]) -> bool:
         """Whether `write` would change nothing."""
-        return self.lines == self._wanted(users)
+        return self.lines == self._lines_by_secret(users)
 
     def write(self, users: Sequence[HttpUsers]) -> None:
         """Keep exactly these. One without lines comes from the stored state, and keeps its file. Blocking."""
-        wanted = self._wanted(users)
+        wanted = self._lines_by_secret(users)
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for secret_id in self.lines.keys() - wanted.keys():
             (self._directory / f"{secret_id}.txt").unlink(missing_ok=True)
@@ -31,6 +31,6 @@ class UserFiles:
             (self._directory / "new").rename(self._directory / f"{secret_id}.txt")
         self.lines = wanted
 
-    def _wanted(self, users: Sequence[HttpUsers]) -> dict[str, str]:
+    def _lines_by_secret(self, users: Sequence[HttpUsers]) -> dict[str, str]:
         found = ((user.id, user.lines or self.lines.get(user.id, "")) for user in users if TOKEN.fullmatch(user.id))
         return {secret_id: lines for secret_id, lines in found if lines}

@@ -8,7 +8,7 @@ from worker.engine.networks.kernel.links import index_of
 from worker.engine.networks.kernel.rtnl import RouteSocket
 
 
-def lacking(bridges: Iterable[tuple[str, str]]) -> set[str]:
+def find_missing_addresses(bridges: Iterable[tuple[str, str]]) -> set[str]:
     """Of (name, IPv4 address) pairs, the names of the links that exist without their address. Blocking."""
     with RouteSocket() as route:
         present = set(route.addresses())

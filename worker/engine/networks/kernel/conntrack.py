@@ -33,7 +33,7 @@ from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from worker.engine.networks.kernel import tcpsockets
-from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes, messages
+from worker.engine.networks.kernel.netlink import NESTED, encode_attribute, parse_attributes, parse_messages
 from worker.engine.networks.kernel.sysctls import NET
 
 _NETLINK_NETFILTER = 12
@@ -56,10 +56,10 @@ def leads_to(entry: bytes, backends: Collection[str], *, udp: bool = False) -> b
         entry: the attributes of one conntrack entry.
         udp: accept only UDP flows.
     """
-    whole = attributes(entry)
-    original, reply = attributes(whole.get(_ORIGINAL, b"")), attributes(whole.get(_REPLY, b""))
-    protocol = attributes(original.get(_PROTO, b"")).get(_NUMBER, b"")
-    forward, answering = attributes(original.get(_IP, b"")), attributes(reply.get(_IP, b""))
+    whole = parse_attributes(entry)
+    original, reply = parse_attributes(whole.get(_ORIGINAL, b"")), parse_attributes(whole.get(_REPLY, b""))
+    protocol = parse_attributes(original.get(_PROTO, b"")).get(_NUMBER, b"")
+    forward, answering = parse_attributes(original.get(_IP, b"")), parse_attributes(reply.get(_IP, b""))
     target = forward.get(_V4_TARGET) or forward.get(_V6_TARGET, b"")
     answers = answering.get(_V4_SOURCE) or answering.get(_V6_SOURCE, b"")
     if (udp and protocol != bytes((socket.IPPROTO_UDP,))) or len(answers) not in (4, 16) or answers == target:
@@ -73,13 +73,13 @@ def leads_to_port(entry: bytes, ports: Collection[int]) -> bytes:
     Args:
         entry: the attributes of one conntrack entry.
     """
-    whole = attributes(entry)
-    ends = attributes(attributes(whole.get(_ORIGINAL, b"")).get(_PROTO, b""))
+    whole = parse_attributes(entry)
+    ends = parse_attributes(parse_attributes(whole.get(_ORIGINAL, b"")).get(_PROTO, b""))
     port = int.from_bytes(ends.get(_TARGET_PORT, b""), "big")
     return whole[_ORIGINAL] if ends.get(_NUMBER) == bytes((socket.IPPROTO_UDP,)) and port in ports else b""
 
 
-def within(entry: bytes, subnet: IPv4Network | IPv6Network) -> bytes:
+def tuple_if_within(entry: bytes, subnet: IPv4Network | IPv6Network) -> bytes:
     """The original tuple of a flow that begins or ends in the subnet; empty for any other flow. Pure.
 
     Args:
@@ -87,9 +87,9 @@ def within(entry: bytes, subnet: IPv4Network | IPv6Network) -> bytes:
     """
     if subnet.network_address.packed[: subnet.prefixlen // 8] not in entry:
         return b""  # quick, because a busy host has many thousand flows
-    whole = attributes(entry)
+    whole = parse_attributes(entry)
     for tuple_ in (whole.get(_ORIGINAL, b""), whole.get(_REPLY, b"")):
-        ends = attributes(attributes(tuple_).get(_IP, b""))
+        ends = parse_attributes(parse_attributes(tuple_).get(_IP, b""))
         if any(len(end) in (4, 16) and ip_address(end) in subnet for end in ends.values()):
             return whole.get(_ORIGINAL, b"")
     return b""
@@ -101,7 +101,9 @@ def forget_backends(backends: Collection[str]) -> int:
 
     Raises OSError when the kernel has no connection tracking.
     """
-    return sum(_forget(partial(leads_to, backends=theirs, udp=True), family) for family, theirs in _by_family(backends))
+    return sum(
+        _forget(partial(leads_to, backends=theirs, udp=True), family) for family, theirs in _group_by_family(backends)
+    )
 
 
 def forget_unanswered(backends: Collection[str]) -> int:
@@ -111,10 +113,10 @@ def forget_unanswered(backends: Collection[str]) -> int:
     Raises OSError when the kernel has no connection tracking.
     """
 
-    def chosen(entry: bytes) -> bytes:
-        return b"" if _status(entry) & _SEEN_REPLY else leads_to(entry, backends)
+    def select_flow(entry: bytes) -> bytes:
+        return b"" if _status_of(entry) & _SEEN_REPLY else leads_to(entry, backends)
 
-    return sum(_forget(chosen, family) for family, _ in _by_family(backends))
+    return sum(_forget(select_flow, family) for family, _ in _group_by_family(backends))
 
 
 def forget_ended(addresses: Collection[str]) -> int:
@@ -124,9 +126,9 @@ def forget_ended(addresses: Collection[str]) -> int:
     Raises OSError when the kernel has no connection tracking.
     """
     count = 0
-    for family, ended in _by_family(addresses):
+    for family, ended in _group_by_family(addresses):
         # One search for all addresses, because each search reads the flows of all namespaces.
-        which = _answered_by(*ended) if len(ended) == 1 else b""
+        which = _reply_source_filter(*ended) if len(ended) == 1 else b""
         count += _forget(partial(leads_to, backends=ended), family, which)
     return count
 
@@ -139,42 +141,42 @@ def abort_connections(addresses: Collection[str]) -> int:
     """
     connections: list[tcpsockets.Connection] = []
 
-    def chosen(entry: bytes) -> bytes:
-        whole = attributes(entry)
-        answering = attributes(attributes(whole.get(_REPLY, b"")).get(_IP, b""))
+    def select_flow(entry: bytes) -> bytes:
+        whole = parse_attributes(entry)
+        answering = parse_attributes(parse_attributes(whole.get(_REPLY, b"")).get(_IP, b""))
         if (answering.get(_V4_SOURCE) or answering.get(_V6_SOURCE)) not in packed:
             return b""
-        original = attributes(whole[_ORIGINAL])
-        ends, ports = attributes(original[_IP]), attributes(original[_PROTO])
+        original = parse_attributes(whole[_ORIGINAL])
+        ends, ports = parse_attributes(original[_IP]), parse_attributes(original[_PROTO])
         if ports[_NUMBER] == bytes((socket.IPPROTO_TCP,)):
             source, target = (ends.get(_V4_SOURCE) or ends[_V6_SOURCE]), (ends.get(_V4_TARGET) or ends[_V6_TARGET])
             connections.append(tcpsockets.Connection(source, ports[_SOURCE_PORT], target, ports[_TARGET_PORT]))
         return whole[_ORIGINAL]
 
     packed = {ip_address(address).packed for address in addresses}
-    count = sum(_forget(chosen, family) for family, _ in _by_family(addresses))
+    count = sum(_forget(select_flow, family) for family, _ in _group_by_family(addresses))
     tcpsockets.abort(connections)
     return count
 
 
-def _status(entry: bytes) -> int:
-    return int.from_bytes(attributes(entry).get(_STATUS, b""), "big")
+def _status_of(entry: bytes) -> int:
+    return int.from_bytes(parse_attributes(entry).get(_STATUS, b""), "big")
 
 
-def _by_family(addresses: Collection[str]) -> Iterator[tuple[int, set[str]]]:
+def _group_by_family(addresses: Collection[str]) -> Iterator[tuple[int, set[str]]]:
     """The addresses or subnets of each family; families without any are left out."""
     for family, six in ((socket.AF_INET, False), (socket.AF_INET6, True)):
         if theirs := {address for address in addresses if (":" in address) == six}:
             yield family, theirs
 
 
-def _answered_by(address: str) -> bytes:
+def _reply_source_filter(address: str) -> bytes:
     """A filter for flows that are answered from this address, so that the kernel lists no others. Kernels before Linux
     5.8 ignore the filter."""
     kind = _V6_SOURCE if ":" in address else _V4_SOURCE
-    ends = attribute(_IP | NESTED, attribute(kind, ip_address(address).packed))
-    return attribute(_REPLY | NESTED, ends) + attribute(
-        _FILTER | NESTED, attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE))
+    ends = encode_attribute(_IP | NESTED, encode_attribute(kind, ip_address(address).packed))
+    return encode_attribute(_REPLY | NESTED, ends) + encode_attribute(
+        _FILTER | NESTED, encode_attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE))
     )
 
 
@@ -188,10 +190,10 @@ def forget_udp(ports: Collection[int], family: int, *, untranslated: bool = Fals
     Raises OSError when the kernel has no connection tracking.
     """
 
-    def chosen(entry: bytes) -> bytes:
-        return b"" if untranslated and _status(entry) & _TRANSLATED else leads_to_port(entry, ports)
+    def select_flow(entry: bytes) -> bytes:
+        return b"" if untranslated and _status_of(entry) & _TRANSLATED else leads_to_port(entry, ports)
 
-    return _forget(chosen, family)
+    return _forget(select_flow, family)
 
 
 def forget_subnets(subnets: Collection[str]) -> int:
@@ -201,13 +203,13 @@ def forget_subnets(subnets: Collection[str]) -> int:
     Raises OSError when the kernel has no connection tracking.
     """
     count = 0
-    for family, theirs in _by_family(subnets):
+    for family, theirs in _group_by_family(subnets):
         ended = [ip_network(subnet) for subnet in theirs]
 
-        def chosen(entry: bytes, ended: Collection[IPv4Network | IPv6Network] = ended) -> bytes:
-            return next(filter(None, (within(entry, subnet) for subnet in ended)), b"")
+        def select_flow(entry: bytes, ended: Collection[IPv4Network | IPv6Network] = ended) -> bytes:
+            return next(filter(None, (tuple_if_within(entry, subnet) for subnet in ended)), b"")
 
-        count += _forget(chosen, family)
+        count += _forget(select_flow, family)
     return count
 
 
@@ -218,32 +220,32 @@ def _forget(chosen: Callable[[bytes], bytes], family: int = socket.AF_INET, whic
         return 0
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as link:
         link.bind((0, 0))
-        link.send(_message(_GET, _REQUEST | _DUMP, which, family))
+        link.send(_encode_message(_GET, _REQUEST | _DUMP, which, family))
         gone = [original for entry in _dump(link) if (original := chosen(entry))]
         for original in gone:
-            nested = attribute(_ORIGINAL | NESTED, original)
-            link.send(_message(_DELETE, _REQUEST | _ACK, nested, family))
-            _acknowledged(link.recv(_RECEIVE_BYTES)[_HEADER.size :])
+            nested = encode_attribute(_ORIGINAL | NESTED, original)
+            link.send(_encode_message(_DELETE, _REQUEST | _ACK, nested, family))
+            _check_ack(link.recv(_RECEIVE_BYTES)[_HEADER.size :])
         return len(gone)
 
 
-def _message(kind: int, flags: int, body: bytes, family: int) -> bytes:
+def _encode_message(kind: int, flags: int, body: bytes, family: int) -> bytes:
     about = struct.pack("=BBH", family, 0, 0)
     return _HEADER.pack(_HEADER.size + len(about) + len(body), kind, flags, 1, 0) + about + body
 
 
 def _dump(link: socket.socket) -> Iterator[bytes]:
     while True:
-        for kind, body in messages(link.recv(_RECEIVE_BYTES)):
+        for kind, body in parse_messages(link.recv(_RECEIVE_BYTES)):
             if kind == _DONE:
                 return
             if kind == _ERROR:
-                _acknowledged(body)
+                _check_ack(body)
                 return
             yield body[4:]
 
 
-def _acknowledged(body: bytes) -> None:
+def _check_ack(body: bytes) -> None:
     (code,) = struct.unpack_from("=i", body)
     if code and -code != errno.ENOENT:  # the flow may have ended by itself
         raise OSError(-code, os.strerror(-code))

@@ -54,10 +54,10 @@ def addresses_of(link: str) -> list[IPv4Interface | IPv6Interface]:
     except OSError:
         return []
     with RouteSocket() as route:
-        return route.subnets(index)
+        return route.list_subnets(index)
 
 
-def by_interface(found: Iterable[AddressSeen]) -> dict[str, tuple[str, ...]]:
+def group_by_interface(found: Iterable[AddressSeen]) -> dict[str, tuple[str, ...]]:
     grouped: dict[str, tuple[str, ...]] = {}
     for each in found:
         grouped[each.interface] = (*grouped.get(each.interface, ()), each.address)

@@ -9,7 +9,7 @@ import asyncio
 import socket
 from contextlib import suppress
 
-from worker.engine.networks.kernel.netlink import attributes
+from worker.engine.networks.kernel.netlink import parse_attributes
 
 _GROUPS = (5, 24, 25)
 """RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV4_NETCONF, RTNLGRP_IPV6_NETCONF."""
@@ -44,7 +44,7 @@ class HostEvents:
     def _read(self) -> None:
         try:
             while message := self._socket.recv(1 << 16):
-                if _matters(message):
+                if _is_relevant(message):
                     self._happened.set()
         except BlockingIOError:
             pass
@@ -52,8 +52,8 @@ class HostEvents:
             self._happened.set()
 
 
-def _matters(message: bytes) -> bool:
+def _is_relevant(message: bytes) -> bool:
     kind = memoryview(message)[4:6].cast("H")[0]
     if kind == _RTM_NEWNETCONF:  # each new link of a container has such events too
-        return attributes(message[_NETCONF_HEADER_BYTES:]).get(_NETCONFA_IFINDEX) == _ALL_LINKS
+        return parse_attributes(message[_NETCONF_HEADER_BYTES:]).get(_NETCONFA_IFINDEX) == _ALL_LINKS
     return kind == _RTM_DELADDR

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import BinaryIO
 
 from api.errors import Conflict, Internal
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
 from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
-from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.syscalls import netns
 from worker.engine.syscalls.modules import need_bridge_filter
 
@@ -67,7 +67,7 @@ class Links:
             self._route.add_link(plan.name, "bridge", mtu=plan.mtu)
             index = _existing_index(plan.name)
             self._route.name_owner(index, plan.owner)
-        elif not Path(f"/proc/sys/net/ipv4/conf/{plan.name}").exists() or self._route.kind(index) != "bridge":
+        elif not Path(f"/proc/sys/net/ipv4/conf/{plan.name}").exists() or self._route.kind_of(index) != "bridge":
             raise Conflict(f"link {plan.name} exists and is not a bridge")
         self._route.keep_hardware_address(index)
         address, _, prefix = plan.address.partition("/")
@@ -77,21 +77,21 @@ class Links:
             except OSError as error:
                 if error.errno != errno.EEXIST:
                     raise
-        self._route.up(index)
-        links6.distrust(plan.name)
-        sysctl(f"ipv4/conf/{plan.name}/route_localnet", "1")
+        self._route.set_up(index)
+        links6.ignore_router_advertisements(plan.name)
+        write_sysctl(f"ipv4/conf/{plan.name}/route_localnet", "1")
         if plan.filtered:
             need_bridge_filter()
-            sysctl("bridge/bridge-nf-call-iptables", "1")
+            write_sysctl("bridge/bridge-nf-call-iptables", "1")
         if plan.address6:
             links6.open_bridge(self._route, index, plan.name, plan.address6)
             if plan.filtered:
-                sysctl("bridge/bridge-nf-call-ip6tables", "1")
+                write_sysctl("bridge/bridge-nf-call-ip6tables", "1")
 
     def remove_addresses(self, name: str, but: IPv4Interface) -> None:
         """Remove a link's other IPv4 addresses, if the link exists."""
         if (index := index_of(name)) is not None:
-            for address in reversed(self._route.subnets(index)):  # secondary addresses go with their primary
+            for address in reversed(self._route.list_subnets(index)):  # secondary addresses go with their primary
                 if isinstance(address, IPv4Interface) and address != but:
                     self._route.remove_address(index, address)
 
@@ -122,7 +122,7 @@ class Links:
             return
         _add_pair(self._route, plan, namespace)
         try:
-            self._route.hairpin(_existing_index(plan.link))
+            self._route.enable_hairpin(_existing_index(plan.link))
             netns.call(namespace, lambda: _configure(plan))
             _settle(self._route, plan)
         except BaseException:
@@ -130,7 +130,7 @@ class Links:
             raise
 
     def _add_macvlan(self, plan: EndpointPlan, namespace: Path) -> None:
-        with opened(namespace) as descriptor:
+        with open_descriptor(namespace) as descriptor:
             self._route.add_macvlan(
                 plan.interface,
                 parent=_existing_index(plan.parent),
@@ -152,7 +152,7 @@ class Links:
                 self._route.add_vlan(name, parent=_existing_index(vlan[0]), number=vlan[1])
             else:
                 self._add_lone(name)
-        self._route.up(_existing_index(name))
+        self._route.set_up(_existing_index(name))
 
     def _add_lone(self, name: str) -> None:
         try:
@@ -203,7 +203,7 @@ def _add_pair_here(plan: EndpointPlan, namespace: Path) -> None:
     """
     with RouteSocket() as route:
         _add_pair(route, plan, namespace)
-        route.behind(socket.if_nametoindex(plan.link), plan.mac)
+        route.pin_mac_to_port(socket.if_nametoindex(plan.link), plan.mac)
 
 
 def _settle(route: RouteSocket, plan: EndpointPlan) -> None:
@@ -224,18 +224,18 @@ def _configure(plan: EndpointPlan) -> None:
         index = socket.if_nametoindex(plan.interface)
         for path, value in plan.sysctls:
             try:
-                sysctl(path, value)
+                write_sysctl(path, value)
             except FileNotFoundError:
                 raise Internal(
                     f"failed to set up container networking: /proc/sys/net/{path} is not a sysctl file"
                 ) from None
         if plan.address:
             route.add_address(index, plan.address, plan.prefix_len)
-        route.up(index)
+        route.set_up(index)
         if plan.gateway:
             route.default_route(plan.gateway)
         for subnet, gateway in plan.routes:
-            route.route(subnet, gateway)
+            route.set_route(subnet, gateway)
         if plan.address6:
             links6.configure(route, index, plan)
         for address in plan.link_local:
@@ -256,7 +256,7 @@ def open_sandbox() -> BinaryIO:
         _loopback_up()
         return open("/proc/thread-self/ns/net", "rb", buffering=0)
 
-    return netns.in_new(work)
+    return netns.run_in_new_namespace(work)
 
 
 def make_sandbox(path: Path, userns: Path | None = None) -> None:
@@ -276,7 +276,7 @@ def _loopback_up() -> None:
         (_IPV6 / "all/disable_ipv6").write_text("0")
         (_IPV6 / "default/disable_ipv6").write_text("1")
     with RouteSocket() as route:
-        route.up(_LOOPBACK)
+        route.set_up(_LOOPBACK)
 
 
 def set_default_route(namespace: Path, gateway: str) -> None:
@@ -287,6 +287,6 @@ def set_default_route(namespace: Path, gateway: str) -> None:
             if gateway:
                 route.default_route(gateway)
             else:
-                route.no_default_route()
+                route.delete_default_route()
 
     netns.call(namespace, change)

@@ -14,13 +14,13 @@ from api.errors import NotSupported
 from api.types.dataplane import OverlayPool
 from worker.engine.networks.kernel.linkplans import EndpointPlan
 from worker.engine.networks.kernel.rtnl import RouteSocket
-from worker.engine.networks.kernel.sysctls import NET, sysctl
+from worker.engine.networks.kernel.sysctls import NET, write_sysctl
 from worker.engine.syscalls import netns
 
 _ALL_OFF = NET / "ipv6/conf/all/disable_ipv6"
 
 
-def usable() -> bool:
+def is_ipv6_usable() -> bool:
     """Whether this kernel has IPv6 and IPv6 is enabled."""
     try:
         return _ALL_OFF.read_text().strip() == "0"
@@ -28,7 +28,7 @@ def usable() -> bool:
         return False
 
 
-def distrust(name: str) -> None:
+def ignore_router_advertisements(name: str) -> None:
     """Accept no IPv6 routes from containers on this link, even on a network without IPv6."""
     file = NET / f"ipv6/conf/{name}/accept_ra"
     if file.exists():
@@ -37,8 +37,8 @@ def distrust(name: str) -> None:
 
 def open_bridge(route: RouteSocket, index: int, name: str, address: str) -> None:
     """Give a bridge its gateway address (`address/prefix`). Idempotent."""
-    sysctl(f"ipv6/conf/{name}/disable_ipv6", "0")
-    sysctl(f"ipv6/conf/{name}/accept_dad", "0")
+    write_sysctl(f"ipv6/conf/{name}/disable_ipv6", "0")
+    write_sysctl(f"ipv6/conf/{name}/accept_dad", "0")
     gateway, _, prefix = address.partition("/")
     route.add_address6(index, gateway, int(prefix))
 
@@ -54,9 +54,9 @@ def open_overlay(route: RouteSocket, bridge: int, names: tuple[str, str], pool: 
 
 
 def enable_without_address(name: str) -> None:
-    sysctl(f"ipv6/conf/{name}/addr_gen_mode", "1")  # the kernel generates no address of its own
-    sysctl(f"ipv6/conf/{name}/accept_ra", "0")
-    sysctl(f"ipv6/conf/{name}/disable_ipv6", "0")
+    write_sysctl(f"ipv6/conf/{name}/addr_gen_mode", "1")  # the kernel generates no address of its own
+    write_sysctl(f"ipv6/conf/{name}/accept_ra", "0")
+    write_sysctl(f"ipv6/conf/{name}/disable_ipv6", "0")
 
 
 def forward() -> None:
@@ -70,17 +70,17 @@ def forward() -> None:
     for file in (NET / "ipv6/conf").glob("*/accept_ra"):
         if file.parent.name != "all" and file.read_text().strip() == "1":
             file.write_text("2")
-    sysctl("ipv6/conf/all/forwarding", "1")
+    write_sysctl("ipv6/conf/all/forwarding", "1")
 
 
 def configure(route: RouteSocket, index: int, plan: EndpointPlan) -> None:
     """Enable and configure IPv6 on the container's end of a link, inside the container's namespace."""
     settings = f"ipv6/conf/{plan.interface}"
-    sysctl("ipv6/conf/lo/disable_ipv6", "0")  # still off in containers that an earlier release has started
-    sysctl(f"{settings}/accept_dad", "0")
+    write_sysctl("ipv6/conf/lo/disable_ipv6", "0")  # still off in containers that an earlier release has started
+    write_sysctl(f"{settings}/accept_dad", "0")
     if not plan.parent:  # a bridge has only containers, and containers are no routers
-        sysctl(f"{settings}/accept_ra", "0")
-    sysctl(f"{settings}/disable_ipv6", "0")
+        write_sysctl(f"{settings}/accept_ra", "0")
+    write_sysctl(f"{settings}/disable_ipv6", "0")
     route.add_address6(index, plan.address6, plan.prefix_len6)
     if plan.gateway6:
         route.default_route6(index, plan.gateway6)

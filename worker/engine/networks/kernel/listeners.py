@@ -16,11 +16,11 @@ _WAITING: Final = {"tcp": "0A", "udp": "07"}
 """The state of a listening TCP socket, and that of a UDP socket without a peer."""
 
 
-def listeners(protocols: Collection[str], ignored_inodes: Collection[str] = ()) -> list[Listener]:
+def list_listeners(protocols: Collection[str], ignored_inodes: Collection[str] = ()) -> list[Listener]:
     """Blocking."""
     found = set()
     for protocol in protocols:
-        for row in (*sockets(protocol), *sockets(f"{protocol}6")):
+        for row in (*list_sockets(protocol), *list_sockets(f"{protocol}6")):
             local, state, inode = row[1], row[3], row[9]
             if state == _WAITING[protocol] and inode not in ignored_inodes:
                 found.add((int(local.partition(":")[2], 16), protocol, str(socket_address(local))))
@@ -33,10 +33,10 @@ def of_other_programs() -> list[Listener]:
     for entry in os.scandir("/proc/self/fd"):
         with contextlib.suppress(OSError):  # it was closed meanwhile
             own.add(os.readlink(entry.path).removeprefix("socket:[").removesuffix("]"))
-    return listeners(_WAITING, own)
+    return list_listeners(_WAITING, own)
 
 
-def sockets(table: str) -> list[list[str]]:
+def list_sockets(table: str) -> list[list[str]]:
     """The columns of each socket in a table such as `tcp6`."""
     try:
         return [line.split() for line in Path("/proc/thread-self/net", table).read_text().splitlines()[1:]]

@@ -10,7 +10,7 @@ _TYPE_MASK = 0x3FFF
 _HEADER = struct.Struct("=IHHII")
 
 
-def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def parse_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     """(type, body) of each message in a datagram."""
     at = 0
     while at + _HEADER.size <= len(data):
@@ -21,13 +21,13 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
         at += (length + 3) & ~3
 
 
-def attribute(kind: int, data: bytes) -> bytes:
+def encode_attribute(kind: int, data: bytes) -> bytes:
     """One attribute, padded."""
     length = 4 + len(data)
     return struct.pack("=HH", length, kind) + data + bytes(-length % 4)
 
 
-def attributes(data: bytes) -> dict[int, bytes]:
+def parse_attributes(data: bytes) -> dict[int, bytes]:
     """Payloads by type. A truncated attribute ends the list."""
     found: dict[int, bytes] = {}
     at = 0

@@ -19,7 +19,7 @@ from api.errors import Internal
 from base.offload import Pool
 from worker.engine.networks.kernel import nfthelper
 from worker.engine.networks.kernel.nfthelper import receive_frame, send_frame
-from worker.engine.networks.kernel.nftsplit import halves
+from worker.engine.networks.kernel.nftsplit import split_in_half
 
 RESPONSE_S = 120
 """A helper that takes longer for one transaction is replaced."""
@@ -106,7 +106,7 @@ class Context:
             self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", RESPONSE_S, 0))
             with theirs:
                 _helper.open_context(theirs)
-            self._response()
+            self._read_response()
         except BaseException:
             self._connection.close()
             raise
@@ -124,7 +124,7 @@ class Context:
         except Internal as error:
             if os.strerror(errno.EMSGSIZE) not in error.message:
                 raise
-        if (parts := halves(commands)) is None:
+        if (parts := split_in_half(commands)) is None:
             raise Internal(
                 "nftables: the rules do not fit into a netlink message: in a container, raise the sysctl "
                 "net.core.wmem_default on its host and restart shoald"
@@ -134,11 +134,11 @@ class Context:
     def _transact(self, commands: str, json: bool) -> str:
         try:
             send_frame(self._connection, nfthelper.JSON if json else nfthelper.TEXT, commands.encode())
-            return self._response()
+            return self._read_response()
         except OSError as error:
             raise Internal(f"nftables: the helper process exited: {error}") from None
 
-    def _response(self) -> str:
+    def _read_response(self) -> str:
         try:
             kind, body = receive_frame(self._connection)
         except BlockingIOError:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from api.errors import Internal
-from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes
+from worker.engine.networks.kernel.netlink import NESTED, encode_attribute, parse_attributes
 from worker.engine.networks.kernel.nfthelper import name_thread
 
 _NETLINK_NETFILTER, _SO_SNDBUFFORCE = 12, 32
@@ -37,7 +37,7 @@ class Field(NamedTuple):
     packed: bytes
 
 
-def address(text: str) -> Field:
+def address_field(text: str) -> Field:
     """Raises Internal."""
     try:
         return Field(text, socket.inet_pton(socket.AF_INET6 if ":" in text else socket.AF_INET, text))
@@ -45,15 +45,15 @@ def address(text: str) -> Field:
         raise Internal(f"invalid IP address {text!r}") from None
 
 
-def port(number: int) -> Field:
+def port_field(number: int) -> Field:
     return Field(str(number), struct.pack("!Hxx", number))
 
 
-def protocol(name: str) -> Field:
+def protocol_field(name: str) -> Field:
     return Field(name, struct.pack("Bxxx", {"tcp": 6, "udp": 17, "sctp": 132}[name]))
 
 
-def integer(number: int) -> Field:
+def integer_field(number: int) -> Field:
     """To be compared with the result of `numgen`."""
     return Field(str(number), struct.pack("=I", number))
 
@@ -73,48 +73,56 @@ class Element(NamedTuple):
         return f"{key} : {value or f'jump {self.chain}'}" if value or self.chain else key
 
 
-def transaction(table: str, deleted: Collection[Element], added: Collection[Element]) -> bytes:
+def encode_transaction(table: str, deleted: Collection[Element], added: Collection[Element]) -> bytes:
     """Empty without elements. Pure."""
     if not deleted and not added:
         return b""
     return b"".join(
         (
-            _message(_BATCH_BEGIN, resource=_NFTABLES),
-            *_messages(_DELETE_ELEMENTS, table, (each._replace(value=(), chain="") for each in deleted)),
-            *_messages(_NEW_ELEMENTS, table, added),
-            _message(_BATCH_END, resource=_NFTABLES),
+            _encode_message(_BATCH_BEGIN, resource=_NFTABLES),
+            *_encode_messages(_DELETE_ELEMENTS, table, (each._replace(value=(), chain="") for each in deleted)),
+            *_encode_messages(_NEW_ELEMENTS, table, added),
+            _encode_message(_BATCH_END, resource=_NFTABLES),
         )
     )
 
 
-def _messages(kind: int, table: str, elements: Iterable[Element]) -> Iterator[bytes]:
+def _encode_messages(kind: int, table: str, elements: Iterable[Element]) -> Iterator[bytes]:
     by_set: dict[tuple[str, str], list[bytes]] = {}
     for element in elements:
-        by_set.setdefault((element.family, element.set_name), []).append(_encoded(element))
+        by_set.setdefault((element.family, element.set_name), []).append(_encode_element(element))
     for (family, name), encoded in by_set.items():
         for at in range(0, len(encoded), _ELEMENTS_PER_MESSAGE):
-            body = _string(1, table) + _string(2, name) + _nested(3, *encoded[at : at + _ELEMENTS_PER_MESSAGE])
-            yield _message(kind, body, family=_FAMILIES[family], flags=_CREATE if kind == _NEW_ELEMENTS else 0)
+            body = (
+                _encode_string(1, table)
+                + _encode_string(2, name)
+                + _encode_nested(3, *encoded[at : at + _ELEMENTS_PER_MESSAGE])
+            )
+            yield _encode_message(kind, body, family=_FAMILIES[family], flags=_CREATE if kind == _NEW_ELEMENTS else 0)
 
 
-def _encoded(element: Element) -> bytes:
-    key, value = (attribute(1, b"".join(field.packed for field in fields)) for fields in (element.key, element.value))
+def _encode_element(element: Element) -> bytes:
+    key, value = (
+        encode_attribute(1, b"".join(field.packed for field in fields)) for fields in (element.key, element.value)
+    )
     if element.chain:
-        value = _nested(2, attribute(1, _JUMP), _string(2, element.chain))
-    return _nested(1, _nested(1, key), _nested(2, value) if element.value or element.chain else b"")
+        value = _encode_nested(2, encode_attribute(1, _JUMP), _encode_string(2, element.chain))
+    return _encode_nested(
+        1, _encode_nested(1, key), _encode_nested(2, value) if element.value or element.chain else b""
+    )
 
 
-def _message(kind: int, body: bytes = b"", *, family: int = 0, flags: int = 0, resource: int = 0) -> bytes:
+def _encode_message(kind: int, body: bytes = b"", *, family: int = 0, flags: int = 0, resource: int = 0) -> bytes:
     body = struct.pack("!BxH", family, resource) + body
     return _HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 0, 0) + body
 
 
-def _nested(kind: int, *parts: bytes) -> bytes:
-    return attribute(kind | NESTED, b"".join(parts))
+def _encode_nested(kind: int, *parts: bytes) -> bytes:
+    return encode_attribute(kind | NESTED, b"".join(parts))
 
 
-def _string(kind: int, text: str) -> bytes:
-    return attribute(kind, text.encode() + b"\0")
+def _encode_string(kind: int, text: str) -> bytes:
+    return encode_attribute(kind, text.encode() + b"\0")
 
 
 def connect() -> socket.socket:
@@ -123,7 +131,8 @@ def connect() -> socket.socket:
 
 
 def commit(connection: socket.socket, encoded: bytes) -> None:
-    """Apply a `transaction` completely or not at all. Blocking. Raises Internal; the socket is useless afterwards."""
+    """Apply a `encode_transaction` completely or not at all. Blocking. Raises Internal; the socket is useless
+    afterwards."""
     name_thread()
     if len(encoded) > _DEFAULT_SEND_BYTES:
         with suppress(PermissionError):  # in a user namespace
@@ -135,7 +144,7 @@ def commit(connection: socket.socket, encoded: bytes) -> None:
         return  # the kernel works within `send`, and responds only with errors
     except OSError as error:
         raise Internal(f"nftables: failed to change set elements: {error.strerror}") from None
-    _body(response)
+    _body_of(response)
 
 
 def commit_here(encoded: bytes) -> None:
@@ -144,14 +153,14 @@ def commit_here(encoded: bytes) -> None:
         commit(connection, encoded)
 
 
-def generation() -> int:
+def read_generation() -> int:
     """In the calling thread's namespace. Each transaction of any program adds 1. Blocking. Raises Internal, OSError."""
     with connect() as connection:
-        connection.send(_message(_GET_GENERATION))
-        return int.from_bytes(attributes(_body(connection.recv(4096))[4:])[1], "big")
+        connection.send(_encode_message(_GET_GENERATION))
+        return int.from_bytes(parse_attributes(_body_of(connection.recv(4096))[4:])[1], "big")
 
 
-def _body(response: bytes) -> bytes:
+def _body_of(response: bytes) -> bytes:
     if _HEADER.unpack_from(response)[1] == _ERROR:
         raise Internal(f"nftables: {os.strerror(-struct.unpack_from('=i', response, _HEADER.size)[0])}")
     return response[_HEADER.size :]

@@ -11,19 +11,19 @@ import re
 _DROP = re.compile(r"\bdrop\b")
 
 
-def halves(script: str) -> tuple[str, str] | None:
+def split_in_half(script: str) -> tuple[str, str] | None:
     """Two scripts with the effect of `script`, which must declare each chain and set before it uses them.
 
     None for a single statement, and for a script that drops packets: a firewall is never applied in part.
     """
-    parts = _statements(script)
+    parts = _split_statements(script)
     if len(parts) < 2 or _DROP.search(script):
         return None
     middle = len(parts) // 2
     return "\n".join(parts[:middle]), "\n".join(parts[middle:])
 
 
-def _statements(script: str) -> list[str]:
+def _split_statements(script: str) -> list[str]:
     """Each command, and each chain, set or map of a table block in a block of its own."""
     found: list[str] = []
     lines: list[str] = []

@@ -18,7 +18,7 @@ from types import TracebackType
 
 import msgspec
 
-from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes
+from worker.engine.networks.kernel.netlink import NESTED, encode_attribute, parse_attributes
 
 _NEWLINK, _DELLINK, _GETLINK, _SETLINK, _NEWADDR, _DELADDR, _GETADDR = 16, 17, 18, 19, 20, 21, 22
 _NEWROUTE, _DELROUTE, _NEWNEIGH, _DELNEIGH, _GETNEIGH = 24, 25, 28, 29, 30
@@ -52,12 +52,12 @@ _RECEIVE_BYTES = 65536
 _DUMP_BYTES = 1 << 18
 
 
-def _text(kind: int, value: str) -> bytes:
-    return attribute(kind, value.encode() + b"\0")
+def _text_attribute(kind: int, value: str) -> bytes:
+    return encode_attribute(kind, value.encode() + b"\0")
 
 
-def _number(kind: int, value: int) -> bytes:
-    return attribute(kind, struct.pack("=I", value))
+def _number_attribute(kind: int, value: int) -> bytes:
+    return encode_attribute(kind, struct.pack("=I", value))
 
 
 def _link_header(family: int = 0, index: int = 0, flags: int = 0, change: int = 0) -> bytes:
@@ -69,13 +69,15 @@ def _route_header(family: int, prefix_len: int = 0) -> bytes:
 
 
 def _link_info(kind: str, data: bytes) -> bytes:
-    return attribute(_IFLA_LINKINFO | NESTED, _text(_INFO_KIND, kind) + attribute(_INFO_DATA, data))
+    return encode_attribute(
+        _IFLA_LINKINFO | NESTED, _text_attribute(_INFO_KIND, kind) + encode_attribute(_INFO_DATA, data)
+    )
 
 
-def _seen(message: bytes) -> LinkSeen:
+def _parse_link(message: bytes) -> LinkSeen:
     index, flags = struct.unpack_from("=iI", message, 4)
-    about = attributes(message[len(_link_header()) :])
-    kind = attributes(about.get(_IFLA_LINKINFO, b"")).get(_INFO_KIND, b"")
+    about = parse_attributes(message[len(_link_header()) :])
+    kind = parse_attributes(about.get(_IFLA_LINKINFO, b"")).get(_INFO_KIND, b"")
     return LinkSeen(
         index=index,
         name=about[_IFLA_IFNAME].rstrip(b"\0").decode(errors="replace"),
@@ -86,11 +88,11 @@ def _seen(message: bytes) -> LinkSeen:
     )
 
 
-def _family(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> int:
+def _family_of(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> int:
     return socket.AF_INET if address.version == 4 else socket.AF_INET6
 
 
-def _neighbour(
+def _encode_neighbour(
     family: int,
     index: int,
     flags: int,
@@ -100,9 +102,9 @@ def _neighbour(
 ) -> bytes:
     body = _NEIGHBOUR.pack(family, 0, 0, index, state, flags, 0)
     if destination is not None:
-        body += attribute(_NDA_DST, destination.packed)
+        body += encode_attribute(_NDA_DST, destination.packed)
     if mac:
-        body += attribute(_NDA_LLADDR, bytes.fromhex(mac.replace(":", "")))
+        body += encode_attribute(_NDA_LLADDR, bytes.fromhex(mac.replace(":", "")))
     return body
 
 
@@ -168,42 +170,46 @@ class RouteSocket:
 
     def add_link(self, name: str, kind: str, *, mtu: int = 0) -> None:
         """Add a link of a kind without required options: bridge, dummy, ifb."""
-        body = _link_header() + _text(_IFLA_IFNAME, name) + (_number(_IFLA_MTU, mtu) if mtu else b"")
-        body += attribute(_IFLA_LINKINFO | NESTED, _text(_INFO_KIND, kind))
+        body = (
+            _link_header() + _text_attribute(_IFLA_IFNAME, name) + (_number_attribute(_IFLA_MTU, mtu) if mtu else b"")
+        )
+        body += encode_attribute(_IFLA_LINKINFO | NESTED, _text_attribute(_INFO_KIND, kind))
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add {kind} {name}")
 
     def add_vlan(self, name: str, *, parent: int, number: int) -> None:
         """Add a VLAN of another link."""
-        body = _link_header() + _text(_IFLA_IFNAME, name) + _number(_IFLA_LINK, parent)
-        body += _link_info("vlan", attribute(_VLAN_ID, struct.pack("=H", number)))
+        body = _link_header() + _text_attribute(_IFLA_IFNAME, name) + _number_attribute(_IFLA_LINK, parent)
+        body += _link_info("vlan", encode_attribute(_VLAN_ID, struct.pack("=H", number)))
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add vlan {name}")
 
     def add_vxlan(self, name: str, *, vni: int, port: int, ipv6: bool, namespace: int) -> None:
         """Add a VXLAN link to the namespace of the descriptor. Its UDP packets use this socket's namespace, over IPv6
         if `ipv6`. The link does not learn addresses, and answers ARP requests from its neighbour table."""
-        data = _number(_VXLAN_ID, vni) + attribute(_VXLAN_PORT, struct.pack("!H", port))
-        data += attribute(_VXLAN_LEARNING, b"\0") + attribute(_VXLAN_PROXY, b"\1")
+        data = _number_attribute(_VXLAN_ID, vni) + encode_attribute(_VXLAN_PORT, struct.pack("!H", port))
+        data += encode_attribute(_VXLAN_LEARNING, b"\0") + encode_attribute(_VXLAN_PROXY, b"\1")
         if ipv6:
-            data += attribute(_VXLAN_LOCAL6, bytes(16))
-        body = _link_header() + _text(_IFLA_IFNAME, name) + _number(_IFLA_NET_NS_FD, namespace)
+            data += encode_attribute(_VXLAN_LOCAL6, bytes(16))
+        body = _link_header() + _text_attribute(_IFLA_IFNAME, name) + _number_attribute(_IFLA_NET_NS_FD, namespace)
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body + _link_info("vxlan", data), f"add vxlan {vni}")
 
     def vxlan_learning(self, index: int, *, on: bool) -> None:
         """Set whether a VXLAN link learns the host of a MAC address from received packets. Entries never expire."""
-        data = attribute(_VXLAN_LEARNING, bytes((on,))) + _number(_VXLAN_AGEING, _NEVER_S)
+        data = encode_attribute(_VXLAN_LEARNING, bytes((on,))) + _number_attribute(_VXLAN_AGEING, _NEVER_S)
         self._request(_NEWLINK, 0, _link_header(0, index) + _link_info("vxlan", data), f"learning of link {index}")
 
-    def no_snooping(self, index: int) -> None:
+    def disable_snooping(self, index: int) -> None:
         """Make a bridge send multicast frames to all ports."""
-        body = _link_header(0, index) + _link_info("bridge", attribute(_BRIDGE_SNOOPING, b"\0"))
+        body = _link_header(0, index) + _link_info("bridge", encode_attribute(_BRIDGE_SNOOPING, b"\0"))
         self._request(_NEWLINK, 0, body, f"multicast snooping of link {index}")
 
     def set_master(self, index: int, master: int) -> None:
         """Make a link a port of a bridge."""
-        self._request(_SETLINK, 0, _link_header(0, index) + _number(_IFLA_MASTER, master), f"master of link {index}")
+        self._request(
+            _SETLINK, 0, _link_header(0, index) + _number_attribute(_IFLA_MASTER, master), f"master of link {index}"
+        )
 
     def set_mtu(self, index: int, mtu: int) -> None:
-        self._request(_SETLINK, 0, _link_header(0, index) + _number(_IFLA_MTU, mtu), f"MTU of link {index}")
+        self._request(_SETLINK, 0, _link_header(0, index) + _number_attribute(_IFLA_MTU, mtu), f"MTU of link {index}")
 
     def remove_link(self, index: int) -> None:
         """With the other end of a pair. Idempotent."""
@@ -216,45 +222,45 @@ class RouteSocket:
             for index in indexes:
                 self.remove_link(index)
             return
-        group = _number(_IFLA_GROUP, _GROUP_MIN | secrets.randbits(30))
+        group = _number_attribute(_IFLA_GROUP, _GROUP_MIN | secrets.randbits(30))
         for index in indexes:
             self._request(
                 _SETLINK, 0, _link_header(0, index) + group, f"choose link {index} for removal", gone=errno.ENODEV
             )
         self._request(_DELLINK, 0, _link_header() + group, f"remove {len(indexes)} links", gone=errno.ENODEV)
 
-    def kind(self, index: int) -> str:
+    def kind_of(self, index: int) -> str:
         """The kind of a link; empty for a hardware device."""
-        information = attributes(self._about(index).get(_IFLA_LINKINFO, b""))
+        information = parse_attributes(self._link_attributes(index).get(_IFLA_LINKINFO, b""))
         return information.get(_INFO_KIND, b"").rstrip(b"\0").decode()
 
     def all_links(self) -> list[LinkSeen]:
         """Every link of the namespace: for the odd check, not for a container's start."""
-        return [_seen(message) for message in self._all(_GETLINK, _link_header(), "list of links")]
+        return [_parse_link(message) for message in self._request_dump(_GETLINK, _link_header(), "list of links")]
 
     def addresses(self) -> list[tuple[int, str]]:
         """Every address that is of use outside of this host, with the index of its link."""
         found = []
-        for message in self._all(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
+        for message in self._request_dump(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
             _, _, _, scope, index = struct.unpack_from("=BBBBi", message)
-            about = attributes(message[8:])
+            about = parse_attributes(message[8:])
             packed = about.get(_IFA_LOCAL) or about.get(_IFA_ADDRESS)
             if scope == _SCOPE_UNIVERSE and packed:
                 found.append((index, str(ipaddress.ip_address(packed))))
         return found
 
-    def subnets(self, link: int) -> list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]:
+    def list_subnets(self, link: int) -> list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]:
         """A link's addresses with their prefix lengths, without those of IPv6 that are link-local."""
         found = []
-        for message in self._all(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
+        for message in self._request_dump(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
             _, length, _, scope, index = struct.unpack_from("=BBBBi", message)
-            about = attributes(message[8:])
+            about = parse_attributes(message[8:])
             packed = about.get(_IFA_LOCAL) or about.get(_IFA_ADDRESS)
             if index == link and packed and (scope == _SCOPE_UNIVERSE or len(packed) == 4):
                 found.append(ipaddress.ip_interface((packed, length)))
         return found
 
-    def _all(self, request: int, body: bytes, what: str) -> list[bytes]:
+    def _request_dump(self, request: int, body: bytes, what: str) -> list[bytes]:
         """The messages of a list."""
         self._sequence += 1
         self._socket.send(struct.pack("=IHHII", 16 + len(body), request, _REQUEST | _DUMP, self._sequence, 0) + body)
@@ -276,12 +282,15 @@ class RouteSocket:
     def name_owner(self, index: int, owner: str) -> None:
         """Store the owner of a link as the link's alias, which `ip link` shows."""
         self._request(
-            _SETLINK, 0, _link_header(0, index) + _text(_IFLA_IFALIAS, owner), f"name the owner of link {index}"
+            _SETLINK,
+            0,
+            _link_header(0, index) + _text_attribute(_IFLA_IFALIAS, owner),
+            f"name the owner of link {index}",
         )
 
     def owner(self, index: int) -> str:
         """The stored owner of a link; empty without an owner."""
-        return self._about(index).get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
+        return self._link_attributes(index).get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
 
     def keep_hardware_address(self, index: int) -> None:
         """Pin the bridge's MAC address.
@@ -289,28 +298,28 @@ class RouteSocket:
         Otherwise a bridge takes the address of its lowest port, which changes as ports come and go. Neighbours that
         remember the old address then lose the gateway.
         """
-        body = _link_header(0, index) + attribute(_IFLA_ADDRESS, self._about(index)[_IFLA_ADDRESS])
+        body = _link_header(0, index) + encode_attribute(_IFLA_ADDRESS, self._link_attributes(index)[_IFLA_ADDRESS])
         self._request(_SETLINK, 0, body, f"set the address of link {index}")
 
-    def _about(self, index: int) -> dict[int, bytes]:
+    def _link_attributes(self, index: int) -> dict[int, bytes]:
         reply = self._request(_GETLINK, 0, _link_header(0, index), f"look at link {index}")
-        return attributes(reply[len(_link_header()) :])
+        return parse_attributes(reply[len(_link_header()) :])
 
     def add_veth(self, name: str, *, peer: str, peer_mac: str, peer_netns: int, master: int, mtu: int) -> None:
         """A pair: `name` here, up and on the bridge `master`; `peer` in the namespace of the descriptor."""
         inside = (
             _link_header()
-            + _text(_IFLA_IFNAME, peer)
-            + attribute(_IFLA_ADDRESS, bytes.fromhex(peer_mac.replace(":", "")))
-            + _number(_IFLA_MTU, mtu)
-            + _number(_IFLA_NET_NS_FD, peer_netns)
+            + _text_attribute(_IFLA_IFNAME, peer)
+            + encode_attribute(_IFLA_ADDRESS, bytes.fromhex(peer_mac.replace(":", "")))
+            + _number_attribute(_IFLA_MTU, mtu)
+            + _number_attribute(_IFLA_NET_NS_FD, peer_netns)
         )
         body = (
             _link_header(flags=_IFF_UP, change=_IFF_UP)
-            + _text(_IFLA_IFNAME, name)
-            + _number(_IFLA_MTU, mtu)
-            + _number(_IFLA_MASTER, master)
-            + _link_info("veth", attribute(_VETH_PEER, inside))
+            + _text_attribute(_IFLA_IFNAME, name)
+            + _number_attribute(_IFLA_MTU, mtu)
+            + _number_attribute(_IFLA_MASTER, master)
+            + _link_info("veth", encode_attribute(_VETH_PEER, inside))
         )
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add veth {name}")
 
@@ -319,119 +328,121 @@ class RouteSocket:
         parent's."""
         body = (
             _link_header()
-            + _text(_IFLA_IFNAME, name)
-            + attribute(_IFLA_ADDRESS, bytes.fromhex(mac.replace(":", "")))
-            + (_number(_IFLA_MTU, mtu) if mtu else b"")
-            + _number(_IFLA_LINK, parent)
-            + _number(_IFLA_NET_NS_FD, namespace)
-            + _link_info("macvlan", _number(_MACVLAN_MODE, mode))
+            + _text_attribute(_IFLA_IFNAME, name)
+            + encode_attribute(_IFLA_ADDRESS, bytes.fromhex(mac.replace(":", "")))
+            + (_number_attribute(_IFLA_MTU, mtu) if mtu else b"")
+            + _number_attribute(_IFLA_LINK, parent)
+            + _number_attribute(_IFLA_NET_NS_FD, namespace)
+            + _link_info("macvlan", _number_attribute(_MACVLAN_MODE, mode))
         )
         self._request(_NEWLINK, _CREATE | _EXCLUSIVE, body, f"add macvlan {name}")
 
-    def hairpin(self, index: int) -> None:
+    def enable_hairpin(self, index: int) -> None:
         """Let a bridge port send frames back to where they came from."""
-        self._port(index, _BRPORT_MODE, b"\1", f"hairpin of link {index}")
+        self._set_port_option(index, _BRPORT_MODE, b"\1", f"hairpin of link {index}")
 
-    def no_learning(self, index: int) -> None:
+    def disable_learning(self, index: int) -> None:
         """Stop a bridge from learning MAC addresses from this port's frames."""
-        self._port(index, _BRPORT_LEARNING, b"\0", f"learning of link {index}")
+        self._set_port_option(index, _BRPORT_LEARNING, b"\0", f"learning of link {index}")
 
-    def behind(self, index: int, mac: str) -> None:
+    def pin_mac_to_port(self, index: int, mac: str) -> None:
         """Tell a bridge that only this MAC address is behind a port. This replaces a learnt entry, and frames for
         unknown addresses no longer go to the port."""
-        entry = _neighbour(socket.AF_BRIDGE, index, _MASTER, None, mac, state=_NO_ARP)
+        entry = _encode_neighbour(socket.AF_BRIDGE, index, _MASTER, None, mac, state=_NO_ARP)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, entry, f"forwarding of {mac} to port {index}")
-        self._port(index, _BRPORT_UNICAST_FLOOD, b"\0", f"flooding of link {index}")
+        self._set_port_option(index, _BRPORT_UNICAST_FLOOD, b"\0", f"flooding of link {index}")
 
-    def _port(self, index: int, kind: int, value: bytes, what: str) -> None:
-        body = _link_header(socket.AF_BRIDGE, index) + attribute(_IFLA_PROTINFO | NESTED, attribute(kind, value))
+    def _set_port_option(self, index: int, kind: int, value: bytes, what: str) -> None:
+        body = _link_header(socket.AF_BRIDGE, index) + encode_attribute(
+            _IFLA_PROTINFO | NESTED, encode_attribute(kind, value)
+        )
         self._request(_SETLINK, 0, body, what)
 
-    def up(self, index: int) -> None:
+    def set_up(self, index: int) -> None:
         self._request(_NEWLINK, 0, _link_header(0, index, _IFF_UP, _IFF_UP), f"set link {index} up")
 
     def settle(self, index: int) -> None:
         """Make the kernel notice a link's new carrier at once. Otherwise the kernel notices a moment later and drops
         frames until then. A query for the link is enough."""
-        self._about(index)
+        self._link_attributes(index)
 
     def add_address(self, index: int, address: str, prefix_len: int) -> None:
         """Add an IPv4 address with its broadcast address."""
         interface = ipaddress.IPv4Interface(f"{address}/{prefix_len}")
         body = (
             struct.pack("=BBBBi", socket.AF_INET, prefix_len, 0, _SCOPE_UNIVERSE, index)
-            + attribute(_IFA_LOCAL, interface.ip.packed)
-            + attribute(_IFA_ADDRESS, interface.ip.packed)
-            + attribute(_IFA_BROADCAST, interface.network.broadcast_address.packed)
+            + encode_attribute(_IFA_LOCAL, interface.ip.packed)
+            + encode_attribute(_IFA_ADDRESS, interface.ip.packed)
+            + encode_attribute(_IFA_BROADCAST, interface.network.broadcast_address.packed)
         )
         self._request(_NEWADDR, _CREATE | _EXCLUSIVE, body, f"add address {interface}")
 
     def remove_address(self, index: int, address: ipaddress.IPv4Interface) -> None:
         body = struct.pack("=BBBBi", socket.AF_INET, address.network.prefixlen, 0, _SCOPE_UNIVERSE, index)
-        self._request(_DELADDR, 0, body + attribute(_IFA_LOCAL, address.ip.packed), f"remove address {address}")
+        self._request(_DELADDR, 0, body + encode_attribute(_IFA_LOCAL, address.ip.packed), f"remove address {address}")
 
     def add_address6(self, index: int, address: str, prefix_len: int) -> None:
         """Add an IPv6 address without duplicate address detection, so that it can be used at once. Idempotent."""
         packed = ipaddress.IPv6Address(address).packed
         body = (
             struct.pack("=BBBBi", socket.AF_INET6, prefix_len, 0, _SCOPE_UNIVERSE, index)
-            + attribute(_IFA_LOCAL, packed)
-            + attribute(_IFA_ADDRESS, packed)
-            + _number(_IFA_FLAGS, _NO_DETECTION)
+            + encode_attribute(_IFA_LOCAL, packed)
+            + encode_attribute(_IFA_ADDRESS, packed)
+            + _number_attribute(_IFA_FLAGS, _NO_DETECTION)
         )
         self._request(_NEWADDR, _CREATE | _REPLACE, body, f"add address {address}/{prefix_len}")
 
-    def neighbour(self, index: int, address: str, mac: str) -> None:
+    def set_neighbour(self, index: int, address: str, mac: str) -> None:
         """Set a permanent neighbour entry."""
         found = ipaddress.ip_address(address)
-        body = _neighbour(_family(found), index, 0, found, mac)
+        body = _encode_neighbour(_family_of(found), index, 0, found, mac)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"neighbour {address}")
 
-    def neighbours(self, index: int, family: int) -> list[Neighbour]:
+    def list_neighbours(self, index: int, family: int) -> list[Neighbour]:
         """The complete entries of a link's table for AF_INET or AF_INET6; for AF_BRIDGE, its forwarding table."""
         found = []
-        for message in self._all(_GETNEIGH, _NEIGHBOUR.pack(family, 0, 0, 0, 0, 0, 0), "list of neighbours"):
+        for message in self._request_dump(_GETNEIGH, _NEIGHBOUR.pack(family, 0, 0, 0, 0, 0, 0), "list of neighbours"):
             _, _, _, link, state, _, _ = _NEIGHBOUR.unpack_from(message)
-            about = attributes(message[_NEIGHBOUR.size :])
+            about = parse_attributes(message[_NEIGHBOUR.size :])
             if link == index and about.get(_NDA_DST) and about.get(_NDA_LLADDR):
                 address = str(ipaddress.ip_address(about[_NDA_DST]))
                 found.append(Neighbour(address, about[_NDA_LLADDR].hex(":"), bool(state & _PERMANENT)))
         return found
 
-    def no_neighbour(self, index: int, address: str) -> None:
+    def delete_neighbour(self, index: int, address: str) -> None:
         """Idempotent."""
         found = ipaddress.ip_address(address)
-        body = _neighbour(_family(found), index, 0, found, "")
+        body = _encode_neighbour(_family_of(found), index, 0, found, "")
         self._request(_DELNEIGH, 0, body, f"remove neighbour {address}", gone=errno.ENOENT)
 
-    def forwarding(self, index: int, mac: str, node: str, *, permanent: bool = True) -> None:
+    def set_forwarding(self, index: int, mac: str, node: str, *, permanent: bool = True) -> None:
         """Let a VXLAN link send frames for `mac` to `node`; replaces an earlier entry of `mac`. A link that learns
         updates only entries that are not permanent."""
         state = _PERMANENT if permanent else _REACHABLE
-        body = _neighbour(socket.AF_BRIDGE, index, _SELF, ipaddress.ip_address(node), mac, state)
+        body = _encode_neighbour(socket.AF_BRIDGE, index, _SELF, ipaddress.ip_address(node), mac, state)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"forwarding of {mac} to {node}")
 
-    def no_forwarding(self, index: int, mac: str) -> None:
+    def delete_forwarding(self, index: int, mac: str) -> None:
         """Idempotent."""
-        body = _neighbour(socket.AF_BRIDGE, index, _SELF, None, mac)
+        body = _encode_neighbour(socket.AF_BRIDGE, index, _SELF, None, mac)
         self._request(_DELNEIGH, 0, body, f"remove forwarding of {mac}", gone=errno.ENOENT)
 
-    def route(self, subnet: str, gateway: str) -> None:
+    def set_route(self, subnet: str, gateway: str) -> None:
         """Add or replace an IPv4 route."""
         network = ipaddress.IPv4Network(subnet)
         body = (
             _route_header(socket.AF_INET, network.prefixlen)
-            + attribute(_RTA_DST, network.network_address.packed)
-            + attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
+            + encode_attribute(_RTA_DST, network.network_address.packed)
+            + encode_attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
         )
         self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"route to {subnet} by {gateway}")
 
     def default_route(self, gateway: str) -> None:
         """Add or replace the IPv4 default route."""
-        body = _route_header(socket.AF_INET) + attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
+        body = _route_header(socket.AF_INET) + encode_attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
         self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")
 
-    def no_default_route(self) -> None:
+    def delete_default_route(self) -> None:
         """Of IPv4. Idempotent."""
         body = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, _TABLE_MAIN, 0, _SCOPE_NOWHERE, 0, 0)
         self._request(_DELROUTE, 0, body, "remove the default route", gone=errno.ESRCH)
@@ -440,7 +451,7 @@ class RouteSocket:
         """Add or replace the IPv6 default route: by `gateway` on the link."""
         body = (
             _route_header(socket.AF_INET6)
-            + attribute(_RTA_GATEWAY, ipaddress.IPv6Address(gateway).packed)
-            + _number(_RTA_OUT, index)
+            + encode_attribute(_RTA_GATEWAY, ipaddress.IPv6Address(gateway).packed)
+            + _number_attribute(_RTA_OUT, index)
         )
         self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Container, Sequence
 from typing import NamedTuple
 
-from worker.engine.networks.kernel.listeners import sockets
+from worker.engine.networks.kernel.listeners import list_sockets
 
 ESTABLISHED = 1
 _NETLINK_SOCK_DIAG, _SOCK_DESTROY, _REQUEST_AND_ACK = 4, 21, 5
@@ -41,16 +41,16 @@ def abort(connections: Sequence[Connection]) -> None:
             link.recv(4096)
 
 
-def listed(states: Container[int]) -> list[Connection]:
+def list_connections(states: Container[int]) -> list[Connection]:
     """Those in one of the kernel's states, in the calling thread's namespace. Blocking."""
     found = []
-    for _, local, remote, state, *_ in (*sockets("tcp"), *sockets("tcp6")):
+    for _, local, remote, state, *_ in (*list_sockets("tcp"), *list_sockets("tcp6")):
         if int(state, 16) in states:
-            found.append(Connection(*_endpoint(local), *_endpoint(remote)))
+            found.append(Connection(*_parse_endpoint(local), *_parse_endpoint(remote)))
     return found
 
 
-def _endpoint(text: str) -> tuple[bytes, bytes]:
+def _parse_endpoint(text: str) -> tuple[bytes, bytes]:
     """The kernel prints an address as 32-bit words in the host's byte order."""
     address, _, port = text.partition(":")
     words = [int(address[start : start + 8], 16) for start in range(0, len(address), 8)]

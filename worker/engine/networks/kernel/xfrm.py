@@ -15,7 +15,7 @@ from ipaddress import IPv4Address
 import msgspec
 from msgspec.structs import replace
 
-from worker.engine.networks.kernel.netlink import attribute, attributes
+from worker.engine.networks.kernel.netlink import encode_attribute, parse_attributes
 
 PORT = 4799
 """UDP port for encrypted VXLAN packets; other overlays use 4789."""
@@ -75,31 +75,31 @@ class Policy(msgspec.Struct, frozen=True):
 GUARDS = frozenset({Policy(), Policy(inward=True)})
 
 
-def _address(address: str) -> bytes:
+def _encode_address(address: str) -> bytes:
     return IPv4Address(address).packed + bytes(12)
 
 
-def _selector(receiver: str) -> bytes:
+def _encode_selector(receiver: str) -> bytes:
     """UDP packets to a host (or all) on the port."""
     port = struct.pack("!HH", PORT, 0xFFFF)
     prefix = 0 if receiver == ANY else 32
-    return _SELECTOR.pack(_address(receiver), _address(ANY), port, 0, 0, _FAMILY, prefix, 0, _UDP, 0, 0)
+    return _SELECTOR.pack(_encode_address(receiver), _encode_address(ANY), port, 0, 0, _FAMILY, prefix, 0, _UDP, 0, 0)
 
 
 def new_state(state: State) -> bytes:
     """The body of NEW_STATE. Sequence numbers have 64 bits, so they last until the key is replaced."""
     body = _STATE.pack(
         bytes(_SELECTOR.size),
-        _address(state.receiver), state.spi.to_bytes(4, "big"), _ESP,
-        _address(state.sender), _NO_LIMITS, bytes(32), bytes(12), 0, REQUEST_ID, _FAMILY, _TRANSPORT, 0, _ESN,
+        _encode_address(state.receiver), state.spi.to_bytes(4, "big"), _ESP,
+        _encode_address(state.sender), _NO_LIMITS, bytes(32), bytes(12), 0, REQUEST_ID, _FAMILY, _TRANSPORT, 0, _ESN,
     )  # fmt: skip
     algorithm = struct.pack("=64sII", ALGORITHM, 8 * len(state.key), CHECK_BITS) + state.key
     window = struct.pack("=6I", WINDOW_PACKETS // 32, 0, 0, 0, 0, WINDOW_PACKETS)
-    return body + attribute(_AEAD, algorithm) + attribute(_REPLAY, window)
+    return body + encode_attribute(_AEAD, algorithm) + encode_attribute(_REPLAY, window)
 
 
 def delete_state(state: State) -> bytes:
-    return _STATE_ID.pack(_address(state.receiver), state.spi.to_bytes(4, "big"), _FAMILY, _ESP)
+    return _STATE_ID.pack(_encode_address(state.receiver), state.spi.to_bytes(4, "big"), _FAMILY, _ESP)
 
 
 def put_policy(policy: Policy) -> bytes:
@@ -107,19 +107,20 @@ def put_policy(policy: Policy) -> bytes:
     action = _BLOCK if policy == Policy() else _ALLOW
     priority = _FOR_ALL if policy.receiver == ANY else _FOR_A_PEER
     direction = _IN if policy.inward else _OUT
-    body = _POLICY.pack(_selector(policy.receiver), _NO_LIMITS, bytes(32), priority, 0, direction, action, 0, 0)
+    body = _POLICY.pack(_encode_selector(policy.receiver), _NO_LIMITS, bytes(32), priority, 0, direction, action, 0, 0)
     if action == _BLOCK:
         return body
     every = 0xFFFFFFFF  # all algorithms: the state names the right one
     template = _TEMPLATE_OF.pack(
-        _address(policy.receiver), policy.spi.to_bytes(4, "big"), _ESP, _FAMILY, _address(ANY), REQUEST_ID,
+        _encode_address(policy.receiver), policy.spi.to_bytes(4, "big"), _ESP, _FAMILY,
+        _encode_address(ANY), REQUEST_ID,
         _TRANSPORT, 0, 0, every, every, every,
     )  # fmt: skip
-    return body + attribute(_TEMPLATE, template)
+    return body + encode_attribute(_TEMPLATE, template)
 
 
 def delete_policy(policy: Policy) -> bytes:
-    return _POLICY_ID.pack(_selector(policy.receiver), 0, _IN if policy.inward else _OUT)
+    return _POLICY_ID.pack(_encode_selector(policy.receiver), 0, _IN if policy.inward else _OUT)
 
 
 def read_state(body: bytes) -> State | None:
@@ -127,7 +128,7 @@ def read_state(body: bytes) -> State | None:
     _, receiver, spi, protocol, sender, _, _, _, _, request, family, _, _, _ = _STATE.unpack_from(body)
     if (protocol, request, family) != (_ESP, REQUEST_ID, _FAMILY):
         return None
-    return State(_text(receiver), int.from_bytes(spi, "big"), _text(sender))
+    return State(_format_address(receiver), int.from_bytes(spi, "big"), _format_address(sender))
 
 
 def read_policy(body: bytes) -> Policy | None:
@@ -136,16 +137,16 @@ def read_policy(body: bytes) -> Policy | None:
     receiver, _, port, _, _, family, _, _, protocol, _, _ = _SELECTOR.unpack(selector)
     if (family, protocol, port[:2]) != (_FAMILY, _UDP, PORT.to_bytes(2, "big")) or direction not in (_IN, _OUT):
         return None
-    (spi,) = struct.unpack("!I", _essence(body)[2][16:20] or bytes(4))
-    found = Policy(direction == _IN, _text(receiver), spi)
-    return found if _essence(body) == _essence(put_policy(found)) else replace(found, intact=False)
+    (spi,) = struct.unpack("!I", _policy_signature(body)[2][16:20] or bytes(4))
+    found = Policy(direction == _IN, _format_address(receiver), spi)
+    return found if _policy_signature(body) == _policy_signature(put_policy(found)) else replace(found, intact=False)
 
 
-def _essence(policy: bytes) -> tuple[int, int, bytes]:
+def _policy_signature(policy: bytes) -> tuple[int, int, bytes]:
     """(priority, action, template)."""
     _, _, _, priority, _, _, action, _, _ = _POLICY.unpack_from(policy)
-    return priority, action, attributes(policy[_POLICY.size :]).get(_TEMPLATE, b"")
+    return priority, action, parse_attributes(policy[_POLICY.size :]).get(_TEMPLATE, b"")
 
 
-def _text(address: bytes) -> str:
+def _format_address(address: bytes) -> str:
     return str(IPv4Address(address[:4]))

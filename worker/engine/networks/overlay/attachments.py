@@ -96,11 +96,11 @@ class Attachments:
 
     # --- places -----------------------------------------------------------------------------------------------
 
-    def known(self, request: NetworkRequest) -> NetworkRequest:
+    def without_unknown_networks(self, request: NetworkRequest) -> NetworkRequest:
         """The request without networks that only the managers may know, for checks before a start."""
         if not self.in_swarm:
             return request
-        unknown = {ref for ref in _refs(request) if self._here(ref) is None}
+        unknown = {ref for ref in _network_refs(request) if self._find_local_network(ref) is None}
         endpoints = {ref: settings for ref, settings in request.endpoints.items() if ref not in unknown}
         return replace(request, mode="" if request.mode in unknown else request.mode, endpoints=endpoints)
 
@@ -108,30 +108,30 @@ class Attachments:
         """The request with the addresses that the managers assign. Raises the managers' errors, and Unavailable without
         a response.
 
-        `done` must follow, even if the container does not start.
+        `finish_start` must follow, even if the container does not start.
         """
         endpoints, mode = dict(request.endpoints), request.mode
-        for ref in _refs(request):
+        for ref in _network_refs(request):
             settings = endpoints.get(ref) or EndpointSettings()
             if not self._is_for_managers(ref, settings, request):
                 continue
             self._coming.add(request.container_id)
             attachment = await self._ask(ref, request.container_id, request.container_name, settings, request.hostname)
             endpoints.pop(ref, None)
-            endpoints[attachment.network_name] = _at(settings, attachment)
+            endpoints[attachment.network_name] = _with_assigned_address(settings, attachment)
             mode = attachment.network_name if mode == ref else mode
         return replace(request, mode=mode, endpoints=endpoints)
 
     async def attach_one(self, ref: str, record: SandboxRecord, settings: EndpointSettings) -> EndpointSettings:
         """Like `attach`, for one network that a running container joins."""
-        here = self._here(ref)
+        here = self._find_local_network(ref)
         if self.managers is None or not self.managers.in_swarm or (here is not None and not here.is_overlay):
             return settings
         self._coming.add(record.container_id)
         attachment = await self._ask(ref, record.container_id, record.container_name, settings, record.hostname)
-        return _at(settings, attachment)
+        return _with_assigned_address(settings, attachment)
 
-    def renamed(self, record: SandboxRecord) -> None:
+    def report_rename(self, record: SandboxRecord) -> None:
         """Report a running container's new name to the managers, so that other hosts find the container by this
         name."""
         mine = self._attachments_of(record.container_id)
@@ -149,7 +149,7 @@ class Attachments:
                 "failed to report a container's new name to the swarm container=%s error=%s", record.container_id, error
             )
 
-    def done(self, container_id: str) -> None:
+    def finish_start(self, container_id: str) -> None:
         """The container's sandbox exists now, or the start has failed."""
         self._coming.discard(container_id)
         self.tidy()
@@ -159,14 +159,14 @@ class Attachments:
         container is a task, which has one already."""
         if self.managers is None or not self.managers.in_swarm or request.container_id == model.INGRESS_SANDBOX:
             return False
-        record = self._here(ref)
+        record = self._find_local_network(ref)
         if record is None or not record.is_overlay:
             return record is None
         address = settings.ipam_config.ipv4_address if settings.ipam_config is not None else ""
-        held = self._state.assigned(record.id, request.container_name.lstrip("/"), address)
+        held = self._state.find_assigned_task(record.id, request.container_name.lstrip("/"), address)
         return held is None or f"{record.id}/{held.id}" in self._attachments_of(request.container_id)
 
-    def _here(self, ref: str) -> NetworkRecord | None:
+    def _find_local_network(self, ref: str) -> NetworkRecord | None:
         try:
             return self._catalog.resolve(ref)
         except (NotFound, InvalidArgument):
@@ -198,19 +198,19 @@ class Attachments:
         except TimeoutError:
             raise Unavailable(f"network {attachment.network_name} did not reach this node in time") from None
         if ipam is not None and ipam.ipv6_address:
-            self._check6(attachment, request.name, ipam.ipv6_address)
+            self._check_ipv6_address(attachment, request.name, ipam.ipv6_address)
         return attachment
 
     def _has_arrived(self, request: AttachRequest, attachment: AttachResponse) -> bool:
         """A released attachment with the same address does not count: its removal may take the network along."""
-        if self._state.assigned(attachment.network_id, request.name, attachment.address) is None:
+        if self._state.find_assigned_task(attachment.network_id, request.name, attachment.address) is None:
             return False
         own = (self._state.services[key] for key in self._attachments_of(request.container_id))
         return not any(each.network_id == attachment.network_id and each.id in self._returned for each in own)
 
-    def _check6(self, attachment: AttachResponse, name: str, requested: str) -> None:
+    def _check_ipv6_address(self, attachment: AttachResponse, name: str, requested: str) -> None:
         """Raises InvalidArgument, with the reason, if the assigned IPv6 address is not the requested address."""
-        held = self._state.assigned(attachment.network_id, name, attachment.address)
+        held = self._state.find_assigned_task(attachment.network_id, name, attachment.address)
         given = held.address6 if held is not None else ""
         if str(parse_address6("IPv6Address", requested)) != given:
             why = f"the one that goes with {attachment.address} is {given}" if given else "the network has no IPv6"
@@ -227,24 +227,24 @@ class Attachments:
 
     def tidy(self) -> None:
         """Release all unused attachments, and remove unused networks, in the background."""
-        if self._made and not self._coming and (idle := self._made - self._used()):
+        if self._made and not self._coming and (idle := self._made - self._used_network_ids()):
             self._made -= idle
-            self._owner.spawn(self._unmake(idle), name="networks")
-        if self._surplus() and self._returning is None:
+            self._owner.spawn(self._remove_networks(idle), name="networks")
+        if self._find_surplus() and self._returning is None:
             self._returning = self._owner.supervise(self._give_back, name="places", on_failure=OnFailure.RESTART)
 
-    def _used(self) -> set[str]:
+    def _used_network_ids(self) -> set[str]:
         return {made.network_id for box in self._sandboxes() for made in box.endpoints}
 
-    async def _unmake(self, network_ids: Iterable[str]) -> None:
+    async def _remove_networks(self, network_ids: Iterable[str]) -> None:
         for network_id in network_ids:
             await self._maker.unmake(network_id)
 
     async def _give_back(self) -> None:
-        while surplus := self._surplus():
+        while surplus := self._find_surplus():
             try:
                 async with self._turn:
-                    if self.managers is not None and (surplus := self._surplus()):
+                    if self.managers is not None and (surplus := self._find_surplus()):
                         await self.managers.detach(surplus)
                         self._returned |= set(surplus)
             except ShoalError as error:
@@ -252,7 +252,7 @@ class Attachments:
                 await asyncio.sleep(RETRY_S)
         self._returning = None
 
-    def _surplus(self) -> list[str]:
+    def _find_surplus(self) -> list[str]:
         if not self._state.standalone:
             return []
         held = {(made.network_id, box.container_id) for box in self._sandboxes() for made in box.endpoints}
@@ -271,14 +271,14 @@ class Attachments:
         return [key for key, one in self._state.standalone.items() if one.tasks[0].container_id == container_id]
 
 
-def _refs(request: NetworkRequest) -> Iterable[str]:
+def _network_refs(request: NetworkRequest) -> Iterable[str]:
     """The networks in the request, each once."""
     if kind_of(request.mode) != BRIDGE:
         return ()
     return dict.fromkeys(ref for ref in (request.mode, *request.endpoints) if ref not in ("", "default", BRIDGE))
 
 
-def _at(settings: EndpointSettings, attachment: AttachResponse) -> EndpointSettings:
+def _with_assigned_address(settings: EndpointSettings, attachment: AttachResponse) -> EndpointSettings:
     """The endpoint settings with the managers' address, if they gave any."""
     if attachment.made is not None:
         return settings

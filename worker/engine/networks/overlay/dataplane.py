@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.errors import ShoalError
 from api.types.dataplane import OverlayChange
 from base.supervise import OnFailure, TaskOwner
-from base.taskhealth import busy
+from base.taskhealth import mark_busy
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.firewall.watch import RuleWatcher
 from worker.engine.networks.kernel.hostevents import HostEvents
@@ -56,7 +56,7 @@ class DataPlane:
         self._mesh = mesh
         self._rules = rules
         self._disturbed = asyncio.Event()
-        self._guard = RuleWatcher(self._disturbed.set, rules.concerns)
+        self._guard = RuleWatcher(self._disturbed.set, rules.needs_check_after)
         mesh.disturbed = self._disturbed.set
         self._owner = TaskOwner("data-plane")
         self._nodes: Mapping[str, Reachability] = {}
@@ -147,7 +147,7 @@ class DataPlane:
                     for name, part in self._host_parts.items():
                         with contextlib.suppress(ShoalError, OSError):  # the regular check reports it
                             await self._repair(name, part)
-                if self._rules.moved():
+                if self._rules.has_legacy_changed():
                     self._disturbed.set()
 
     async def _learn(self) -> None:
@@ -170,7 +170,7 @@ class DataPlane:
             if disturbed:
                 self.on_disturbance()
             try:
-                with busy():
+                with mark_busy():
                     if disturbed and not self._behind:
                         await self._rules.check()
                         await self._mesh.check()

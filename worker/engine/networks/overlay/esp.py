@@ -29,7 +29,7 @@ from api.types.objects import Encryption, SendingKey
 from base.clock import Clock
 from base.offload import Pool
 from worker.engine.networks.kernel import xfrm
-from worker.engine.networks.kernel.netlink import messages
+from worker.engine.networks.kernel.netlink import parse_messages
 from worker.engine.networks.kernel.nft import Context, apply_here
 from worker.engine.networks.overlay import sendingkeys
 from worker.engine.networks.overlay.sendingkeys import DesiredKeys, Kernel, OwnKey, OwnKeys, Steps
@@ -66,7 +66,7 @@ class XfrmSocket:
     def request(self, kind: int, body: bytes, what: str, *, gone: bool = False) -> None:
         """Send a request. Raises OSError with the kernel's errno. `gone`: a missing object is no error."""
         self._send(kind, _ACK, body)
-        for answered, response in messages(self._socket.recv(_RECEIVE_BYTES)):
+        for answered, response in parse_messages(self._socket.recv(_RECEIVE_BYTES)):
             code = -struct.unpack_from("=i", response)[0] if answered == _ERROR else 0
             if code and not (gone and code in (errno.ENOENT, errno.ESRCH)):
                 raise OSError(code, f"{what}: {os.strerror(code)}")
@@ -75,7 +75,7 @@ class XfrmSocket:
         self._send(kind, _DUMP, bytes(body_bytes))
         found: list[bytes] = []
         while True:
-            for answered, body in messages(self._socket.recv(_RECEIVE_BYTES)):
+            for answered, body in parse_messages(self._socket.recv(_RECEIVE_BYTES)):
                 if answered == _DONE:
                     return found
                 if answered == _ERROR:
@@ -93,7 +93,7 @@ class XfrmSocket:
         """Carry out the steps: first the guards, then states, then the policies that need the states. After a failure
         the other steps still run, and the first OSError is raised."""
         failure: OSError | None = None
-        for kind, body, what in _requests(steps):
+        for kind, body, what in _build_requests(steps):
             try:
                 self.request(kind, body, what, gone=kind in (xfrm.DELETE_POLICY, xfrm.DELETE_STATE))
             except OSError as error:
@@ -102,7 +102,7 @@ class XfrmSocket:
             raise failure
 
 
-def _requests(steps: Steps) -> Iterator[tuple[int, bytes, str]]:
+def _build_requests(steps: Steps) -> Iterator[tuple[int, bytes, str]]:
     guards = [policy for policy in steps.put if policy in xfrm.GUARDS]
     others = [policy for policy in steps.put if policy not in xfrm.GUARDS]
     for policy in guards:
@@ -127,7 +127,7 @@ def probe() -> str:
             kernel.request(xfrm.NEW_STATE, xfrm.new_state(state), "ESP")
 
     try:
-        netns.in_new(work)
+        netns.run_in_new_namespace(work)
     except OSError as error:
         reason = os.strerror(error.errno or 0)
         return f"the kernel of {socket.gethostname()} has no ESP with {xfrm.ALGORITHM.decode()} ({reason})"
@@ -151,7 +151,7 @@ def _raise_fence() -> None:
         )
 
 
-def draw() -> OwnKey:
+def generate_key() -> OwnKey:
     """A new secret."""
     spi = _SPI_MIN + secrets.randbelow((1 << 32) - _SPI_MIN)
     return OwnKey(key=SendingKey(spi=spi, secret=secrets.token_bytes(SECRET_BYTES)))
@@ -248,14 +248,14 @@ class Esp:
         """Switch to the next key at the next `follow`. Raises Conflict when it is too early for this."""
         if self._keys is None or not self._heard:
             raise Conflict("no encrypted network is on this host")
-        if self._keys.next.key.spi not in self._settled():
+        if self._keys.next.key.spi not in self._settled_spis():
             raise Conflict("the next key is not known to the other nodes yet: try again in a few seconds")
         self._replace = True
 
     async def forget(self) -> None:
         """Drop the keys, which the old swarm's managers know, after the host has left the swarm."""
         if self._keys is not None:
-            await self._pool.run(self._save, OwnKeys(now=draw(), next=draw()), clean=self._clean)
+            await self._pool.run(self._save, OwnKeys(now=generate_key(), next=generate_key()), clean=self._clean)
             self._heard = {}
 
     # --- in the thread ----------------------------------------------------------------------------------------
@@ -267,7 +267,7 @@ class Esp:
             if known is not None:
                 self._keys, self._clean = known.keys, known.clean
             else:
-                self._save(OwnKeys(now=draw(), next=draw()), clean=True)
+                self._save(OwnKeys(now=generate_key(), next=generate_key()), clean=True)
 
     def _write(self, said: DesiredKeys | None) -> Steps:
         assert self._keys is not None
@@ -280,9 +280,9 @@ class Esp:
             else:
                 now_s = self._clock.monotonic()
                 self._heard = {spi: self._heard.get(spi, now_s) for spi in said.known}
-                heard = replace(said, known=self._settled())
+                heard = replace(said, known=self._settled_spis())
                 now_ns = self._clock.now_ns()
-                steps = sendingkeys.steps(self._keys, heard, seen, draw, now_ns, replace_key=self._replace)
+                steps = sendingkeys.plan_steps(self._keys, heard, seen, generate_key, now_ns, replace_key=self._replace)
             if steps.keys.now.key != self._keys.now.key:
                 log.info("packets of encrypted networks are sent with the next key")
                 self._replace = False
@@ -293,14 +293,14 @@ class Esp:
     def _clear(self) -> None:
         assert self._keys is not None
         with closing(XfrmSocket()) as kernel:
-            steps = sendingkeys.nothing(self._keys, kernel.read(), draw)
+            steps = sendingkeys.plan_teardown(self._keys, kernel.read(), generate_key)
             self._save(steps.keys, clean=False)
             kernel.perform(steps)
         apply_here(f"add table inet {FENCE}\ndelete table inet {FENCE}")
         self._save(steps.keys, clean=True)
         self._heard = {}
 
-    def _settled(self) -> frozenset[int]:
+    def _settled_spis(self) -> frozenset[int]:
         now_s = self._clock.monotonic()
         return frozenset(spi for spi, since_s in self._heard.items() if now_s - since_s >= SETTLED_S)
 

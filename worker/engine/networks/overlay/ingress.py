@@ -33,16 +33,16 @@ from worker.engine.networks import model
 from worker.engine.networks.firewall.rules import ANY, ANY6
 from worker.engine.networks.httpproxy.supervisor import Assignment, HttpProxy
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended, forget_udp, forget_unanswered
-from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
+from worker.engine.networks.kernel.hostaddresses import group_by_interface, host_addresses
 from worker.engine.networks.kernel.nft import Nft
-from worker.engine.networks.kernel.sysctls import sysctl
-from worker.engine.networks.listenaddresses import HostAddresses, absent, listen_address, number
+from worker.engine.networks.kernel.sysctls import write_sysctl
+from worker.engine.networks.listenaddresses import HostAddresses, find_absent, listen_address, listener_number
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.meshplan import MeshPlan, on_gateway, udp_gone, udp_opened
 from worker.engine.networks.overlay.overlap import OverlapRules
 from worker.engine.networks.overlay.porttable import PortTable
-from worker.engine.networks.overlay.state import OverlayState, silenced
+from worker.engine.networks.overlay.state import OverlayState, addresses_on_silent_nodes
 from worker.engine.networks.ports.allocator import HostPorts
 from worker.engine.networks.proxy.client import ProxyClient
 from worker.engine.networks.proxy.table import Entry
@@ -133,10 +133,10 @@ class Ingress:
     async def _write(self) -> Exception | None:
         """Write the rules, then the proxy's entries. Raises ShoalError or OSError if the kernel rejects the rules. An
         error of the proxy is returned, because the other ports work without the proxy."""
-        failure = await self._tried(self._find_proxy())
+        failure = await self._run_catching_errors(self._find_proxy())
         await self._overlap.write()
         plan, ingress = self._plan, self._state.ingress()
-        plan.update_services(self._state.by_key(ingress.id) if ingress else {})
+        plan.update_services(self._state.services_by_key(ingress.id) if ingress else {})
         listeners = ingress.http_listeners if ingress and plan.routed else None
         if listeners is None:
             self._assignment = None
@@ -151,22 +151,22 @@ class Ingress:
                 services, is_cut_off = list(plan.routed.values()), self._state.is_cut_off(ingress)
                 await self._update_http_proxy(Assignment(listeners, services, namespace, is_cut_off, ingress.local))
             await self._write_ingress_sandbox(namespace)
-        failure = await self._tried(self._look_at_addresses()) or failure
+        failure = await self._run_catching_errors(self._look_at_addresses()) or failure
         gateway = on_gateway(ingress_sandbox) if ingress_sandbox is not None else ""
         plan.update_host(ingress, self._addresses, self._sandboxes(), gateway)
         proxied = plan.proxied.values
         if self._held != plan.reserved.values.keys():
             self._hold(set(plan.reserved.values))
         if ingress_sandbox is not None and (proxied != self._proxied or (proxied and not self._proxy_client.serving)):
-            failure = failure or await self._tried(self._update_proxy(proxied, ingress_sandbox))
+            failure = failure or await self._run_catching_errors(self._update_proxy(proxied, ingress_sandbox))
         self._host_removed = False
         before, after = await self._host.write(None, plan.host)
         if gone := udp_gone(before, after):
             await self._pool.run(forget_backends, gone)
         if opened := udp_opened(before, after):
             await self._pool.run(forget_udp, opened, socket.AF_INET, untranslated=True)
-        left = (number((address, port)) for protocol, address, port in self._held if protocol == "tcp")
-        return failure or await self._tried(self._proxy_client.keep_only(proxied, left))
+        left = (listener_number((address, port)) for protocol, address, port in self._held if protocol == "tcp")
+        return failure or await self._run_catching_errors(self._proxy_client.keep_only(proxied, left))
 
     async def _update_http_proxy(self, assignment: Assignment) -> None:
         if assignment != self._assignment:
@@ -181,7 +181,7 @@ class Ingress:
             return
         found = await self._pool.run(host_addresses, self._owner)
         ipv6 = any(":" in each.address and not each.ours for each in found)
-        self._addresses = HostAddresses(by_interface(found), ipv6)
+        self._addresses = HostAddresses(group_by_interface(found), ipv6)
         self._addresses_s = now_s
 
     async def _write_ingress_sandbox(self, namespace: Path) -> None:
@@ -193,7 +193,9 @@ class Ingress:
             await self._pool.run(netns.call, namespace, forget)
         had, has = ({address for targets in each.values() for address, _ in targets} for each in (before, after))
         if had - has:
-            await self._forget_in(namespace, forget_unanswered, silenced(self._plan.published.values(), had - has))
+            await self._forget_in(
+                namespace, forget_unanswered, addresses_on_silent_nodes(self._plan.published.values(), had - has)
+            )
         tasks = self._plan.tasks
         await self._forget_in(
             namespace, forget_ended, [each for each in tasks.take_changed() if each not in tasks.values]
@@ -243,7 +245,7 @@ class Ingress:
             )
         )
         made = self._sandboxes()[model.INGRESS_SANDBOX]
-        await self._pool.run(netns.call, Path(made.netns), lambda: sysctl("ipv4/ip_forward", "1"))
+        await self._pool.run(netns.call, Path(made.netns), lambda: write_sysctl("ipv4/ip_forward", "1"))
         return made
 
     def _hold(self, wanted: set[tuple[str, str, int]]) -> None:
@@ -254,7 +256,7 @@ class Ingress:
         for protocol, address, port in wanted - self._held:
             if self._ports.hold_again(protocol, address, port, absent=address not in (ANY, ANY6)):
                 self._held.add((protocol, address, port))
-                if protocol == "tcp" and number((address, port)) not in self._plan.proxied.values:
+                if protocol == "tcp" and listener_number((address, port)) not in self._plan.proxied.values:
                     self._ports.reset_connections(address, port)
             else:
                 log.warning("published port is also used by another program port=%d/%s", port, protocol)
@@ -279,7 +281,11 @@ class Ingress:
             service.id: words
             for service in self._plan.published.values()
             if service.placed
-            and (words := sorted({word for port in service.placed for word in absent(port, ingress, self._addresses)}))
+            and (
+                words := sorted(
+                    {word for port in service.placed for word in find_absent(port, ingress, self._addresses)}
+                )
+            )
         }
 
     # --- the proxy ------------------------------------------------------------------------------------------------
@@ -296,7 +302,7 @@ class Ingress:
     ) -> int:
         """Send the proxy its ports, except those that another program uses. Returns the number of changed ports. Raises
         Internal, OSError."""
-        held = {each: self._ports.lend("tcp", *listen_address(each)) for each in wanted}
+        held = {each: self._ports.lend_socket("tcp", *listen_address(each)) for each in wanted}
         listeners = {each: listener for each, listener in held.items() if listener is not None}
         self._proxied = {}
         if not wanted:
@@ -306,7 +312,7 @@ class Ingress:
         self._proxied = {each: entry for each, entry in wanted.items() if each in listeners}
         return changed
 
-    async def _same_proxy(self, ingress_sandbox: SandboxRecord | None) -> bool:
+    async def _is_same_proxy(self, ingress_sandbox: SandboxRecord | None) -> bool:
         if not self._proxied or ingress_sandbox is None:
             return True
         if not self._proxy_client.serving:
@@ -316,7 +322,7 @@ class Ingress:
         except (ShoalError, OSError):
             return False  # the next attempt will report the failure
 
-    async def _tried(self, work: Coroutine[Any, Any, object]) -> Exception | None:
+    async def _run_catching_errors(self, work: Coroutine[Any, Any, object]) -> Exception | None:
         try:
             await work
         except (ShoalError, OSError) as error:
@@ -329,7 +335,7 @@ class Ingress:
         async with self._lock:
             wrong: list[str] = []
             ingress_sandbox = self._sandboxes().get(model.INGRESS_SANDBOX)
-            if not await self._same_proxy(ingress_sandbox):
+            if not await self._is_same_proxy(ingress_sandbox):
                 wrong.append("the proxy")
             if not await self._overlap.is_intact():
                 wrong.append("the table for overlapping subnets")
@@ -345,5 +351,5 @@ class Ingress:
 
 def _many_connections() -> None:
     """Allow more source ports for the proxy: all its connections to a task have the same source address."""
-    sysctl("ipv4/ip_local_port_range", "1024\t65535")
-    sysctl("ipv4/tcp_tw_reuse", "1")
+    write_sysctl("ipv4/ip_local_port_range", "1024\t65535")
+    write_sysctl("ipv4/tcp_tw_reuse", "1")

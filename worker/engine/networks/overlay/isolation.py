@@ -20,7 +20,7 @@ from worker.engine.networks.firewall import quote
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay.state import OverlayState, addresses_of
-from worker.engine.networks.overlay.vxlan import VXLAN, mac
+from worker.engine.networks.overlay.vxlan import VXLAN, mac_for_address
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -29,21 +29,24 @@ TABLE = "shoal_isolation"
 SOURCES = "shoal_sources"
 
 
-def rules(network: Overlay, services: Collection[OverlayService]) -> str:
+def render_rules(network: Overlay, services: Collection[OverlayService]) -> str:
     """The table for the first two filters; empty if the network needs neither."""
-    lines = [*(_isolated(network, services) if network.ingress else ()), *_stale(network, services)]
+    lines = [
+        *(_isolation_rules(network, services) if network.ingress else ()),
+        *_stale_address_rules(network, services),
+    ]
     return "\n".join((f"table bridge {TABLE} {{", *lines, "}")) if lines else ""
 
 
-def _isolated(network: Overlay, services: Iterable[OverlayService]) -> Iterator[str]:
+def _isolation_rules(network: Overlay, services: Iterable[OverlayService]) -> Iterator[str]:
     isolated = {task.address for service in services if service.isolated for task in service.tasks}
     if not isolated:
         return
     nodes = {network.gate.partition("/")[0], *(endpoint.address for endpoint in network.ingress_endpoints)}
     nodes |= {pool.gateway for pool in network.pools}
     yield from (
-        f"  set isolated {{ type ipv4_addr; elements = {{ {_elements(isolated)} }}; }}",
-        f"  set nodes {{ type ipv4_addr; elements = {{ {_elements(nodes - {''})} }}; }}",
+        f"  set isolated {{ type ipv4_addr; elements = {{ {_format_elements(isolated)} }}; }}",
+        f"  set nodes {{ type ipv4_addr; elements = {{ {_format_elements(nodes - {''})} }}; }}",
         "  chain prerouting { type filter hook prerouting priority 0; policy accept;",
         "    ip saddr @isolated ip daddr != @nodes drop",
         "    ip daddr @isolated ip saddr != @nodes drop",
@@ -51,7 +54,7 @@ def _isolated(network: Overlay, services: Iterable[OverlayService]) -> Iterator[
     )
 
 
-def _stale(network: Overlay, services: Collection[OverlayService]) -> Iterator[str]:
+def _stale_address_rules(network: Overlay, services: Collection[OverlayService]) -> Iterator[str]:
     """TCP connections in the other direction work. A container's two addresses share its MAC address."""
     for number, (node, reused) in enumerate(sorted(network.stale_addresses.items())):
         tasks = (task for service in services for task in service.tasks if task.node == node)
@@ -59,11 +62,11 @@ def _stale(network: Overlay, services: Collection[OverlayService]) -> Iterator[s
         sources |= {endpoint.address for endpoint in network.ingress_endpoints if endpoint.node == node}
         yield f"  chain stale_{number} {{ type filter hook prerouting priority 0; policy accept;"
         yield f'    iifname != "{VXLAN}" accept'
-        yield f"    ether daddr != {{ {', '.join(map(mac, reused))} }} accept"
+        yield f"    ether daddr != {{ {', '.join(map(mac_for_address, reused))} }} accept"
         yield "    tcp flags & (syn | ack) != syn accept"
         for family in ("ip", "ip6"):
             if theirs := [address for address in sources if (":" in address) == (family == "ip6")]:
-                yield f"    {family} saddr {{ {_elements(theirs)} }} drop"
+                yield f"    {family} saddr {{ {_format_elements(theirs)} }} drop"
         yield "  }"
 
 
@@ -93,14 +96,14 @@ def _source_elements(endpoint: EndpointRecord) -> str:
     link = quote.link(endpoint.link)
     return "\n".join(
         (
-            f"add element bridge {SOURCES} macs {{ {link} . {mac(endpoint.address)} }}",
+            f"add element bridge {SOURCES} macs {{ {link} . {mac_for_address(endpoint.address)} }}",
             f"add element bridge {SOURCES} addresses {{ {link} . {quote.address(endpoint.address)} }}",
             f"add element bridge {SOURCES} links {{ {link} }}",
         )
     )
 
 
-def _elements(addresses: Iterable[str]) -> str:
+def _format_elements(addresses: Iterable[str]) -> str:
     return ", ".join(map(quote.address, sorted(addresses)))
 
 
@@ -135,11 +138,11 @@ class BridgeFilters:
         self._written[network_id] = ""
 
     async def write(self, network_id: str, *, force: bool = False) -> None:
-        """The table of `rules`. Raises Internal, OSError."""
+        """The table of `render_rules`. Raises Internal, OSError."""
         network = self._state.networks.get(network_id)
         if network is None:
             return
-        wanted = rules(network, self._state.on(network_id))
+        wanted = render_rules(network, self._state.services_on(network_id))
         if wanted != self._written.get(network_id) or (force and wanted):
             try:
                 await self._pool.run(_write, self._directory / network_id, wanted, TABLE)

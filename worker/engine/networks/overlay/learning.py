@@ -133,8 +133,8 @@ def begin() -> socket.socket:
     events.bind((0, NEIGHBOUR_GROUP))
     with RouteSocket() as route:
         # A link that learns drops packets whose sender differs from a permanent entry, as on hosts with two addresses.
-        for entry in route.neighbours(index, socket.AF_BRIDGE):
-            route.forwarding(index, entry.mac, entry.address, permanent=False)
+        for entry in route.list_neighbours(index, socket.AF_BRIDGE):
+            route.set_forwarding(index, entry.mac, entry.address, permanent=False)
         route.vxlan_learning(index, on=True)
     return events
 
@@ -156,13 +156,13 @@ def add_neighbours() -> None:
     """For the MAC addresses that the link in the calling thread's namespace has learnt."""
     index = socket.if_nametoindex(vxlan.VXLAN)
     with RouteSocket() as route:
-        known = {entry.mac for entry in route.neighbours(index, socket.AF_INET) if entry.permanent}
+        known = {entry.mac for entry in route.list_neighbours(index, socket.AF_INET) if entry.permanent}
         # A container's IPv6 address ends with its IPv4 address. The prefix is that of other containers or the gateway.
-        examples = [entry.address for entry in route.neighbours(index, socket.AF_INET6) if entry.permanent]
+        examples = [entry.address for entry in route.list_neighbours(index, socket.AF_INET6) if entry.permanent]
         examples = examples or [address for _, address in route.addresses() if ":" in address]
         prefixes = {IPv6Address(address).packed[:12] for address in examples}
-        for entry in route.neighbours(index, socket.AF_BRIDGE):
+        for entry in route.list_neighbours(index, socket.AF_BRIDGE):
             if entry.mac not in known and (address := vxlan.address_of(entry.mac)):
-                route.neighbour(index, address, entry.mac)
+                route.set_neighbour(index, address, entry.mac)
                 for prefix in prefixes:
-                    route.neighbour(index, str(IPv6Address(prefix + socket.inet_aton(address))), entry.mac)
+                    route.set_neighbour(index, str(IPv6Address(prefix + socket.inet_aton(address))), entry.mac)

@@ -2,7 +2,7 @@
 ingress sandbox of the routing mesh. Pure.
 
 A table has the same rules for any number of services. Services and their backends are elements of maps, so a change is
-a few added or deleted elements (`difference`).
+a few added or deleted elements (`diff_elements`).
 
 The backends of a service fill the slots 0 to n - 1. A rule can draw a random number only below a constant, so there is
 a chain for each power of two, and a verdict map jumps to the smallest chain that covers n. The chain draws again when
@@ -17,7 +17,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
-from worker.engine.networks.kernel.nftelements import Element, Field, address, integer, port, protocol
+from worker.engine.networks.kernel.nftelements import (
+    Element,
+    Field,
+    address_field,
+    integer_field,
+    port_field,
+    protocol_field,
+)
 
 TABLE = "shoal_lb"
 INGRESS_SANDBOX = "shoal_gate"
@@ -52,7 +59,7 @@ class _Lookup(NamedTuple):
     def refused(self) -> str:
         return f"{self.name}_refused"
 
-    def chain(self, slots: int) -> str:
+    def chain_name(self, slots: int) -> str:
         return f"{self.name}_{slots}"
 
 
@@ -70,7 +77,7 @@ def _power_of_two(count: int) -> int:
     return 1 << (count - 1).bit_length()
 
 
-def in_slots(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
+def keep_slot_order(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
     """`after` in the order that leaves most backends in their slots."""
     wanted = dict.fromkeys(after)
     prefix = before[: len(wanted)]
@@ -79,37 +86,39 @@ def in_slots(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
     return (*[each if each in wanted else next(others) for each in prefix], *others)
 
 
-def difference(before: Backends | Publications, after: Backends | Publications) -> tuple[set[Element], set[Element]]:
+def diff_elements(before: Backends | Publications, after: Backends | Publications) -> tuple[set[Element], set[Element]]:
     """The elements to delete and to add. Raises Internal for an invalid address."""
-    old, new = set(_elements(before, after)), set(_elements(after, before))
+    old, new = set(_iter_elements(before, after)), set(_iter_elements(after, before))
     return old - new, new - old
 
 
-def _elements(services: Backends | Publications, other: Backends | Publications | None = None) -> Iterator[Element]:
+def _iter_elements(
+    services: Backends | Publications, other: Backends | Publications | None = None
+) -> Iterator[Element]:
     """Without the backends that have the same slot in `other`."""
     same: Mapping[object, Sequence[object]] = dict(other.items()) if other else {}
     for service, targets in services.items():
-        lookup, key = _key(service)
+        lookup, key = _key_fields(service)
         if not targets:
             yield Element(lookup.family, lookup.refused, key)
             continue
-        yield Element(lookup.family, lookup.name, key, chain=lookup.chain(_power_of_two(len(targets))))
+        yield Element(lookup.family, lookup.name, key, chain=lookup.chain_name(_power_of_two(len(targets))))
         theirs = same.get(service, ())
         backends: Sequence[str | Target] = targets
         for slot, target in enumerate(backends):
             if slot >= len(theirs) or theirs[slot] != target:
-                yield Element(lookup.family, lookup.backends, (*key, integer(slot)), _value(target))
+                yield Element(lookup.family, lookup.backends, (*key, integer_field(slot)), _value_fields(target))
 
 
-def _value(target: str | Target) -> tuple[Field, ...]:
-    return (address(target),) if isinstance(target, str) else (address(target[0]), port(target[1]))
+def _value_fields(target: str | Target) -> tuple[Field, ...]:
+    return (address_field(target),) if isinstance(target, str) else (address_field(target[0]), port_field(target[1]))
 
 
-def _key(service: str | Entrance) -> tuple[_Lookup, tuple[Field, ...]]:
+def _key_fields(service: str | Entrance) -> tuple[_Lookup, tuple[Field, ...]]:
     if isinstance(service, str):
-        return _VIPS["ip6" if ":" in service else "ip"], (address(service),)
-    key = protocol(service[0]), port(service[1])
-    return (_PORTS, key) if len(service) == 2 else (_ADDRESS_PORTS, (address(service[2]), *key))
+        return _VIPS["ip6" if ":" in service else "ip"], (address_field(service),)
+    key = protocol_field(service[0]), port_field(service[1])
+    return (_PORTS, key) if len(service) == 2 else (_ADDRESS_PORTS, (address_field(service[2]), *key))
 
 
 def whole_client(backends: Backends, slots: int = 0, *, ipv6: bool = False) -> str:
@@ -125,7 +134,7 @@ def whole_client(backends: Backends, slots: int = 0, *, ipv6: bool = False) -> s
             f"  {family} daddr @vips_refused reject with {unreachable} type port-unreachable",
             "}",
         )
-        tables.append(_table(TABLE, [_VIPS[family]], backends, slots, hooks))
+        tables.append(_render_table(TABLE, [_VIPS[family]], backends, slots, hooks))
     return "\n".join(tables)
 
 
@@ -145,9 +154,9 @@ def whole_mesh(table: str, publications: Publications, slots: int = 0) -> str:
         "  fib daddr type local jump publish",
         "}",
         "chain output { type nat hook output priority -101; policy accept; fib daddr type local jump publish; }",
-        *_refusing(lookups),
+        *_render_reject_chain(lookups),
     )
-    return _table(table, lookups, publications, slots, hooks)
+    return _render_table(table, lookups, publications, slots, hooks)
 
 
 def whole_ingress_sandbox(publications: Publications, outward: str, slots: int = 0) -> str:
@@ -160,12 +169,12 @@ def whole_ingress_sandbox(publications: Publications, outward: str, slots: int =
         "chain postrouting { type nat hook postrouting priority 100; policy accept;",
         f'  oifname "{outward}" ct status dnat masquerade',
         "}",
-        *_refusing([_PORTS]),
+        *_render_reject_chain([_PORTS]),
     )
-    return _table(INGRESS_SANDBOX, [_PORTS], publications, slots, hooks)
+    return _render_table(INGRESS_SANDBOX, [_PORTS], publications, slots, hooks)
 
 
-def _refusing(lookups: Iterable[_Lookup]) -> Iterator[str]:
+def _render_reject_chain(lookups: Iterable[_Lookup]) -> Iterator[str]:
     yield "chain input { type filter hook input priority -1; policy accept;"
     for lookup in lookups:
         yield f"  {lookup.key} @{lookup.refused} meta l4proto tcp ct state new reject with tcp reset"
@@ -173,7 +182,7 @@ def _refusing(lookups: Iterable[_Lookup]) -> Iterator[str]:
     yield "}"
 
 
-def _table(
+def _render_table(
     name: str, lookups: Sequence[_Lookup], services: Backends | Publications, slots: int, hooks: Iterable[str]
 ) -> str:
     family, slots = lookups[0].family, max(slots, slots_for(services.values()))
@@ -182,7 +191,7 @@ def _table(
         lines += (f"  {line}" for line in _maps_and_chains(lookup, slots))
     lines += [*(f"  {line}" for line in hooks), "}"]
     by_set: dict[str, list[str]] = {}
-    for element in _elements(services):
+    for element in _iter_elements(services):
         if element.family == family:
             by_set.setdefault(element.set_name, []).append(element.text)
     # In several commands, so that `nftsplit` can apply a large table in parts. Backends come before their services.
@@ -199,13 +208,13 @@ def _maps_and_chains(lookup: _Lookup, slots: int) -> Iterator[str]:
     for size in (1 << power for power in range(slots.bit_length())):
         # The last draw is for a packet that entered the chain just before its service lost backends.
         draws = [*[size] * DRAWS, size // 2, 1] if size > 2 else range(size, 0, -1)
-        yield f"chain {lookup.chain(size)} {{"
+        yield f"chain {lookup.chain_name(size)} {{"
         for limit in draws:
             yield f"  dnat {lookup.family} to {lookup.key} . numgen random mod {limit} map @{lookup.backends}"
         yield "}"
 
 
-def tokens(listing: str) -> list[str]:
+def tokenize(listing: str) -> list[str]:
     """A normalized listing of a table: two listings of equal tables give the same result, whatever the order of
     elements."""
     return sorted(listing.replace(",", " ").split())

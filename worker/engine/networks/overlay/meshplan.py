@@ -9,17 +9,17 @@ from api.types.dataplane import Overlay, OverlayPort, OverlayService
 from base.incremental import Merged, Seen
 from worker.engine.networks import model
 from worker.engine.networks.firewall.rules import ANY
-from worker.engine.networks.listenaddresses import HostAddresses, addresses, listen_address, number
+from worker.engine.networks.listenaddresses import HostAddresses, listen_address, listener_number, resolve_addresses
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay.loadbalancer import Entrance, Publications, Target
-from worker.engine.networks.overlay.state import serving
+from worker.engine.networks.overlay.state import serving_addresses
 from worker.engine.networks.proxy.table import Entry
 
 ListenAddresses = Callable[[OverlayPort], Sequence[str]]
-"""The addresses of this host at which a port answers (`listenaddresses.addresses`)."""
+"""The addresses of this host at which a port answers (`listenaddresses.resolve_addresses`)."""
 
 
-def _everywhere(port: OverlayPort) -> Sequence[str]:
+def _any_address(port: OverlayPort) -> Sequence[str]:
     return (ANY,)
 
 
@@ -27,7 +27,7 @@ def ingress_targets(services: Collection[OverlayService]) -> dict[Entrance, list
     """The ingress sandbox's targets for each port: all serving tasks on all nodes. This includes proxied ports: when a
     port becomes proxied, some connections may still be on their way to the ingress sandbox."""
     return {
-        (port.protocol, port.published): [(address, port.target) for address in serving(service)]
+        (port.protocol, port.published): [(address, port.target) for address in serving_addresses(service)]
         for service in services
         for port in service.entrances
         if not service.local_only
@@ -38,7 +38,7 @@ def host_targets(
     services: Collection[OverlayService],
     local: Mapping[str, str],
     ingress_sandbox: str,
-    addresses: ListenAddresses = _everywhere,
+    addresses: ListenAddresses = _any_address,
 ) -> dict[Entrance, list[Target]]:
     """The host's targets for each port.
 
@@ -49,7 +49,7 @@ def host_targets(
     found: dict[Entrance, list[Target]] = {}
     for service in services:
         here = [local[task.name] for task in service.tasks if task.serving and task.name in local]
-        reachable = bool(ingress_sandbox and serving(service))
+        reachable = bool(ingress_sandbox and serving_addresses(service))
         for port in service.entrances:
             targets: list[Target] = [(address, port.target) for address in here]
             if not targets and reachable and not service.local_only:
@@ -67,7 +67,7 @@ def host_targets(
 
 
 def proxy_entries(
-    services: Collection[OverlayService], local: str, addresses: ListenAddresses = _everywhere
+    services: Collection[OverlayService], local: str, addresses: ListenAddresses = _any_address
 ) -> dict[int, Entry]:
     """The proxy's targets, by the number of the listening socket. `local`: this node's underlay address.
 
@@ -87,7 +87,7 @@ def proxy_entries(
         near = tuple(task.address for task in service.tasks if task.serving and task.node == local)
         far = tuple(task.address for task in service.tasks if task.serving and task.node != local)
         for address, port in entrances:
-            found[number((address, port.published))] = Entry(port.target, near, far, plain=not port.proxied)
+            found[listener_number((address, port.published))] = Entry(port.target, near, far, plain=not port.proxied)
     return found
 
 
@@ -169,7 +169,7 @@ class MeshPlan:
             self._local.put(container_id, {sandbox.container_name: address} if sandbox is not None and address else {})
         owners = self._service_of_task.values
         self._outdated |= {owners[name] for name in self._local.take_changed() if name in owners}
-        listen_addresses = partial(addresses, ingress=ingress, host=host)
+        listen_addresses = partial(resolve_addresses, ingress=ingress, host=host)
         while self._outdated:
             key = self._outdated.pop()
             published = [self.published[key]] if key in self.published else []

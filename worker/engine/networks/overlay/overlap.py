@@ -21,7 +21,7 @@ Member = tuple[str, str]
 """A subnet, and the address of one of its containers on the gateway bridge."""
 
 
-def members(sandbox: SandboxRecord) -> list[Member]:
+def members_of(sandbox: SandboxRecord) -> list[Member]:
     """None unless other hosts can reach the container: through the routing mesh, or by a port of its own. Pure."""
     target = next((made.address for made in sandbox.endpoints if made.network_name == GATEWAY_NETWORK), "")
     if not target or not (sandbox.published or any(made.ingress for made in sandbox.endpoints)):
@@ -39,7 +39,7 @@ def table_text(table: str, all_members: Collection[Member]) -> str:
     lines = [f"add table ip {table}", f"delete table ip {table}"]
     by_subnet: dict[str, list[str]] = {}
     for member in sorted(all_members):
-        by_subnet.setdefault(member[0], []).append(_element(member).text)
+        by_subnet.setdefault(member[0], []).append(_to_element(member).text)
     if by_subnet:
         lines.append(f"table ip {table} {{")
         for subnet, targets in by_subnet.items():
@@ -54,8 +54,8 @@ def _set_name(subnet: str) -> str:
     return "in_" + subnet.replace(".", "_").replace("/", "_")
 
 
-def _element(member: Member) -> Element:
-    return Element("ip", _set_name(member[0]), (nftelements.address(member[1]),))
+def _to_element(member: Member) -> Element:
+    return Element("ip", _set_name(member[0]), (nftelements.address_field(member[1]),))
 
 
 class OverlapRules:
@@ -74,7 +74,7 @@ class OverlapRules:
     async def write(self) -> None:
         """Raises Internal."""
         for container_id, sandbox in self._seen.changes(self._sandboxes()).items():
-            self._members.put(container_id, dict.fromkeys(members(sandbox)) if sandbox is not None else {})
+            self._members.put(container_id, dict.fromkeys(members_of(sandbox)) if sandbox is not None else {})
         changed, written, self._written = self._members.take_changed(), self._written, None
         if written is None or not await self._adjust(written, changed):
             await self._nft.run(table_text(self._table, self._members.values))
@@ -94,7 +94,9 @@ class OverlapRules:
             written[subnet] ^= {target}
         if not all(written[subnet] for subnet, _ in deleted):
             return False
-        if encoded := nftelements.transaction(self._table, [*map(_element, deleted)], [*map(_element, added)]):
+        if encoded := nftelements.encode_transaction(
+            self._table, [*map(_to_element, deleted)], [*map(_to_element, added)]
+        ):
             try:
                 await self._pool.run(nftelements.commit_here, encoded)
             except Internal:

@@ -35,7 +35,7 @@ from base.offload import Pool
 from base.supervise import TaskOwner, to_its_end
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks import model
-from worker.engine.networks.endpoints import not_attachable
+from worker.engine.networks.endpoints import not_attachable_error
 from worker.engine.networks.kernel.conntrack import abort_connections
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, SandboxRecord
 from worker.engine.networks.overlay import learning, vxlan
@@ -149,7 +149,7 @@ class Overlays:
         await self._owner.close()
         for events in self._learning.values():
             events.close()
-        if any(map(self._stands, self.generations)):
+        if any(map(self._is_in_use, self.generations)):
             self._standby.detach()
         else:
             await self._standby.stop()
@@ -177,18 +177,18 @@ class Overlays:
                 await self._save(effect)
             complete = True
             if any(network.encrypted for network in (*effect.networks.values(), *effect.removed.values())):
-                complete &= await self._tried(self.esp.follow(self.state.networks.values()), "encryption")
+                complete &= await self._run_or_log(self.esp.follow(self.state.networks.values()), "encryption")
             for network in effect.networks.values():
-                complete &= await self._tried(self._write_mtu(network), f"MTU of network {network.id}")
+                complete &= await self._run_or_log(self._write_mtu(network), f"MTU of network {network.id}")
             for network_id in sorted(effect.touched):
                 writing = self._write_peers(network_id, effect if network_id in exact else None)
-                complete &= await self._tried(writing, f"peers of network {network_id}")
+                complete &= await self._run_or_log(writing, f"peers of network {network_id}")
             complete &= await self._vips.write(vips)
             await self._abort_connections(effect)
-        complete &= await self._tried(self._end_silence(), "responses to probes")
+        complete &= await self._run_or_log(self._end_silence(), "responses to probes")
         self._removals = {vni: task for vni, task in self._removals.items() if not task.done()}
         for network in effect.removed.values():
-            removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
+            removal = self._run_or_log(self._drop_if_unused(network.id), f"removal of network {network.id}")
             self._removals[network.vni] = self._owner.spawn(removal, name=f"remove {network.id}")
         return complete
 
@@ -220,7 +220,7 @@ class Overlays:
                         )
         for network_id, events in list(self._learning.items()):
             if learning.has_news(events):
-                await self._tried(
+                await self._run_or_log(
                     self._pool.run(netns.call, self.path(network_id), learning.add_neighbours), "learning"
                 )
 
@@ -231,7 +231,7 @@ class Overlays:
                 await self._pool.run(netns.call, self.path(network_id), vxlan.stop_learning)
                 async with self._lock:
                     wanted = self.state.peers(network_id)
-                    found = await self._pool.run(vxlan.differences, self.path(network_id), wanted)
+                    found = await self._pool.run(vxlan.find_differences, self.path(network_id), wanted)
                     await self._pool.run(vxlan.change, self.path(network_id), found.missing, found.surplus)
                     self._peers[network_id] = wanted
 
@@ -248,7 +248,7 @@ class Overlays:
     async def ignore_probes(self) -> None:
         """Make the other nodes take this host for dead, until the next daemon starts."""
         for network_id in list(self.generations):
-            await self._tried(
+            await self._run_or_log(
                 self._pool.run(vxlan.answer_probes, self.path(network_id), on=False), "responses to probes"
             )
 
@@ -287,7 +287,7 @@ class Overlays:
             )
         await self._records.write(*changes, happened=True)
 
-    async def _tried(self, work: Coroutine[Any, Any, Any], what: str) -> bool:
+    async def _run_or_log(self, work: Coroutine[Any, Any, Any], what: str) -> bool:
         try:
             await work
         except (ShoalError, OSError) as error:
@@ -300,7 +300,7 @@ class Overlays:
         known = self._peers.get(network_id)
         if known is None:
             return  # no container of this host is on this network
-        old, new = effect.on(network_id) if effect is not None else ([], [])
+        old, new = effect.changes_on(network_id) if effect is not None else ([], [])
         wanted = self.state.peers(network_id, new)
         whole = effect is None or network_id in effect.networks
         surplus: frozenset[str] = frozenset()
@@ -337,14 +337,14 @@ class Overlays:
             if not made.overlay:
                 continue
             network = self.state.networks.get(made.network_id)
-            mine = self.state.assigned(made.network_id, sandbox.container_name, made.address) is not None
+            mine = self.state.find_assigned_task(made.network_id, sandbox.container_name, made.address) is not None
             ingress_sandbox = (
                 sandbox.container_id == model.INGRESS_SANDBOX
                 and network is not None
                 and network.gate.startswith(made.address)
             )
             if not mine and not ingress_sandbox:
-                raise not_attachable(self._catalog.networks[made.network_id])
+                raise not_attachable_error(self._catalog.networks[made.network_id])
 
     async def join(self, sandbox: SandboxRecord) -> None:
         """Make the namespaces of the sandbox's networks. Comes before the container's links. Raises Internal,
@@ -382,7 +382,7 @@ class Overlays:
                 wanted = self.state.peers(network_id)
                 found = vxlan.Difference(wanted, frozenset())  # a new namespace has no entries yet
                 if not made:
-                    found = await self._pool.run(vxlan.differences, self.path(network_id), wanted)
+                    found = await self._pool.run(vxlan.find_differences, self.path(network_id), wanted)
                 if found.missing:
                     await self._pool.run(vxlan.change, self.path(network_id), found.missing, frozenset())
                 # Entries that were learnt while no daemon ran are newer than the stored state. They stay until the
@@ -408,7 +408,7 @@ class Overlays:
             self._vips.forget_ended(sandbox)
         for made in sandbox.endpoints:
             if made.overlay:
-                await self._tried(self._drop_if_unused(made.network_id), f"removal of network {made.network_id}")
+                await self._run_or_log(self._drop_if_unused(made.network_id), f"removal of network {made.network_id}")
                 if made.network_id not in self._lingering:
                     self._owner.spawn(self._remove_lingering(made.network_id), name=f"links {made.network_id}")
                 self._lingering.setdefault(made.network_id, set()).add(made.link)
@@ -432,7 +432,7 @@ class Overlays:
     async def _drop(self, network_id: str) -> bool:
         """Remove the network's namespace unless a container needs it. Returns whether it was removed."""
         async with self._standing.of(network_id):
-            if self._stands(network_id) or not self.path(network_id).exists():
+            if self._is_in_use(network_id) or not self.path(network_id).exists():
                 return False
             await self._stop_learning(network_id)
             async with self._lock:
@@ -452,28 +452,28 @@ class Overlays:
         Unless `full`, a container's table is read only if another program has used nftables in its namespace."""
         repairs: list[str] = []
         failures: list[str] = []
-        await self._tried(self._end_silence(), "responses to probes")
+        await self._run_or_log(self._end_silence(), "responses to probes")
         async with self._lock:
-            await self._checked(self._check_encryption(), "encryption", repairs, failures)
+            await self._run_check(self._check_encryption(), "encryption", repairs, failures)
         for network in list(self.state.networks.values()):
-            await self._checked(self._check_network(network), f"network {network.name}", repairs, failures)
+            await self._run_check(self._check_network(network), f"network {network.name}", repairs, failures)
         async with self._lock:
             await self._vips.write(self._vips.plan_all())
             suspects = self._vips.sandboxes() if full else await self._vips.changed_by_others()
         for sandbox in suspects:
             async with self._lock:
                 what = f"balancing of {sandbox.container_name}"
-                await self._checked(self._vips.check(sandbox), what, repairs, failures)
+                await self._run_check(self._vips.check(sandbox), what, repairs, failures)
         await self._sweep(repairs)
         self.repaired += len(repairs)
         for line in repairs:
             log.warning("data plane repaired what=%r", line)
         return Report(self.state.index, self.applied_index, tuple(repairs), tuple(failures))
 
-    def _stands(self, network_id: str) -> bool:
+    def _is_in_use(self, network_id: str) -> bool:
         return any(made.network_id == network_id for sandbox in self._sandboxes() for made in sandbox.endpoints)
 
-    async def _checked(
+    async def _run_check(
         self, work: Coroutine[Any, Any, Any], what: str, repairs: list[str], failures: list[str]
     ) -> None:
         try:
@@ -498,7 +498,7 @@ class Overlays:
     async def _check_network(self, network: Overlay) -> str:
         path = self.path(network.id)
         async with self._standing.of(network.id):
-            if network.id not in self.state.networks or not self._stands(network.id):
+            if network.id not in self.state.networks or not self._is_in_use(network.id):
                 return ""
             if not await self._pool.run(netns.is_namespace, path):
                 stood = self._peers.pop(network.id, None) is not None
@@ -511,7 +511,7 @@ class Overlays:
             await self._pool.run(vxlan.remove_ports, path, lambda name: name not in links)  # left by the last daemon
             async with self._lock:
                 wanted = self.state.peers(network.id)
-                found = await self._pool.run(vxlan.differences, path, wanted)
+                found = await self._pool.run(vxlan.find_differences, path, wanted)
                 self._peers[network.id] = wanted
                 await self._filters.write(network.id, force=True)
                 wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
@@ -539,10 +539,10 @@ class Overlays:
             for made in sandbox.endpoints:
                 if made.overlay and made.network_id in self.state.networks:
                     async with self._standing.of(made.network_id):
-                        await self._tried(self._set_up(made.network_id, made), f"network {made.network_id}")
+                        await self._run_or_log(self._set_up(made.network_id, made), f"network {made.network_id}")
             if sandbox.owned and self._vips.networks_of(sandbox):
                 async with self._lock:
-                    await self._tried(self._vips.replace(sandbox), f"balancing of {sandbox.container_id}")
+                    await self._run_or_log(self._vips.replace(sandbox), f"balancing of {sandbox.container_id}")
         await self._sweep([])
 
     # --- small things -----------------------------------------------------------------------------------------

@@ -43,7 +43,7 @@ class PortTable:
         changed = wanted.take_changed()
         before = {key: self._targets.pop(key) for key in changed if key in self._targets}
         after = {
-            key: loadbalancer.in_slots(before.get(key, ()), wanted.values[key])
+            key: loadbalancer.keep_slot_order(before.get(key, ()), wanted.values[key])
             for key in changed
             if key in wanted.values
         }
@@ -58,7 +58,7 @@ class PortTable:
         return (before, after) if known else ({}, self._targets)
 
     async def _adjust(self, namespace: Path | None, before: Publications, after: Publications) -> bool:
-        if encoded := nftelements.transaction(self._name, *loadbalancer.difference(before, after)):
+        if encoded := nftelements.encode_transaction(self._name, *loadbalancer.diff_elements(before, after)):
             try:
                 await self._run(namespace, lambda: nftelements.commit_here(encoded))
             except Internal as error:
@@ -72,17 +72,17 @@ class PortTable:
         """Compare the kernel's table with the last write. After a difference, the next `write` replaces the table."""
         if not self.written:
             return True
-        generation = await self._run(namespace, nftelements.generation)
+        generation = await self._run(namespace, nftelements.read_generation)
         if self._verified != generation:
             commands = self._whole(self._targets, self._slots)
 
-            def expected() -> str:
+            def list_expected() -> str:
                 apply_here(commands)
                 return list_here(f"ip {self._name}")
 
             found = await self._run(namespace, lambda: list_here(f"ip {self._name}"))
-            self.written = loadbalancer.tokens(found) == loadbalancer.tokens(
-                await self._pool.run(netns.in_new, expected)
+            self.written = loadbalancer.tokenize(found) == loadbalancer.tokenize(
+                await self._pool.run(netns.run_in_new_namespace, list_expected)
             )
             self._verified = generation
         return self.written

@@ -23,7 +23,7 @@ class Reachability(enum.StrEnum):
 LOST = (Reachability.SILENT, Reachability.NO_CONTACT)
 
 
-def routed(service: OverlayService, nodes: Mapping[str, Reachability]) -> OverlayService:
+def choose_serving_tasks(service: OverlayService, nodes: Mapping[str, Reachability]) -> OverlayService:
     """The service with `serving` set for the tasks that get new connections: those most likely to work. A service that
     has backends never loses the last one.
 
@@ -41,7 +41,7 @@ def routed(service: OverlayService, nodes: Mapping[str, Reachability]) -> Overla
         or {task.id for task in service.tasks if task.node_down and task.node not in nodes}
     )
 
-    def changed(task: OverlayTask) -> OverlayTask:
+    def update_task(task: OverlayTask) -> OverlayTask:
         serving = task.id in chosen
         pending = not serving and (task.serving or task.pending or task.id in responding)
         return (
@@ -50,10 +50,10 @@ def routed(service: OverlayService, nodes: Mapping[str, Reachability]) -> Overla
             else replace(task, serving=serving, pending=pending)
         )
 
-    return replace(service, tasks=[changed(task) for task in service.tasks])
+    return replace(service, tasks=[update_task(task) for task in service.tasks])
 
 
-def abandoned(service: OverlayService, nodes: Mapping[str, Reachability]) -> list[OverlayTask]:
+def find_abandoned_tasks(service: OverlayService, nodes: Mapping[str, Reachability]) -> list[OverlayTask]:
     """The tasks whose open connections should end: both the managers and the probes have given them up, and clients can
     reconnect to another task. `service`: as from the managers."""
     gone = [task for task in service.tasks if task.lost and nodes.get(task.node) in LOST]

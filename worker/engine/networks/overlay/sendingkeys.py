@@ -43,7 +43,7 @@ class OwnKeys(msgspec.Struct, frozen=True, kw_only=True):
     def all(self) -> list[OwnKey]:
         return [key for key in (self.past, self.now, self.next) if key is not None]
 
-    def advanced(self, fresh: OwnKey) -> OwnKeys:
+    def rotate(self, fresh: OwnKey) -> OwnKeys:
         """`next` takes over."""
         return OwnKeys(past=self.now, now=self.next, next=fresh)
 
@@ -100,11 +100,11 @@ class Steps(msgspec.Struct, frozen=True):
         return len(self.add) + len(self.put) + len(self.drop_policies) + len(self.drop_states)
 
 
-def due(keys: OwnKeys, now_ns: int) -> bool:
+def is_rotation_due(keys: OwnKeys, now_ns: int) -> bool:
     return bool(keys.since_ns) and now_ns - keys.since_ns >= ROTATE_NS
 
 
-def steps(
+def plan_steps(
     keys: OwnKeys,
     said: DesiredKeys,
     kernel: Kernel,
@@ -122,15 +122,15 @@ def steps(
     theirs = {spi for _, spi in said.keys}
     if keys.next.key.spi in theirs:  # another host uses the same SPI, so receivers could not tell the two keys apart
         keys = msgspec.structs.replace(keys, next=draw())
-    lost = broken = [peer for peer in said.peers if _lost(keys.now, said.local, peer, kernel)]
-    wants = replace_key or due(keys, now_ns) or bool(lost) or keys.now.key.spi in theirs
+    lost = broken = [peer for peer in said.peers if _is_state_lost(keys.now, said.local, peer, kernel)]
+    wants = replace_key or is_rotation_due(keys, now_ns) or bool(lost) or keys.now.key.spi in theirs
     turned = wants and keys.next.key.spi in said.known
     if turned:
-        keys = keys.advanced(draw())
-        lost = [peer for peer in said.peers if _lost(keys.now, said.local, peer, kernel)]
+        keys = keys.rotate(draw())
+        lost = [peer for peer in said.peers if _is_state_lost(keys.now, said.local, peer, kernel)]
 
     reached = [peer for peer in said.peers if peer not in lost]
-    outward = {_outward(keys.now, said.local, peer) for peer in reached}
+    outward = {_outbound_state(keys.now, said.local, peer) for peer in reached}
     inward = {State(said.local, key.spi, key.node, key.key) for key in said.keys.values()}
     used = keys.now.used | {direction_name(said.local, peer) for peer in reached}
     if used != keys.now.used:
@@ -153,17 +153,17 @@ def steps(
     )
 
 
-def nothing(keys: OwnKeys, kernel: Kernel, draw: Callable[[], OwnKey]) -> Steps:
+def plan_teardown(keys: OwnKeys, kernel: Kernel, draw: Callable[[], OwnKey]) -> Steps:
     """The changes after the last encrypted network has gone: remove everything, and replace a used key."""
     if keys.now.used:
         keys = OwnKeys(now=keys.next, next=draw())
     return Steps(keys=keys, drop_policies=list(kernel.policies), drop_states=list(kernel.states))
 
 
-def _lost(key: OwnKey, local: str, peer: str, kernel: Kernel) -> bool:
+def _is_state_lost(key: OwnKey, local: str, peer: str, kernel: Kernel) -> bool:
     """Whether the state for this peer was lost, or was made when this host had another address."""
-    return (direction_name(local, peer) in key.used) != (_outward(key, local, peer) in kernel.states)
+    return (direction_name(local, peer) in key.used) != (_outbound_state(key, local, peer) in kernel.states)
 
 
-def _outward(key: OwnKey, local: str, peer: str) -> State:
+def _outbound_state(key: OwnKey, local: str, peer: str) -> State:
     return State(peer, key.key.spi, key=pair_key(key.key.secret, local, peer))

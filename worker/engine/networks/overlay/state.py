@@ -1,6 +1,6 @@
 """The managers' state of overlay networks, and the peers and backends that follow from it. Pure.
 
-Invariant: `services` is the managers' state with `routing.routed` applied.
+Invariant: `services` is the managers' state with `routing.choose_serving_tasks` applied.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 
 from api.types.dataplane import Overlay, OverlayChange, OverlayService, OverlayTask
-from worker.engine.networks.overlay.routing import LOST, Reachability, abandoned, routed
+from worker.engine.networks.overlay.routing import LOST, Reachability, choose_serving_tasks, find_abandoned_tasks
 
 
 class Effect(msgspec.Struct):
@@ -24,8 +24,8 @@ class Effect(msgspec.Struct):
     assigned: dict[str, OverlayService | None] = msgspec.field(default_factory=dict)
     """The managers' own changes of services, by key; None: removed."""
     abandoned: dict[str, set[str]] = msgspec.field(default_factory=dict)
-    """By network: the addresses of the tasks that have just become `routing.abandoned`, or have ended on a node
-    that does not respond."""
+    """By network: the addresses of the tasks that have just become `routing.find_abandoned_tasks`, or have ended on a
+    node that does not respond."""
 
     @property
     def touched(self) -> set[str]:
@@ -35,7 +35,7 @@ class Effect(msgspec.Struct):
             ids |= {entry.network_id for entry in (before, after) if entry is not None}
         return ids - set(self.removed)
 
-    def on(self, network_id: str) -> tuple[list[OverlayService], list[OverlayService]]:
+    def changes_on(self, network_id: str) -> tuple[list[OverlayService], list[OverlayService]]:
         """The changed services of a network: as they were, and as they are."""
         old = [each for each, _ in self.services if each is not None and each.network_id == network_id]
         return old, [each for _, each in self.services if each is not None and each.network_id == network_id]
@@ -44,15 +44,15 @@ class Effect(msgspec.Struct):
         return bool(self.networks or self.removed or self.services or self.assigned)
 
 
-def serving(service: OverlayService) -> list[str]:
+def serving_addresses(service: OverlayService) -> list[str]:
     """IPv4 addresses of the tasks that accept new connections."""
     return [task.address for task in service.tasks if task.serving]
 
 
-def balanced(service: OverlayService) -> Iterable[tuple[str, tuple[str, ...]]]:
+def backends_by_vip(service: OverlayService) -> Iterable[tuple[str, tuple[str, ...]]]:
     """The service's VIPs (at most one for IPv4 and one for IPv6), each with the addresses of the serving tasks."""
     if service.vip:
-        yield service.vip, tuple(serving(service))
+        yield service.vip, tuple(serving_addresses(service))
     if service.vip6:
         yield service.vip6, tuple(task.address6 for task in service.tasks if task.serving and task.address6)
 
@@ -105,7 +105,7 @@ class OverlayState:
         effect = Effect()
         self._nodes = nodes
         for key, service in self._assigned.items():
-            self._route(effect, key, service)
+            self._update_routing(effect, key, service)
         return effect
 
     def _assign(self, effect: Effect, key: str, service: OverlayService | None) -> None:
@@ -121,12 +121,12 @@ class OverlayState:
             del self._assigned[key]
         else:
             self._assigned[key] = service
-        self._route(effect, key, service)
+        self._update_routing(effect, key, service)
 
-    def _route(self, effect: Effect, key: str, service: OverlayService | None) -> None:
-        self._replace(effect, key, service and routed(service, self._nodes))
+    def _update_routing(self, effect: Effect, key: str, service: OverlayService | None) -> None:
+        self._replace(effect, key, service and choose_serving_tasks(service, self._nodes))
         before = self._abandoned.pop(key, set())
-        if service is not None and (tasks := abandoned(service, self._nodes)):
+        if service is not None and (tasks := find_abandoned_tasks(service, self._nodes)):
             self._abandoned[key] = {address for task in tasks for address in addresses_of(task)}
             if new := self._abandoned[key] - before:
                 effect.abandoned.setdefault(service.network_id, set()).update(new)
@@ -149,14 +149,14 @@ class OverlayState:
                 self.standalone[key] = after
             self._by_network.setdefault(after.network_id, {})[key] = after
 
-    def on(self, network_id: str) -> Collection[OverlayService]:
+    def services_on(self, network_id: str) -> Collection[OverlayService]:
         """The services of a network."""
         return self._by_network.get(network_id, {}).values()
 
-    def by_key(self, network_id: str) -> Mapping[str, OverlayService]:
+    def services_by_key(self, network_id: str) -> Mapping[str, OverlayService]:
         return self._by_network.get(network_id, {})
 
-    def assigned_on(self, network_id: str) -> Iterable[OverlayService]:
+    def services_assigned_on(self, network_id: str) -> Iterable[OverlayService]:
         """The services of a network as the managers have sent them."""
         return (self._assigned[key] for key in self._by_network.get(network_id, {}))
 
@@ -168,7 +168,7 @@ class OverlayState:
             return {}
         peers = {
             address: task.node
-            for service in (self.on(network_id) if services is None else services)
+            for service in (self.services_on(network_id) if services is None else services)
             for task in service.tasks
             if task.node and task.node != network.local
             for address in addresses_of(task)
@@ -178,16 +178,16 @@ class OverlayState:
         ipv6 = ":" in network.local
         return {address: node for address, node in peers.items() if (":" in node) == ipv6}
 
-    def backends(self, network_ids: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    def backends_of(self, network_ids: Iterable[str]) -> dict[str, tuple[str, ...]]:
         """Addresses of the serving tasks by VIP, for all of these networks."""
         return {
             vip: targets
             for network_id in network_ids
-            for service in self.on(network_id)
-            for vip, targets in balanced(service)
+            for service in self.services_on(network_id)
+            for vip, targets in backends_by_vip(service)
         }
 
-    def assigned(self, network_id: str, name: str, address: str) -> OverlayTask | None:
+    def find_assigned_task(self, network_id: str, name: str, address: str) -> OverlayTask | None:
         """The task of this host to which the managers have assigned this address."""
         network = self.networks.get(network_id)
         for service in reversed(self._by_network.get(network_id, {}).values()):  # the last changed comes first
@@ -201,7 +201,7 @@ class OverlayState:
         return {
             task.name
             for network in self.networks.values()
-            for service in self.assigned_on(network.id)
+            for service in self.services_assigned_on(network.id)
             for task in service.tasks
             if task.node == network.local and (task.serving or task.node_down) and not service.standalone
         }
@@ -224,9 +224,9 @@ def changed_backends(
     after: dict[str, tuple[str, ...]] = {}
     for old, new in effect.services:
         if old is not None and old.network_id in wanted:
-            before.update(balanced(old))
+            before.update(backends_by_vip(old))
         if new is not None and new.network_id in wanted:
-            after.update(balanced(new))
+            after.update(backends_by_vip(new))
     return before, after
 
 
@@ -234,14 +234,14 @@ def ended_tasks(effect: Effect, network_ids: Iterable[str]) -> set[str]:
     """Addresses on these networks that belonged to a task before the change, and belong to no task now."""
     wanted = set(network_ids)
 
-    def held(services: Iterable[OverlayService | None]) -> set[str]:
+    def held_addresses(services: Iterable[OverlayService | None]) -> set[str]:
         tasks = (task for each in services if each and each.network_id in wanted for task in each.tasks)
         return {address for task in tasks for address in addresses_of(task)}
 
-    return held(old for old, _ in effect.services) - held(new for _, new in effect.services)
+    return held_addresses(old for old, _ in effect.services) - held_addresses(new for _, new in effect.services)
 
 
-def silenced(services: Iterable[OverlayService | None], left: Collection[str]) -> set[str]:
+def addresses_on_silent_nodes(services: Iterable[OverlayService | None], left: Collection[str]) -> set[str]:
     """Of the addresses that have just stopped serving, those whose node is silent: only these become pending again."""
     tasks = (task for service in services if service is not None for task in service.tasks if task.pending)
     return {address for task in tasks for address in addresses_of(task) if address in left}

@@ -25,7 +25,13 @@ from worker.engine.networks.kernel.nft import apply_here, list_here, remove_here
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
 from worker.engine.networks.overlay.loadbalancer import Backends
-from worker.engine.networks.overlay.state import Effect, OverlayState, changed_backends, ended_tasks, silenced
+from worker.engine.networks.overlay.state import (
+    Effect,
+    OverlayState,
+    addresses_on_silent_nodes,
+    changed_backends,
+    ended_tasks,
+)
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -107,32 +113,32 @@ class VipTables:
             before, after, *_ = self._move(network_id, {*old, *new}, new)
             ended = ended_tasks(effect, [network_id])
             left = {each for vip, had in before.items() for each in set(had).difference(after.get(vip, ()))}
-            dead = silenced(effect.on(network_id)[1], left) if left else ()
+            dead = addresses_on_silent_nodes(effect.changes_on(network_id)[1], left) if left else ()
             if before != after or ended:
                 changes[network_id] = Change(before, after, left - ended, ended, dead)
-        return self._planned(changes)
+        return self._plan_changes(changes)
 
     def plan_all(self) -> dict[str, Change]:
         """The same from the whole state. It finds a change only after two services had the same VIP for a moment."""
         changes = {}
         for network in self._state.networks.values():
             if not network.ingress:
-                wanted = self._state.backends([network.id])
+                wanted = self._state.backends_of([network.id])
                 change = self._move(network.id, {*wanted, *self._backends.get(network.id, ())}, wanted)
                 if change.before != change.after:
                     changes[network.id] = change
-        return self._planned(changes)
+        return self._plan_changes(changes)
 
     def _move(self, network_id: str, vips: Collection[str], wanted: Backends) -> Change:
         backends = self._backends.pop(network_id, {})
         before = {vip: backends.pop(vip) for vip in vips if vip in backends}
-        after = {vip: loadbalancer.in_slots(before.get(vip, ()), targets) for vip, targets in wanted.items()}
+        after = {vip: loadbalancer.keep_slot_order(before.get(vip, ()), targets) for vip, targets in wanted.items()}
         backends |= after
         if backends:
             self._backends[network_id] = backends
         return Change(before, after)
 
-    def _planned(self, changes: dict[str, Change]) -> dict[str, Change]:
+    def _plan_changes(self, changes: dict[str, Change]) -> dict[str, Change]:
         if changes:
             for table in self._tables.values():
                 table.missed += not changes.keys().isdisjoint(table.networks)
@@ -146,7 +152,7 @@ class VipTables:
         for table in behind:
             key = table.networks, table.ipv6
             if key not in steps:
-                steps[key] = _step([changes[each] for each in table.networks if each in changes], ipv6=table.ipv6)
+                steps[key] = _make_step([changes[each] for each in table.networks if each in changes], ipv6=table.ipv6)
             work.append((table, steps[key]))
         if work:
             await to_its_end(self._pool.run(_adjust_all, work))
@@ -176,18 +182,18 @@ class VipTables:
         table.sandbox, table.networks = sandbox, tuple(self.networks_of(sandbox))
         table.ipv6 |= any(made.overlay and made.address6 for made in sandbox.endpoints)
         table.missed, table.generation = 2, None
-        backends = self._wanted(table)
+        backends = self._wanted_backends(table)
         table.slots = loadbalancer.slots_for(backends.values())
         commands = loadbalancer.whole_client(backends, table.slots, ipv6=table.ipv6)
 
         def write() -> int:
             apply_here(commands)
-            return nftelements.generation()
+            return nftelements.read_generation()
 
         table.generation = await to_its_end(self._pool.run(netns.call, Path(sandbox.netns), write))
         table.missed = 0
 
-    def _wanted(self, table: _Table) -> Backends:
+    def _wanted_backends(self, table: _Table) -> Backends:
         return {vip: each for network_id in table.networks for vip, each in self._backends.get(network_id, {}).items()}
 
     def forget_ended(self, sandbox: SandboxRecord) -> None:
@@ -207,7 +213,7 @@ class VipTables:
 
         def compare(table: _Table) -> None:
             with contextlib.suppress(Internal, OSError):
-                if not table.missed and table.generation == nftelements.generation():
+                if not table.missed and table.generation == nftelements.read_generation():
                     del suspects[table.sandbox.id]
 
         visits = [(Path(table.sandbox.netns), partial(compare, table)) for table in suspects.values()]
@@ -219,19 +225,19 @@ class VipTables:
         table = self._tables.get(sandbox.id)
         if table is None:
             return ""
-        commands = loadbalancer.whole_client(self._wanted(table), table.slots, ipv6=table.ipv6)
+        commands = loadbalancer.whole_client(self._wanted_backends(table), table.slots, ipv6=table.ipv6)
         names = [f"{family} {loadbalancer.TABLE}" for family in ("ip", "ip6")[: 1 + table.ipv6]]
 
-        def expected() -> str:
+        def list_expected() -> str:
             apply_here(commands)
             return list_here(*names)
 
         try:
             generation, found = await self._pool.run(
-                netns.call, Path(sandbox.netns), lambda: (nftelements.generation(), list_here(*names))
+                netns.call, Path(sandbox.netns), lambda: (nftelements.read_generation(), list_here(*names))
             )
-            right = loadbalancer.tokens(await self._pool.run(netns.in_new, expected))
-            if not table.missed and loadbalancer.tokens(found) == right:
+            right = loadbalancer.tokenize(await self._pool.run(netns.run_in_new_namespace, list_expected))
+            if not table.missed and loadbalancer.tokenize(found) == right:
                 table.generation = generation
                 return ""
             await self._replace(table, table.sandbox)
@@ -242,11 +248,11 @@ class VipTables:
         return "the table was not as it should be"
 
 
-def _step(changes: Sequence[Change], *, ipv6: bool) -> _Step:
+def _make_step(changes: Sequence[Change], *, ipv6: bool) -> _Step:
     before = {vip: each for change in changes for vip, each in change.before.items() if ipv6 or ":" not in vip}
     after = {vip: each for change in changes for vip, each in change.after.items() if ipv6 or ":" not in vip}
     try:
-        encoded = nftelements.transaction(loadbalancer.TABLE, *loadbalancer.difference(before, after))
+        encoded = nftelements.encode_transaction(loadbalancer.TABLE, *loadbalancer.diff_elements(before, after))
     except Internal:
         return _Step(changes)  # the replacement reports the invalid address
     return _Step(changes, encoded, loadbalancer.slots_for(after.values()) if changes else 0)

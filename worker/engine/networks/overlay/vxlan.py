@@ -21,11 +21,11 @@ import msgspec
 
 from api.rules.ipam import mac_of
 from api.types.dataplane import Overlay
-from worker.engine.files.descriptors import opened
+from worker.engine.files.descriptors import open_descriptor
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.links import all_links, index_of, make_sandbox, remove_inside
 from worker.engine.networks.kernel.rtnl import RouteSocket
-from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.syscalls import netns
 
@@ -44,7 +44,7 @@ class Difference(msgspec.Struct, frozen=True):
         return bool(self.missing) or bool(self.surplus)
 
 
-def mac(address: str) -> str:
+def mac_for_address(address: str) -> str:
     """The MAC address that belongs to an address on an overlay."""
     return mac_of(ip_address(address))
 
@@ -62,7 +62,7 @@ def ensure(path: Path, overlay: Overlay, *, is_silent: bool = False) -> bool:
         if is_silent:
             answer_probes(path, on=False)
         _add_vxlan(path, overlay)
-        netns.call(path, lambda: _arrange(overlay))
+        netns.call(path, lambda: _create_links(overlay))
     except BaseException:
         remove(path)
         raise
@@ -91,9 +91,9 @@ def _connect(route: RouteSocket, overlay: Overlay) -> None:
     vxlan = socket.if_nametoindex(VXLAN)
     route.set_mtu(vxlan, overlay.mtu)
     route.set_master(vxlan, socket.if_nametoindex(BRIDGE))
-    route.up(vxlan)
+    route.set_up(vxlan)
     # links.py sets the entries for this host's containers; all others are behind this port
-    route.no_learning(vxlan)
+    route.disable_learning(vxlan)
 
 
 def udp_port(overlay: Overlay) -> int:
@@ -102,7 +102,7 @@ def udp_port(overlay: Overlay) -> int:
 
 
 def _add_vxlan(path: Path, overlay: Overlay) -> None:
-    with opened(path) as descriptor, RouteSocket() as route:
+    with open_descriptor(path) as descriptor, RouteSocket() as route:
         # Earlier releases created the link in the host's namespace, where a crash could leave it.
         if (stale := index_of(f"shvx{overlay.vni}")) is not None:
             route.remove_link(stale)
@@ -110,22 +110,22 @@ def _add_vxlan(path: Path, overlay: Overlay) -> None:
         route.add_vxlan(VXLAN, vni=overlay.vni, port=port, ipv6=ipv6, namespace=descriptor)
 
 
-def _arrange(overlay: Overlay) -> None:
-    sysctl("ipv4/ip_forward", "1")
+def _create_links(overlay: Overlay) -> None:
+    write_sysctl("ipv4/ip_forward", "1")
     for program in ("iptables", "ip6tables"):
         if Path(f"/proc/sys/net/bridge/bridge-nf-call-{program}").exists():
-            sysctl(f"bridge/bridge-nf-call-{program}", "0")
+            write_sysctl(f"bridge/bridge-nf-call-{program}", "0")
     with RouteSocket() as route:
         route.add_link(BRIDGE, "bridge", mtu=overlay.mtu)
         bridge = socket.if_nametoindex(BRIDGE)
         if overlay.pool6 is not None:
             # IPv6 neighbour discovery uses multicast. With snooping, the bridge would stop sending these requests to
             # the VXLAN link as soon as a container acts as a multicast querier.
-            route.no_snooping(bridge)
+            route.disable_snooping(bridge)
         for pool in overlay.pools:
             route.add_address(bridge, pool.gateway, int(pool.subnet.partition("/")[2]))
         _connect(route, overlay)
-        route.up(bridge)
+        route.set_up(bridge)
         route.keep_hardware_address(bridge)
         if overlay.pool6 is not None:
             links6.open_overlay(route, bridge, (BRIDGE, VXLAN), overlay.pool6)
@@ -151,7 +151,7 @@ def remove_ports(path: Path, chosen: Callable[[str], bool]) -> None:
             for index, name in socket.if_nameindex():
                 if name not in ("lo", BRIDGE, VXLAN) and chosen(name):
                     with contextlib.suppress(OSError):  # the kernel was faster
-                        if route.kind(index) == "veth":
+                        if route.kind_of(index) == "veth":
                             route.remove_link(index)
 
     netns.call(path, work)
@@ -164,32 +164,32 @@ def change(path: Path, missing: Mapping[str, str], surplus: frozenset[str]) -> N
         index = socket.if_nametoindex(VXLAN)
         with RouteSocket() as route:
             for address in surplus:
-                route.no_neighbour(index, address)
+                route.delete_neighbour(index, address)
                 if ":" not in address:  # a container's two addresses share one forwarding entry
-                    route.no_forwarding(index, mac(address))
+                    route.delete_forwarding(index, mac_for_address(address))
             for address, node in missing.items():
-                route.forwarding(index, mac(address), node)
-                route.neighbour(index, address, mac(address))
+                route.set_forwarding(index, mac_for_address(address), node)
+                route.set_neighbour(index, address, mac_for_address(address))
 
     netns.call(path, work)
 
 
-def differences(path: Path, wanted: Mapping[str, str]) -> Difference:
+def find_differences(path: Path, wanted: Mapping[str, str]) -> Difference:
     """Compare the kernel's tables with the wanted nodes of all addresses."""
     neighbours, forwarding = netns.call(path, _read)
     missing = {
         address: node
         for address, node in wanted.items()
-        if neighbours.get(address) != mac(address) or forwarding.get(mac(address)) != node
+        if neighbours.get(address) != mac_for_address(address) or forwarding.get(mac_for_address(address)) != node
     }
-    known = {mac(address): address for address in wanted}
+    known = {mac_for_address(address): address for address in wanted}
     surplus = {address for address in neighbours if address not in wanted}
     surplus |= {address for hardware in forwarding if hardware not in known and (address := address_of(hardware))}
     return Difference(missing, frozenset(surplus))
 
 
 def address_of(hardware: str) -> str:
-    """The inverse of `mac`; empty for other MAC addresses."""
+    """The inverse of `mac_for_address`; empty for other MAC addresses."""
     return socket.inet_ntoa(bytes.fromhex(hardware.replace(":", ""))[2:]) if hardware.startswith("02:42:") else ""
 
 
@@ -198,14 +198,14 @@ def stop_learning() -> None:
     index = socket.if_nametoindex(VXLAN)
     with RouteSocket() as route:
         route.vxlan_learning(index, on=False)
-        for entry in route.neighbours(index, socket.AF_BRIDGE):
+        for entry in route.list_neighbours(index, socket.AF_BRIDGE):
             if not entry.permanent and not address_of(entry.mac):
-                route.no_forwarding(index, entry.mac)
+                route.delete_forwarding(index, entry.mac)
 
 
 def answer_probes(path: Path, *, on: bool) -> None:
     """Set whether the kernel responds to the probes of other nodes."""
-    netns.call(path, lambda: sysctl("ipv4/icmp_echo_ignore_all", "0" if on else "1"))
+    netns.call(path, lambda: write_sysctl("ipv4/icmp_echo_ignore_all", "0" if on else "1"))
 
 
 def take_over(path: Path) -> None:
@@ -249,10 +249,11 @@ def _read() -> tuple[dict[str, str], dict[str, str]]:
         neighbours = {
             entry.address: entry.mac
             for family in (socket.AF_INET, socket.AF_INET6)
-            for entry in route.neighbours(index, family)
+            for entry in route.list_neighbours(index, family)
             if entry.permanent  # the kernel adds entries of its own for multicast
         }
         forwarding = {
-            entry.mac: entry.address if entry.permanent else "" for entry in route.neighbours(index, socket.AF_BRIDGE)
+            entry.mac: entry.address if entry.permanent else ""
+            for entry in route.list_neighbours(index, socket.AF_BRIDGE)
         }
     return neighbours, forwarding

@@ -97,7 +97,7 @@ def port_requests(
     Raises InvalidArgument, NotSupported.
     """
     found = []
-    for number, protocol, binding in bindings(ports, exposed, publish_all):
+    for number, protocol, binding in list_bindings(ports, exposed, publish_all):
         proxied = carried and protocol != "sctp"
         reached = ipv6 or proxied
         host_ip = _host_ip(binding.host_ip or default_ip, reached, proxied)
@@ -106,18 +106,18 @@ def port_requests(
     return sorted(found, key=lambda requested: (requested.container_port, requested.protocol))
 
 
-def bindings(
+def list_bindings(
     ports: Mapping[str, Sequence[PortBinding]], exposed: Iterable[str], publish_all: bool
 ) -> list[tuple[int, str, PortBinding]]:
     """(container's port, protocol, binding) for each requested binding. Raises InvalidArgument."""
     requested: dict[str, Sequence[PortBinding]] = {key: each for key, each in ports.items() if each}
     if publish_all:
         for key in exposed:
-            requested.setdefault(normal(key), [PortBinding()])
+            requested.setdefault(normalize_port(key), [PortBinding()])
     return [(*parse_port(key), binding) for key, each in requested.items() for binding in each]
 
 
-def normal(key: str) -> str:
+def normalize_port(key: str) -> str:
     """`80` to `80/tcp`. Raises InvalidArgument."""
     number, protocol = parse_port(key)
     return f"{number}/{protocol}"
@@ -146,7 +146,7 @@ def _host_ip(text: str, ipv6: bool, loopback: bool) -> str:
     return str(address)
 
 
-def _same(one: str, other: str) -> bool:
+def _addresses_conflict(one: str, other: str) -> bool:
     """Whether two addresses of the host can't both have a port."""
     every = ANY6 if ":" in one else ANY
     return (":" in one) == (":" in other) and (one == other or every in (one, other))
@@ -170,26 +170,26 @@ class HostPorts:
             return self._take_ephemeral(requested)
         failure: OSError | None = None
         for port in requested.host_ports:
-            if self._clashes(requested, port):
+            if self._is_taken(requested, port):
                 continue
             try:
                 return self._hold_all(requested, port)
             except OSError as error:
                 failure = error
-        raise self._refusal(requested, failure)
+        raise self._bind_error(requested, failure)
 
     def _take_ephemeral(self, requested: PortRequest) -> int:
         start = self._last.get(requested.protocol, EPHEMERAL[-1]) + 1 - EPHEMERAL[0]
         for step in range(len(EPHEMERAL)):
             port = EPHEMERAL[(start + step) % len(EPHEMERAL)]
-            if self._clashes(requested, port):
+            if self._is_taken(requested, port):
                 continue
             try:
                 self._last[requested.protocol] = self._hold_all(requested, port)
                 return port
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
-                    raise self._refusal(requested, error) from None
+                    raise self._bind_error(requested, error) from None
         raise PortInUse(f"all ports of {requested.host_ip} are allocated")
 
     def _hold_all(self, requested: PortRequest, port: int) -> int:
@@ -221,7 +221,7 @@ class HostPorts:
         """The socket that reserves a port. The caller must not close it."""
         return self._held.get((protocol, port), {}).get(host_ip)
 
-    def lend(self, protocol: str, host_ip: str, port: int) -> socket.socket | None:
+    def lend_socket(self, protocol: str, host_ip: str, port: int) -> socket.socket | None:
         """As `socket_of`, for a proxy that accepts the connections from now on."""
         held = self.socket_of(protocol, host_ip, port)
         if held is not None:
@@ -272,11 +272,11 @@ class HostPorts:
             raise
         self._held.setdefault((protocol, port), {})[host_ip] = held
 
-    def _clashes(self, requested: PortRequest, port: int) -> bool:
+    def _is_taken(self, requested: PortRequest, port: int) -> bool:
         held = self._held.get((requested.protocol, port), {})
-        return bool(held) and any(_same(mine, other) for mine in requested.host_ips for other in held)
+        return bool(held) and any(_addresses_conflict(mine, other) for mine in requested.host_ips for other in held)
 
-    def _refusal(self, requested: PortRequest, error: OSError | None) -> PortInUse:
+    def _bind_error(self, requested: PortRequest, error: OSError | None) -> PortInUse:
         first = requested.host_ports[0] if requested.host_ports else 0
         if error is None:
             return PortInUse(f"Bind for {requested.host_ip}:{first} failed: port is already allocated")

@@ -15,10 +15,10 @@ from typing import Final
 
 from api.errors import ShoalError
 from base.supervise import OnFailure, TaskOwner
-from base.taskhealth import busy
+from base.taskhealth import mark_busy
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.kernel import links6
-from worker.engine.networks.listenaddresses import listen_address, number
+from worker.engine.networks.listenaddresses import listen_address, listener_number
 from worker.engine.networks.model import PublishedPort
 from worker.engine.networks.ports.allocator import HostPorts
 from worker.engine.networks.proxy.client import ProxyClient
@@ -36,15 +36,15 @@ _PROTOCOLS: Final = {"tcp": 0, "udp": _UDP}
 """Protocols of proxied ports. The value is set in the number that names such a port to the proxy."""
 
 
-def carries(config: NetworkConfig) -> bool:
+def publishes_on_ipv6(config: NetworkConfig) -> bool:
     """Whether ports are published on IPv6 addresses of this host for all containers."""
-    return config.userland_proxy and links6.usable()
+    return config.userland_proxy and links6.is_ipv6_usable()
 
 
-def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
+def build_entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
     """The proxy's entries for the ports that need the proxy. Pure."""
     return {
-        number((port.host_ip, port.host_port)) | _PROTOCOLS[port.protocol]: Entry(
+        listener_number((port.host_ip, port.host_port)) | _PROTOCOLS[port.protocol]: Entry(
             port.container_port, (port.container_ip,), plain=True
         )
         for port in published
@@ -52,7 +52,7 @@ def entries(published: Iterable[PublishedPort]) -> dict[int, Entry]:
     }
 
 
-def held(known: int) -> tuple[str, str, int]:
+def decode_listener_number(known: int) -> tuple[str, str, int]:
     """(protocol, address, port) of a proxy's number. Pure."""
     protocol = "udp" if known & _UDP else "tcp"
     return protocol, *listen_address(known & ~_UDP)
@@ -77,7 +77,7 @@ class PortProxy:
         """Take over the sockets of a proxy that ran on without a daemon. `begin` must follow."""
         try:
             for known, listener in (await self._proxy_client.find()).items():
-                self._ports.take_up(*held(known), listener)
+                self._ports.take_up(*decode_listener_number(known), listener)
                 self._found.add(known)
         except ShoalError as error:
             log.error("failed to reconnect to the port proxy error=%s", error)
@@ -85,31 +85,31 @@ class PortProxy:
 
     async def begin(self, published: Iterable[PublishedPort]) -> None:
         """Carry for these ports alone: containers may have ended without a daemon."""
-        self._wanted = entries(published)
+        self._wanted = build_entries(published)
         gone = self._found - self._wanted.keys()
         self._found.clear()
         await self._drop(gone)
         for known in gone:
-            self._ports.give_back(*held(known))
+            self._ports.give_back(*decode_listener_number(known))
 
     async def close(self) -> None:
         """A proxy with ports runs on."""
         async with self._talking:  # a proxy may just be starting
             await self._owner.close()
         if not (self._wanted or self._found):
-            await self._bring()
+            await self._sync_proxy()
         await self._proxy_client.close()
 
     def carry(self, published: Iterable[PublishedPort]) -> None:
         """Accept connections on these ports soon."""
-        if new := entries(published):
+        if new := build_entries(published):
             self._wanted |= new
             self._changed.set()
 
     async def leave(self, published: Sequence[PublishedPort]) -> None:
         """Accept no more connections on these ports. Once the sockets of `HostPorts` are closed, too, the ports are
         free."""
-        gone = entries(published).keys()
+        gone = build_entries(published).keys()
         for known in gone:
             self._wanted.pop(known, None)
         self._found -= gone
@@ -133,8 +133,8 @@ class PortProxy:
                 continue
             brought = False
             try:
-                with busy():
-                    brought = await self._bring()
+                with mark_busy():
+                    brought = await self._sync_proxy()
             finally:
                 if not brought:
                     self._changed.set()
@@ -149,12 +149,12 @@ class PortProxy:
             return False
         return True
 
-    async def _bring(self) -> bool:
+    async def _sync_proxy(self) -> bool:
         """Bring the proxy to the wanted ports. Without ports no proxy runs. Returns whether the proxy has followed."""
         async with self._talking:
             wanted, listeners = dict(self._wanted), {}
             for known in wanted:
-                if (listener := self._ports.lend(*held(known))) is not None:
+                if (listener := self._ports.lend_socket(*decode_listener_number(known))) is not None:
                     listeners[known] = listener
             try:
                 if listeners:

@@ -89,20 +89,20 @@ class Detector:
         self._ring.set_peers(local, self.peers, backends)
         self._planned_s = float("-inf")
 
-    def received(self, notice: Notice, now_s: float) -> None:
+    def record_notice(self, notice: Notice, now_s: float) -> None:
         if notice.sender not in self.peers:
             return
         if notice.alarm:  # one tick is not enough for all backends, so the suspects come first
             for node in notice.watched:
                 if self._ring.is_left_to_others(node, now_s):
                     self.peers[node].sent_s = float("-inf")
-        self._ring.received(notice, now_s)
+        self._ring.record_notice(notice, now_s)
 
-    def notices(self, now_s: float) -> list[tuple[str, Notice]]:
-        """The notices to send now, each with its receiver. Call after `due`."""
-        return self._ring.notices(now_s)
+    def take_notices(self, now_s: float) -> list[tuple[str, Notice]]:
+        """The notices to send now, each with its receiver. Call after `take_due_nodes`."""
+        return self._ring.take_notices(now_s)
 
-    def replied(self, node: str, sent_s: float, now_s: float) -> None:
+    def record_reply(self, node: str, sent_s: float, now_s: float) -> None:
         peer = self.peers.get(node)
         if peer is None:
             return
@@ -116,8 +116,8 @@ class Detector:
                 return
         peer.reachability, peer.recovering_s, peer.old_tasks = Reachability.RESPONDS, None, peer.backend
 
-    def due(self, now_s: float) -> list[str]:
-        """Judge all nodes, and return those to probe now. Call `replied` for all received replies first."""
+    def take_due_nodes(self, now_s: float) -> list[str]:
+        """Judge all nodes, and return those to probe now. Call `record_reply` for all received replies first."""
         for peer in self.peers.values():
             if len(peer.unanswered) == LOST_MAX and now_s - peer.unanswered[-1] >= _timeout_s(peer):
                 if peer.reachability is Reachability.RESPONDS:
@@ -130,7 +130,7 @@ class Detector:
             responding = {node for node, peer in self.peers.items() if peer.reachability is Reachability.RESPONDS}
             self._ring.plan(responding, now_s)
         waiting = [node for node, peer in self.peers.items() if self._is_due(node, peer, now_s)]
-        chosen = sorted(waiting, key=lambda node: _priority(self.peers[node]))[:PER_TICK_MAX]
+        chosen = sorted(waiting, key=lambda node: _probe_priority(self.peers[node]))[:PER_TICK_MAX]
         for node in chosen:
             peer = self.peers[node]
             peer.sent_s = now_s
@@ -164,7 +164,7 @@ class Detector:
         return now_s - peer.sent_s >= interval_s - TICK_S / 2
 
 
-def _priority(peer: Peer) -> tuple[int, float]:
+def _probe_priority(peer: Peer) -> tuple[int, float]:
     """Lowest first. After an alarm all backends are due at once, which must not delay the verdict on a suspect."""
     is_suspect = bool(peer.unanswered) and not peer.lost
     return (0 if is_suspect else 1), peer.sent_s

@@ -58,33 +58,35 @@ def request(vni: int, source: str, gateway: str, mac: bytes, token: int) -> byte
         mac: of the other node's bridge; BROADCAST if it is unknown.
         token: a random 64-bit number that the reply repeats.
     """
-    return _in_vxlan(vni, source, mac, _echo(_ECHO_REQUEST, source, gateway, _PAYLOAD.pack(token)))
+    return _wrap_in_vxlan(vni, source, mac, _encode_echo(_ECHO_REQUEST, source, gateway, _PAYLOAD.pack(token)))
 
 
-def notice(vni: int, source: str, gateway: str, mac: bytes, content: Notice) -> bytes:
+def encode_notice(vni: int, source: str, gateway: str, mac: bytes, content: Notice) -> bytes:
     """The UDP payload of a notice. The arguments are those of `request`."""
     text = " ".join((_ALARM if content.alarm else _WATCH, content.sender, *content.watched)).encode()
     if len(text) % 2:  # for the checksum
         text += b" "
     # From the gateway, because `drop_replies` matches that address.
-    return _in_vxlan(vni, source, mac, _echo(_ECHO_REPLY, gateway, gateway, _PAYLOAD.pack(_NOTICE_TOKEN) + text))
+    return _wrap_in_vxlan(
+        vni, source, mac, _encode_echo(_ECHO_REPLY, gateway, gateway, _PAYLOAD.pack(_NOTICE_TOKEN) + text)
+    )
 
 
-def _echo(kind: int, source: str, destination: str, payload: bytes) -> bytes:
+def _encode_echo(kind: int, source: str, destination: str, payload: bytes) -> bytes:
     """An IP packet with an ICMP echo message."""
     icmp = _with_checksum(struct.pack("!BBHHH", kind, 0, 0, ECHO_ID, 0) + payload, at=2)
     header = struct.pack("!BBHHHBBH", 0x45, 0, _IP_BYTES + len(icmp), 0, 0, 64, _ICMP, 0)
-    return _with_checksum(header + _packed(source) + _packed(destination), at=10) + icmp
+    return _with_checksum(header + _pack_address(source) + _pack_address(destination), at=10) + icmp
 
 
-def _in_vxlan(vni: int, source: str, mac: bytes, packet: bytes) -> bytes:
+def _wrap_in_vxlan(vni: int, source: str, mac: bytes, packet: bytes) -> bytes:
     ethernet = mac + _packed_mac(source) + struct.pack("!H", _IPV4)
     return struct.pack("!II", _VXLAN_HAS_VNI, vni << 8) + ethernet + packet
 
 
 # Parsing an address takes longer than all the rest of a probe, and a node uses the same few all the time.
 @lru_cache(maxsize=256)
-def _packed(address: str) -> bytes:
+def _pack_address(address: str) -> bytes:
     return IPv4Address(address).packed
 
 
@@ -93,7 +95,7 @@ def _packed_mac(address: str) -> bytes:
     return bytes.fromhex(mac_of(IPv4Address(address)).replace(":", ""))
 
 
-def padded(probe: bytes, size: int, *, ipv6: bool) -> bytes:
+def pad_probe(probe: bytes, size: int, *, ipv6: bool) -> bytes:
     """A probe whose packet between the nodes has `size` bytes. The padding follows the inner IP packet, so the reply
     stays small."""
     return probe.ljust(size - (_IP6_BYTES if ipv6 else _IP_BYTES) - _UDP_BYTES, b"\0")

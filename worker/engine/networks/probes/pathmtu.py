@@ -43,7 +43,7 @@ class PathMtu:
     def keep(self, nodes: Collection[str]) -> None:
         self._paths = {node: self._paths.get(node) or _Path() for node in nodes}
 
-    def sizes(self, node: str, now_s: float) -> tuple[int, ...]:
+    def next_sizes(self, node: str, now_s: float) -> tuple[int, ...]:
         """The sizes to send now. Call only while the node responds to other probes."""
         path = self._paths.get(node)
         if path is None or now_s < path.due_s:
@@ -61,7 +61,7 @@ class PathMtu:
             (path.first,) if path.tries <= TRIES else tuple(size for size in SIZES + TOO_SMALL if size > path.largest)
         )
 
-    def replied(self, node: str, size: int, now_s: float) -> None:
+    def record_reply(self, node: str, size: int, now_s: float) -> None:
         path = self._paths.get(node)
         if path is not None and path.tries:
             path.largest = max(path.largest, size)
@@ -72,7 +72,7 @@ class PathMtu:
         """0 while unknown."""
         return self._paths[node].mtu if node in self._paths else 0
 
-    def smallest(self, responding: Collection[str]) -> int:
+    def smallest_mtu(self, responding: Collection[str]) -> int:
         """The MTU that fits all paths; 0 until the paths to all responding nodes are measured."""
         if not all(self.of(node) for node in responding if node in self._paths):
             return 0

@@ -37,12 +37,12 @@ class Paths:
         return Path(networks[index], sources[turn % len(sources)])
 
 
-def paths(state: OverlayState, present: Collection[str]) -> Paths:
+def find_paths(state: OverlayState, present: Collection[str]) -> Paths:
     """`present`: the ids of the networks that have a namespace on this host."""
     found = Paths()
     networks = [network for network in state.networks.values() if network.id in present and network.pools]
     for network in sorted(networks, key=lambda network: network.encrypted):
-        tasks = [task for service in state.assigned_on(network.id) for task in service.tasks]
+        tasks = [task for service in state.services_assigned_on(network.id) for task in service.tasks]
         local = sorted((task for task in tasks if task.node == network.local), key=lambda task: not task.serving)
         sources = [*([network.gate.partition("/")[0]] if network.gate else []), *(task.address for task in local)]
         if not sources:

@@ -18,7 +18,7 @@ import msgspec
 from base.atomicfile import write_durably
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, to_its_end
-from base.taskhealth import busy
+from base.taskhealth import mark_busy
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.overlay.routing import LOST, Reachability
@@ -116,7 +116,7 @@ class Prober:
             if (network := networks.get(self._paths.networks[node][0])) is not None
         ]
 
-    def unreachable(self) -> list[str]:
+    def unreachable_nodes(self) -> list[str]:
         """The nodes to which this node would send traffic, if they responded."""
         return sorted(node for node in self._paths.backends if self._verdicts.get(node) in LOST)
 
@@ -142,7 +142,7 @@ class Prober:
             await self._verdicts_changed.wait()
             self._verdicts_changed.clear()
             try:
-                with busy():
+                with mark_busy():
                     await self._report(self._verdicts)
             except BaseException:
                 self._verdicts_changed.set()  # for the restarted task
@@ -155,7 +155,7 @@ class Prober:
 
     async def _update_paths(self) -> None:
         state, present = self._overlays.state, dict(self._overlays.generations)
-        found = paths.paths(state, present)
+        found = paths.find_paths(state, present)
         needed = {network_id for networks in found.networks.values() for network_id in networks}
         gateways = {network_id: state.networks[network_id].pools[0].gateway for network_id in needed}
         plain = {node for node, networks in found.networks.items() if not state.networks[networks[0]].encrypted}
@@ -176,7 +176,7 @@ class Prober:
                 self._receivers[network_id] = present[network_id], receiver
                 self._readable.register(receiver, select.POLLIN)
         if not needed <= self._receivers.keys():
-            found = paths.paths(state, self._receivers)
+            found = paths.find_paths(state, self._receivers)
         self._paths, self._paths_s = found, time.monotonic()
         self._working = {node: known for node, known in self._working.items() if found.has(node, known[0])}
         self._detector.watch(found.backends, found.networks, found.local)
@@ -186,22 +186,22 @@ class Prober:
     def _receive(self, now_s: float) -> None:
         ready = dict(self._readable.poll(0))
         for receiver in [receiver for _, receiver in self._receivers.values() if receiver.fileno() in ready]:
-            for reply in sockets.replies(receiver):
+            for reply in sockets.read_replies(receiver):
                 if isinstance(reply, Notice):
-                    self._detector.received(reply, now_s)
+                    self._detector.record_notice(reply, now_s)
                     continue
                 if (sent := self._sent.pop(reply.token, None)) is None:
                     continue
                 if self._paths.has(sent.node, sent.path):
                     self._working[sent.node] = sent.path, reply.mac
-                self._detector.replied(sent.node, sent.sent_s, now_s)
+                self._detector.record_reply(sent.node, sent.sent_s, now_s)
                 if sent.size:
-                    self._mtus.replied(sent.node, sent.size, now_s)
+                    self._mtus.record_reply(sent.node, sent.size, now_s)
         while self._sent and now_s - self._sent[oldest := next(iter(self._sent))].sent_s > 2 * ROUND_TRIP_MAX_S:
             del self._sent[oldest]
 
     def _send_due(self, now_s: float) -> None:
-        for node in self._detector.due(now_s):
+        for node in self._detector.take_due_nodes(now_s):
             retry = self._detector.peers[node].attempts - 1
             working = self._working.get(node)
             if working is None or retry % 2:
@@ -212,18 +212,18 @@ class Prober:
             self._send(_Sent(node, path, now_s, 0), mac)
 
     def _send_notices(self, now_s: float) -> None:
-        for node, notice in self._detector.notices(now_s):
+        for node, notice in self._detector.take_notices(now_s):
             path, mac = self._working.get(node) or (self._paths.choose(node, 0), packets.BROADCAST)
             network = self._overlays.state.networks.get(path.network_id)
             if network is not None:
-                packet = packets.notice(network.vni, path.source, network.pools[0].gateway, mac, notice)
+                packet = packets.encode_notice(network.vni, path.source, network.pools[0].gateway, mac, notice)
                 self._transmit(packet, node, vxlan.udp_port(network))
 
     def _measure(self, now_s: float) -> None:
         measurements = 0
         for node, working in self._working.items():
             peer = self._detector.peers[node]
-            if peer.attempts <= 1 and not peer.lost and (sizes := self._mtus.sizes(node, now_s)):
+            if peer.attempts <= 1 and not peer.lost and (sizes := self._mtus.next_sizes(node, now_s)):
                 plain = self._paths.choose(node, 0)  # ESP would add to the size
                 path, mac = working if working[0].network_id == plain.network_id else (plain, packets.BROADCAST)
                 for size in sizes:
@@ -239,7 +239,7 @@ class Prober:
         token, ipv6 = secrets.randbits(64), ":" in probe.node
         packet = packets.request(network.vni, probe.path.source, network.pools[0].gateway, mac, token)
         self._sent[token] = probe
-        self._transmit(packets.padded(packet, probe.size, ipv6=ipv6), probe.node, vxlan.udp_port(network))
+        self._transmit(packets.pad_probe(packet, probe.size, ipv6=ipv6), probe.node, vxlan.udp_port(network))
 
     def _transmit(self, packet: bytes, node: str, port: int) -> None:
         ipv6 = ":" in node
@@ -264,7 +264,7 @@ class Prober:
                     log.info("node responds to probes again addr=%s", node)
             self._verdicts = verdicts
             self._verdicts_changed.set()
-        mtu = self._mtus.smallest([node for node, verdict in verdicts.items() if verdict is Reachability.RESPONDS])
+        mtu = self._mtus.smallest_mtu([node for node, verdict in verdicts.items() if verdict is Reachability.RESPONDS])
         if mtu and mtu != self.path_mtu:
             self.path_mtu = mtu
             with suppress(OSError):

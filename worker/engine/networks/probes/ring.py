@@ -92,12 +92,12 @@ class Ring:
         if node in self.watched and now_s - self._alarm_sent_s >= ALARM_GAP_S:
             self._alarm_due = True
 
-    def received(self, notice: Notice, now_s: float) -> None:
+    def record_notice(self, notice: Notice, now_s: float) -> None:
         self._received[notice.sender] = now_s, notice.watched
         if notice.alarm:
             self._alarmed_until_s = now_s + ALARMED_S
 
-    def notices(self, now_s: float) -> list[tuple[str, Notice]]:
+    def take_notices(self, now_s: float) -> list[tuple[str, Notice]]:
         """The notices to send now, each with its receiver."""
         notice = Notice(self._local, self.watched, self._alarm_due)
         if self._alarm_due:

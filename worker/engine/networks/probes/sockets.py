@@ -61,7 +61,7 @@ def open_receiver(namespace: Path, gateway: str) -> socket.socket:
     return netns.call(namespace, inside)
 
 
-def replies(receiver: socket.socket) -> Iterator[packets.Reply | Notice]:
+def read_replies(receiver: socket.socket) -> Iterator[packets.Reply | Notice]:
     """The replies and notices that have arrived."""
     with suppress(OSError):  # none is left, or the link has been removed
         for _ in range(_READS_MAX):

@@ -4,7 +4,7 @@ library only.
 The daemon sends lines, and the proxy answers each line in order. A line has at most one descriptor. After a response
 with `error`, the proxy closes the connection. The proxy may be older or newer than the daemon, so `hello`, `lend`,
 `drop` and `retire` must keep their meaning. `port` is the number of a listening socket: the port itself for a socket on
-all IPv4 addresses (`listenaddresses.number`).
+all IPv4 addresses (`listenaddresses.listener_number`).
 
 | line | the relay |
 |---|---|

@@ -185,7 +185,7 @@ class ProxyClient:
         for path in sorted(self._directory.glob("*.sock")):
             link = None if path in self._links else await self._connect(path)
             if link is not None:
-                found |= await self._talk(link, link.borrow)
+                found |= await self._exchange(link, link.borrow)
                 if link.current and self._current is None:
                     self._current = link
         return found
@@ -209,14 +209,14 @@ class ProxyClient:
         """
         link = self._current or await self._start()
         if ingress_sandbox is not None:
-            await self._talk(link, partial(link.enter, ingress_sandbox))
-        return await self._talk(link, partial(link.serve, wanted, listeners, all_of_it=all_of_it))
+            await self._exchange(link, partial(link.enter, ingress_sandbox))
+        return await self._exchange(link, partial(link.serve, wanted, listeners, all_of_it=all_of_it))
 
     async def drop(self, ports: Collection[int]) -> None:
         """Accept no more connections on these ports, at once. Raises Internal."""
         for link in list(self._links.values()):
             if gone := link.ports.intersection(ports):
-                await self._talk(link, partial(link.drop, gone, ()))
+                await self._exchange(link, partial(link.drop, gone, ()))
 
     async def keep_only(self, wanted: Collection[int], held: Iterable[int]) -> None:
         """Stop relaying all other ports. A proxy without ports ends with its last connection.
@@ -231,9 +231,9 @@ class ProxyClient:
             here = set(wanted) if link is self._current else set()
             if link.ports - here:
                 lingering = lingering or set(held) - set(wanted)
-                await self._talk(link, partial(link.drop, link.ports - here, lingering))
+                await self._exchange(link, partial(link.drop, link.ports - here, lingering))
             if not here and not link.retired:
-                await self._talk(link, link.retire)
+                await self._exchange(link, link.retire)
                 if link is self._current:
                     self._current = None
 
@@ -247,7 +247,7 @@ class ProxyClient:
             stdin=asyncio.subprocess.DEVNULL, env=_ENVIRONMENT, cwd="/",
         )  # fmt: skip
         if await process.wait():
-            raise Internal(f"failed to start the proxy: {_trace(path)}")
+            raise Internal(f"failed to start the proxy: {_take_crash_message(path)}")
         link = await self._connect(path)
         if link is None:
             raise Internal("the proxy exited immediately")
@@ -260,17 +260,17 @@ class ProxyClient:
         try:
             link = await self._pool.run(Link, path)
         except (ConnectionRefusedError, FileNotFoundError, ProcessLookupError):
-            log.warning("the userland proxy has exited path=%s why=%r", path, _trace(path))
+            log.warning("the userland proxy has exited path=%s why=%r", path, _take_crash_message(path))
             path.unlink(missing_ok=True)
             return None
         except OSError as error:
             raise Internal(f"proxy {path.name}: {error}") from error
         self._links[path] = link
-        asyncio.get_running_loop().add_reader(link.pidfd, self._noticed, link)
-        await self._talk(link, link.hello)
+        asyncio.get_running_loop().add_reader(link.pidfd, self._on_proxy_exit, link)
+        await self._exchange(link, link.hello)
         return link
 
-    async def _talk(self, link: Link, conversation: Callable[[], T]) -> T:
+    async def _exchange(self, link: Link, conversation: Callable[[], T]) -> T:
         """Raises Internal; then the link is given up, and found again if the proxy lives."""
         try:
             result = await self._pool.run(conversation)
@@ -284,11 +284,13 @@ class ProxyClient:
         self._silent.discard(link.path)
         return result
 
-    def _noticed(self, link: Link) -> None:
+    def _on_proxy_exit(self, link: Link) -> None:
         """The proxy's process has ended."""
         self._forget(link)
         if not link.retired:
-            log.error("proxy exited, its connections are closed pid=%d why=%r", link.pid, _trace(link.path))
+            log.error(
+                "proxy exited, its connections are closed pid=%d why=%r", link.pid, _take_crash_message(link.path)
+            )
         link.path.unlink(missing_ok=True)
         self._ended()
 
@@ -305,7 +307,7 @@ class ProxyClient:
         self._gone.clear()
 
 
-def _trace(path: Path) -> str:
+def _take_crash_message(path: Path) -> str:
     """The error message of a proxy that has crashed. The file with the message is removed."""
     file = path.with_name(path.name + ".err")
     try:

@@ -13,7 +13,7 @@ from base.histogram import DurationHistogram
 from worker.engine.interfaces import NetworkRequest, Sandbox
 from worker.engine.networks import validate
 from worker.engine.networks.deps import Deps
-from worker.engine.networks.dns.files import only_host_reaches
+from worker.engine.networks.dns.files import has_host_only_servers
 from worker.engine.networks.model import NetworkRecord, SandboxRecord
 from worker.engine.networks.overlay.attachments import Attachments
 from worker.engine.networks.sandbox import plan as sandbox_plan
@@ -57,19 +57,19 @@ class Attacher:
             # A container that starts again has its address again: others may have looked it up only once.
             await self._leaving.over(request.container_id)
             try:
-                with self.attached.timed():
+                with self.attached.measure():
                     return await self._attach(await self._attachments.attach(request), placed)
             finally:
-                self._attachments.done(request.container_id)
+                self._attachments.finish_start(request.container_id)
 
     async def _attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
         record = await self._plan(request)
-        if only_host_reaches(record, self._deps.config):
+        if has_host_only_servers(record, self._deps.config):
             record = replace(record, embedded_dns=True)
-        record = await self._joiner.join(record, userns=request.userns, placed=lambda made: placed(views.view(made)))
+        record = await self._joiner.join(record, userns=request.userns, placed=lambda made: placed(views.to_view(made)))
         self._moved(record)
         self._emit_disconnects("connect", record)
-        return views.view(record)
+        return views.to_view(record)
 
     async def _plan(self, request: NetworkRequest) -> SandboxRecord:
         """Allocate the addresses. Wait for an address if its last container is just leaving."""
@@ -90,12 +90,12 @@ class Attacher:
         if request.mode.startswith("container:"):
             other = self._deps.sandboxes.find(request.mode.partition(":")[2])
             files_of = (other.files_of or other.directory) if other else ""
-        return sandbox_plan.sandbox(request, networks, self._deps.catalog, self._namespaces, files_of)
+        return sandbox_plan.plan_sandbox(request, networks, self._deps.catalog, self._namespaces, files_of)
 
     async def detach(self, container_id: str) -> None:
         """See `interfaces.Networks.detach`. Ports and namespace are gone on return."""
         async with self._deps.turns.of(container_id):
-            with self.detached.timed():
+            with self.detached.measure():
                 await self._detach(container_id)
 
     async def _detach(self, container_id: str) -> None:

@@ -30,7 +30,7 @@ class LiveEndpoints:
             record = self._deps.sandboxes.get(container_id)
             if record is None or record.container_name == name:
                 return
-            record = endpoints.renamed(record, name)
+            record = endpoints.rename_sandbox(record, name)
             await self._deps.records.write(Put(model.SANDBOXES, record.id, record), fleeting=True)
             self._deps.sandboxes.remember(record)
 
@@ -38,9 +38,9 @@ class LiveEndpoints:
         """See `interfaces.Networks.connect`."""
         validate.check_settings(settings)
         async with self._deps.turns.of(container_id), self._deps.changes:
-            before = self._deps.sandboxes.running(container_id)
+            before = self._deps.sandboxes.require_running(container_id)
             joined = self._deps.catalog.resolve(network)
-            record = port_mapper.led_on(sandbox_plan.connected(before, joined, settings, self._deps.catalog))
+            record = port_mapper.retarget_ports(sandbox_plan.with_network(before, joined, settings, self._deps.catalog))
             record = await self._joiner.join(record, before)
         self._moved(record)
         self._deps.emit("connect", joined, container_id)
@@ -50,9 +50,9 @@ class LiveEndpoints:
         """See `interfaces.Networks.disconnect`. Published ports of the removed endpoint lead to a remaining endpoint
         from then on, if possible. `force` makes no difference: the endpoint is removed in any case."""
         async with self._deps.turns.of(container_id), self._deps.changes:
-            record = self._deps.sandboxes.running(container_id)
+            record = self._deps.sandboxes.require_running(container_id)
             left = self._deps.catalog.resolve(network)
-            rest = sandbox_plan.disconnected(record, left, self._deps.catalog)
-            await self._joiner.leave(record, port_mapper.led_on(rest))
+            rest = sandbox_plan.without_network(record, left, self._deps.catalog)
+            await self._joiner.leave(record, port_mapper.retarget_ports(rest))
         self._moved(record)
         self._deps.emit("disconnect", left, container_id)

@@ -16,12 +16,12 @@ from pathlib import Path
 from api.errors import Internal
 from api.rules import httplabels
 from api.types.readiness import ClosedPort, Listener
-from base.text import whole
+from base.text import parse_whole_number
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
 from worker.engine.networks.dns.files import where_found
 from worker.engine.networks.firewall import quote
-from worker.engine.networks.httpproxy.probe import accepts
-from worker.engine.networks.kernel.listeners import listeners
+from worker.engine.networks.httpproxy.probe import accepts_connections
+from worker.engine.networks.kernel.listeners import list_listeners
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.syscalls import netns
@@ -31,11 +31,11 @@ log = logging.getLogger(__name__)
 TABLE = "shoal_http_port"
 
 
-def rules(record: SandboxRecord) -> str:
+def render_rules(record: SandboxRecord) -> str:
     """The table; empty if the container needs none."""
     ingress = next((made for made in record.endpoints if made.ingress), None)
     words = ingress.driver_options.get(httplabels.PORT, "").split(",") if ingress is not None else ()
-    ports = ", ".join(str(port) for word in words if (port := whole(word)))
+    ports = ", ".join(str(port) for word in words if (port := parse_whole_number(word)))
     own = next((made.address for made in where_found(record.endpoints) if made.address), "")
     if ingress is None or not ports or own == ingress.address:
         return ""
@@ -55,7 +55,7 @@ def rules(record: SandboxRecord) -> str:
 
 async def redirect(record: SandboxRecord) -> None:
     """For a container that starts. Most programs need no rule, so a kernel without nft_socket fails no task."""
-    if table := rules(record):
+    if table := render_rules(record):
         try:
             await asyncio.to_thread(netns.call, Path(record.netns), lambda: apply_here(table))
         except Internal as error:
@@ -73,7 +73,7 @@ def closed_port(record: SandboxRecord, namespace_of: Callable[[str], Path], port
     if ingress is None:
         return None  # the swarm has no ingress network, which is not the task's fault
     for port in ports:
-        if not accepts(namespace_of(ingress.network_id), f"{ingress.address}:{port}"):
+        if not accepts_connections(namespace_of(ingress.network_id), f"{ingress.address}:{port}"):
             return ClosedPort(port, tcp_listeners(record))
     return None
 
@@ -81,6 +81,6 @@ def closed_port(record: SandboxRecord, namespace_of: Callable[[str], Path], port
 def tcp_listeners(record: SandboxRecord) -> list[Listener]:
     """Those of the container's program. On the host's network, those of all programs. Blocking. Raises OSError."""
     if not record.netns:
-        return listeners(["tcp"])
-    in_namespace = netns.call(Path(record.netns), lambda: listeners(["tcp"]))
+        return list_listeners(["tcp"])
+    in_namespace = netns.call(Path(record.netns), lambda: list_listeners(["tcp"]))
     return [listener for listener in in_namespace if listener.address != EMBEDDED_DNS]

@@ -70,22 +70,22 @@ class Joiner:
             await self._deps.records.write(Put(model.SANDBOXES, record.id, record), fleeting=True)
             self._deps.sandboxes.remember(record)
             if before is None:
-                files.write_files(record, self._config(), self._deps.sandboxes.names)
+                files.write_files(record, self._effective_config(), self._deps.sandboxes.names)
                 placed(record)
-            new = sandbox_plan.beyond(record, before)
+            new = sandbox_plan.subtract(record, before)
             await self._overlays.join(new)
             interfaces = {made.interface for made in new.endpoints}
-            for plan in self._links(record):
+            for plan in self._plan_links(record):
                 if plan.interface in interfaces:
                     await self._deps.kernel.join(record, plan)
             if before is not None:
-                led_away = sandbox_plan.beyond(before, record).published
+                led_away = sandbox_plan.subtract(before, record).published
                 await self._deps.kernel.unpublish(led_away, keeping=record.published)
             await self._deps.kernel.publish(new.published)
             await self._overlays.settle(record)
             if before is None:
                 await httpport.redirect(record)
-            await self._name(record, before)
+            await self._set_up_name_resolution(record, before)
         except BaseException as error:
             await self.leave(record, before)
             if isinstance(error, OSError):
@@ -93,7 +93,7 @@ class Joiner:
             raise
         return record
 
-    async def _name(self, record: SandboxRecord, before: SandboxRecord | None) -> None:
+    async def _set_up_name_resolution(self, record: SandboxRecord, before: SandboxRecord | None) -> None:
         """Make names work inside the container. The files of a running container are written last: a failure before
         leaves a user's changes to the files alone."""
         starts_dns = record.embedded_dns and (before is None or not before.embedded_dns)
@@ -101,7 +101,7 @@ class Joiner:
             await self._resolver.serve(record)
         if before is not None:
             write = files.write_files if starts_dns else files.write_hosts
-            write(record, self._config(), self._deps.sandboxes.names)
+            write(record, self._effective_config(), self._deps.sandboxes.names)
 
     async def leave(self, record: SandboxRecord, rest: SandboxRecord | None = None, *, wait: bool = True) -> None:
         """Take away the endpoints and published ports that `record` has beyond `rest`; without a rest the whole
@@ -110,7 +110,7 @@ class Joiner:
         With `wait` nothing is left on return. Otherwise ports and namespace are gone, and the addresses of a whole
         sandbox are free soon after.
         """
-        left = sandbox_plan.beyond(record, rest)
+        left = sandbox_plan.subtract(record, rest)
         if rest is None:
             self._deps.sandboxes.forget(record)
         else:
@@ -123,7 +123,7 @@ class Joiner:
                 if record.embedded_dns and not rest.embedded_dns:
                     await self._resolver.withdraw(record)
                 await self._deps.kernel.unpublish(left.published, keeping=rest.published)
-                await self._deps.kernel.unlink(record, left.endpoints, self._links(rest))
+                await self._deps.kernel.unlink(record, left.endpoints, self._plan_links(rest))
         finally:
             if wait:
                 await self._leaving.finish(left, rest)
@@ -131,19 +131,19 @@ class Joiner:
                 self._leaving.begin(left)
             await self._overlays.leave(left)
         if rest is not None:
-            await self._deps.kernel.publish(sandbox_plan.beyond(rest, record).published)
+            await self._deps.kernel.publish(sandbox_plan.subtract(rest, record).published)
             if any(made.overlay for made in left.endpoints):
                 await self._overlays.settle(rest)
-            files.follow_leaving(rest, left.endpoints, self._config(), self._deps.sandboxes.names)
+            files.follow_leaving(rest, left.endpoints, self._effective_config(), self._deps.sandboxes.names)
 
-    def _config(self) -> NetworkConfig:
+    def _effective_config(self) -> NetworkConfig:
         """As with dockerd, `host-gateway` stands for the default bridge's addresses on all networks: there the host's
         services and firewalls expect containers."""
-        config, bridge = self._deps.config, self._deps.catalog.named(model.BRIDGE)
+        config, bridge = self._deps.config, self._deps.catalog.find_by_name(model.BRIDGE)
         if config.host_gateway_ips or bridge is None:
             return config
         six = [bridge.pool6.gateway] if bridge.ipv6 and bridge.pool6 is not None else []
         return msgspec.structs.replace(config, host_gateway_ips=(bridge.gateway, *six))
 
-    def _links(self, record: SandboxRecord) -> list[EndpointPlan]:
-        return sandbox_links.plans(record, self._deps.catalog, self._overlays.directory, vxlan.BRIDGE)
+    def _plan_links(self, record: SandboxRecord) -> list[EndpointPlan]:
+        return sandbox_links.plan_links(record, self._deps.catalog, self._overlays.directory, vxlan.BRIDGE)

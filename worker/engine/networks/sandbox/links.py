@@ -11,7 +11,9 @@ from worker.engine.networks.model import NetworkRecord, SandboxRecord
 from worker.engine.networks.store import NetworkStore
 
 
-def plans(sandbox: SandboxRecord, catalog: NetworkStore, overlays: Path, overlay_bridge: str) -> list[EndpointPlan]:
+def plan_links(
+    sandbox: SandboxRecord, catalog: NetworkStore, overlays: Path, overlay_bridge: str
+) -> list[EndpointPlan]:
     """The links of a sandbox. Networks that the catalog has lost are left out: the links exist already.
 
     Args:
@@ -28,22 +30,22 @@ def plans(sandbox: SandboxRecord, catalog: NetworkStore, overlays: Path, overlay
             address=made.address,
             prefix_len=made.prefix_len,
             gateway=made.gateway if made is first else "",
-            mtu=_mtu(catalog.networks[made.network_id]),
+            mtu=_mtu_of(catalog.networks[made.network_id]),
             within=overlays / made.network_id if made.overlay else None,
             routes=made.routes,
             parent=made.parent,
-            mode=macvlan.mode(catalog.networks[made.network_id].options) if made.parent else 0,
+            mode=macvlan.parse_mode(catalog.networks[made.network_id].options) if made.parent else 0,
             address6=made.address6,
             prefix_len6=made.prefix_len6,
             gateway6=made.gateway6 if made is first6 else "",
             link_local=made.link_local,
-            sysctls=endpointoptions.sysctls(made.driver_options, made.interface),
+            sysctls=endpointoptions.parse_sysctls(made.driver_options, made.interface),
         )
         for made in sandbox.endpoints
         if (made.link or made.parent) and made.network_id in catalog.networks
     ]
 
 
-def _mtu(network: NetworkRecord) -> int:
+def _mtu_of(network: NetworkRecord) -> int:
     """0 stands for the MTU of the parent."""
-    return 0 if network.parent and network.option(OPTION_MTU, "0") == "0" else network.mtu
+    return 0 if network.parent and network.get_option(OPTION_MTU, "0") == "0" else network.mtu

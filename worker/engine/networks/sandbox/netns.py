@@ -120,12 +120,12 @@ class SandboxKernel:
         another kind has the name."""
         if record.parent:
             if record.parent_made:
-                await self._run(Links.ensure_parent, record.parent, macvlan.vlan(record.parent))
+                await self._run(Links.ensure_parent, record.parent, macvlan.parse_vlan(record.parent))
                 faultpoint.reach("parent.made")
             return
         address = record.bridge_address
         plan = BridgePlan(record.bridge, address, record.mtu, filtered=not record.icc, owner=self.table)
-        if record.ipv6 and record.pool6 is not None and record.option(OPTION_MODE6, "") != ISOLATED:
+        if record.ipv6 and record.pool6 is not None and record.get_option(OPTION_MODE6, "") != ISOLATED:
             plan = replace(plan, address6=f"{record.pool6.gateway}/{record.pool6.subnet.partition('/')[2]}")
         await self._run(Links.ensure_bridge, plan)
         faultpoint.reach("bridge.made")
@@ -225,7 +225,7 @@ class SandboxKernel:
         else:
             await self.remove_link(made.link)
 
-    async def endpoint_exists(self, record: SandboxRecord, made: EndpointRecord) -> bool:
+    async def has_endpoint(self, record: SandboxRecord, made: EndpointRecord) -> bool:
         """Whether a running sandbox has the link of an endpoint. Links of overlays are not looked for."""
         if made.overlay or not (made.link or made.parent):
             return True
@@ -278,7 +278,7 @@ class SandboxKernel:
         except OSError as error:  # no connection tracking, no flows
             log.warning("flows not forgotten addresses=%s error=%s", reached, error)
 
-    async def namespace_of(self, record: SandboxRecord, *, running: bool = False) -> bool:
+    async def has_namespace(self, record: SandboxRecord, *, running: bool = False) -> bool:
         """Whether a sandbox's namespace is under the recorded path. A mount from the last daemon's mount namespace is
         not visible here: then the namespace is found again by the inode.
 
@@ -301,7 +301,7 @@ def _make(path: Path, userns: Path | None, spare: BinaryIO | None) -> int:
         with spare:
             netns.keep_open(spare, path)
     faultpoint.reach("netns.made")
-    return netns.identity(path)
+    return netns.inode_of(path)
 
 
 def _remove_namespace(path: Path, interfaces: Sequence[str]) -> None:
@@ -334,7 +334,7 @@ def _sweep(directory: Path, known: set[str]) -> None:
     for path in directory.iterdir():
         if str(path) in known:
             continue
-        if netns.is_namespace(path) and (pid := netns.find_process(netns.identity(path))) is not None:
+        if netns.is_namespace(path) and (pid := netns.find_process(netns.inode_of(path))) is not None:
             log.warning("network namespace of no record is left alone, for it is in use path=%s pid=%d", path, pid)
             continue
         log.info("network namespace of no record removed path=%s", path)

@@ -16,7 +16,7 @@ from api.types.endpoint import EndpointSettings
 from base.ids import hex_id
 from worker.engine.interfaces import NetworkRequest
 from worker.engine.networks import addresses
-from worker.engine.networks.endpoints import endpoint
+from worker.engine.networks.endpoints import make_endpoint
 from worker.engine.networks.model import (
     BRIDGE,
     CONTAINER,
@@ -48,14 +48,14 @@ def wanted_networks(request: NetworkRequest, catalog: NetworkStore) -> list[Netw
     kind = kind_of(request.mode)
     if kind == CONTAINER or request.alone:
         return []
-    absent = _DEFAULT if catalog.named(BRIDGE) is None else ()
+    absent = _DEFAULT if catalog.find_by_name(BRIDGE) is None else ()
     requested = [ref for ref in (request.mode or BRIDGE, *sorted(request.endpoints)) if ref not in absent]
     found = list({network.id: network for network in map(catalog.resolve, requested)}.values())
     if any(network.config_only for network in found):
         raise _config_only()
     if len(found) > 1 and any(not network.joinable for network in found):
         raise Conflict("container cannot be connected to the networks host or none together with others")
-    gateway = catalog.named(GATEWAY_NETWORK)
+    gateway = catalog.find_by_name(GATEWAY_NETWORK)
     if gateway is not None and any(network.is_overlay and not network.internal for network in found):
         found.append(gateway)
     return found
@@ -69,7 +69,7 @@ def settings_for(network: NetworkRecord, request: NetworkRequest) -> EndpointSet
     return EndpointSettings()
 
 
-def sandbox(
+def plan_sandbox(
     request: NetworkRequest, networks: Sequence[NetworkRecord], catalog: NetworkStore, directory: Path, files_of: str
 ) -> SandboxRecord:
     """The record of a new sandbox, without ports. On failure no address stays allocated."""
@@ -93,7 +93,7 @@ def sandbox(
         dns=tuple(request.dns),
         dns_search=tuple(request.dns_search),
         dns_options=tuple(request.dns_options),
-        exposed=tuple(dict.fromkeys(map(port_allocator.normal, (*request.exposed, *request.ports)))),
+        exposed=tuple(dict.fromkeys(map(port_allocator.normalize_port, (*request.exposed, *request.ports)))),
         ports={key: tuple(bindings) for key, bindings in request.ports.items()},
         publish_all=request.publish_all,
         without_ipv6=request.without_ipv6,
@@ -104,16 +104,16 @@ def sandbox(
     requests = [(network, settings_for(network, request)) for network in networks]
     if requests and not requests[0][1].mac_address:  # the container's own MAC address is for its first network
         requests[0] = networks[0], replace(requests[0][1], mac_address=request.mac_address)
-    record = _joined(record, requests, catalog)
+    record = _add_endpoints(record, requests, catalog)
     if (
-        request.mode in _DEFAULT and not request.alone and catalog.named(BRIDGE) is None
+        request.mode in _DEFAULT and not request.alone and catalog.find_by_name(BRIDGE) is None
     ):  # without a default bridge the container is alone
         alone = EndpointRecord(id="", network_id="", network_name=BRIDGE)
         record = replace(record, endpoints=(*record.endpoints, alone))
     return record
 
 
-def connected(
+def with_network(
     sandbox: SandboxRecord, network: NetworkRecord, settings: EndpointSettings, catalog: NetworkStore
 ) -> SandboxRecord:
     """The sandbox of a running container with `network` added. An overlay brings the container's way to the world
@@ -127,21 +127,21 @@ def connected(
     if network.config_only:
         raise _config_only()
     if network.name == NONE and not sandbox.endpoints:
-        return _joined(replace(sandbox, mode=NONE), [(network, settings)], catalog)
+        return _add_endpoints(replace(sandbox, mode=NONE), [(network, settings)], catalog)
     if not network.joinable:
         raise Forbidden(f"container cannot be connected to network {network.name}")
     if not network.is_overlay:
-        addresses.requested(network, settings, catalog)
+        addresses.parse_request(network, settings, catalog)
     if any(made.network_id == network.id for made in sandbox.endpoints):
         raise Forbidden(f"endpoint with name {sandbox.container_name} already exists in network {network.name}")
     requests = [(network, replace(settings, mac_address=""))]  # as dockerd, which heeds the address only at a start
-    gateway = catalog.named(GATEWAY_NETWORK)
+    gateway = catalog.find_by_name(GATEWAY_NETWORK)
     if gateway is not None and network.is_overlay and not network.internal and sandbox.way_out is None:
         requests.append((gateway, EndpointSettings()))
-    return _joined(sandbox, requests, catalog)
+    return _add_endpoints(sandbox, requests, catalog)
 
 
-def disconnected(sandbox: SandboxRecord, network: NetworkRecord, catalog: NetworkStore) -> SandboxRecord:
+def without_network(sandbox: SandboxRecord, network: NetworkRecord, catalog: NetworkStore) -> SandboxRecord:
     """The sandbox of a running container without `network`. With the last overlay goes the container's way to the
     world. A container that leaves `none` may join others. Raises NotFound, Forbidden, InvalidArgument."""
     left = next((made for made in sandbox.endpoints if made.network_id == network.id), None)
@@ -162,7 +162,7 @@ def disconnected(sandbox: SandboxRecord, network: NetworkRecord, catalog: Networ
     return replace(sandbox, endpoints=tuple(others))
 
 
-def beyond(record: SandboxRecord, other: SandboxRecord | None) -> SandboxRecord:
+def subtract(record: SandboxRecord, other: SandboxRecord | None) -> SandboxRecord:
     """The sandbox with only the endpoints and published ports that `other` lacks. None lacks all."""
     if other is None:
         return record
@@ -180,7 +180,7 @@ def needs_dns(sandbox: SandboxRecord, catalog: NetworkStore) -> bool:
     return any(network is not None and not network.predefined for network in found)
 
 
-def _joined(
+def _add_endpoints(
     sandbox: SandboxRecord, requests: Iterable[tuple[NetworkRecord, EndpointSettings]], catalog: NetworkStore
 ) -> SandboxRecord:
     """The sandbox with an endpoint more for each requested network. On failure no address stays allocated."""
@@ -188,9 +188,9 @@ def _joined(
     try:
         for network, settings in requests:
             _check_gateway(network, catalog)
-            record = replace(record, endpoints=(*record.endpoints, endpoint(network, settings, record, catalog)))
+            record = replace(record, endpoints=(*record.endpoints, make_endpoint(network, settings, record, catalog)))
     except BaseException:
-        addresses.release(beyond(record, sandbox).endpoints, catalog)
+        addresses.release(subtract(record, sandbox).endpoints, catalog)
         raise
     served = needs_dns(record, catalog) and record.container_id != INGRESS_SANDBOX
     return replace(record, embedded_dns=record.embedded_dns or served)
@@ -199,7 +199,7 @@ def _joined(
 def _check_gateway(network: NetworkRecord, catalog: NetworkStore) -> None:
     """With the gateway's address in an overlay's subnet, a container reaches neither its peers nor other hosts. A
     larger subnet does no harm, because the bridge's route is more specific. Raises Conflict."""
-    bridge = catalog.named(GATEWAY_NETWORK)
+    bridge = catalog.find_by_name(GATEWAY_NETWORK)
     if not network.checks_gateway or bridge is None or not bridge.gateway or network.internal or network.ingress:
         return
     for subnet in (ip_network(text) for text, _ in network.pools):

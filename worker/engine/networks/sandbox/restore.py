@@ -33,22 +33,22 @@ class SandboxRestorer:
     async def take_up(self) -> None:
         """Read the records of all sandboxes, and hold the addresses and ports again."""
         found = await self._deps.records.all(model.SANDBOXES, SandboxRecord)
-        for sandbox in await self._present(list(found.values())):
+        for sandbox in await self._drop_conflicting_records(list(found.values())):
             self._deps.sandboxes.take_up(sandbox)
             for port in sandbox.on_host:
                 key, ports = (port.protocol, port.host_ip, port.host_port), self._deps.kernel.ports
                 if ports.socket_of(*key) is None and not ports.hold_again(*key):
                     log.warning("published port is also used by another program port=%s", port.host_port)
 
-    async def _present(self, found: Sequence[SandboxRecord]) -> list[SandboxRecord]:
+    async def _drop_conflicting_records(self, found: Sequence[SandboxRecord]) -> list[SandboxRecord]:
         """The records that can all be true. A crash may leave two records for a container, port or address: a past
         run's record, without a namespace, and the present run's record. The past run's record is removed."""
         remaining = {record.id: record for record in found}
         holders: dict[Hashable, str] = {}
         for record in found:
-            claims = _claims(record)
+            claims = _exclusive_claims(record)
             rivals = {holders[claim] for claim in claims if claim in holders} & remaining.keys()
-            lost = {record.id} if rivals and not await self._deps.kernel.namespace_of(record) else rivals
+            lost = {record.id} if rivals and not await self._deps.kernel.has_namespace(record) else rivals
             for past in map(remaining.pop, lost):
                 log.info("sandbox of a past run removed container=%s", past.container_id[:12])
                 await self._deps.kernel.links_gone(past)
@@ -74,7 +74,7 @@ class SandboxRestorer:
         await self._resolver.begin_handover()
         for record in list(self._deps.sandboxes.all()):
             if record.container_id == model.INGRESS_SANDBOX:
-                stays = bool(await self._deps.kernel.namespace_of(record))
+                stays = bool(await self._deps.kernel.has_namespace(record))
             else:
                 stays = record.container_id in running
             if not stays:
@@ -90,20 +90,20 @@ class SandboxRestorer:
         """Take up the sandbox of a container that ran on without a daemon: only the DNS server has to be started again.
         An endpoint without a link was being made or removed when the daemon ended. Nobody has seen the endpoint yet, so
         the endpoint is removed."""
-        if not await self._deps.kernel.namespace_of(record, running=True):
+        if not await self._deps.kernel.has_namespace(record, running=True):
             log.warning("the network namespace no longer exists container=%s", record.container_id)
             return
-        there = [made for made in record.endpoints if await self._deps.kernel.endpoint_exists(record, made)]
+        there = [made for made in record.endpoints if await self._deps.kernel.has_endpoint(record, made)]
         if len(there) < len(record.endpoints):
             log.info("half-made endpoints removed container=%s", record.container_id[:12])
-            rest = port_mapper.led_on(replace(record, endpoints=tuple(there)))
+            rest = port_mapper.retarget_ports(replace(record, endpoints=tuple(there)))
             await self._joiner.leave(record, rest)
             record = rest
         if record.embedded_dns:
             await self._resolver.serve(record)
 
 
-def _claims(record: SandboxRecord) -> set[Hashable]:
+def _exclusive_claims(record: SandboxRecord) -> set[Hashable]:
     """Everything that no two sandboxes can share: the container, the ports of the host, the addresses."""
     ports = {(port.protocol, port.host_ip, port.host_port) for port in record.on_host}
     joiner = {(made.network_id, address) for made in record.endpoints for address in made.addresses}

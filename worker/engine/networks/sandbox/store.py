@@ -37,17 +37,17 @@ class SandboxStore:
     def get(self, container_id: str) -> SandboxRecord | None:
         return self._by_container.get(container_id)
 
-    def view(self, container_id: str) -> Sandbox | None:
+    def view_of(self, container_id: str) -> Sandbox | None:
         """What the container sees of its sandbox: the same object until the sandbox changes."""
         record = self._by_container.get(container_id)
         if record is None:
             return None
         known = self._views.get(container_id)
         if known is None or known[0] is not record:
-            known = self._views[container_id] = record, views.view(record)
+            known = self._views[container_id] = record, views.to_view(record)
         return known[1]
 
-    def running(self, container_id: str) -> SandboxRecord:
+    def require_running(self, container_id: str) -> SandboxRecord:
         """Raises NotFound if the container has none."""
         record = self._by_container.get(container_id)
         if record is None:

@@ -28,7 +28,7 @@ def endpoint_view(made: EndpointRecord) -> EndpointSettings:
     return EndpointSettings(
         ipam_config=ipam if requested else None,
         links=list(made.links) or None,
-        aliases=_aliases(made) or None,
+        aliases=_aliases_of(made) or None,
         network_id=made.network_id,
         endpoint_id=made.id,
         gateway=made.gateway,
@@ -45,7 +45,7 @@ def endpoint_view(made: EndpointRecord) -> EndpointSettings:
     )
 
 
-def at_rest(
+def stopped_endpoint(
     network: NetworkRecord | None, settings: EndpointSettings, names: Sequence[str], *, ran: bool
 ) -> EndpointSettings:
     """For a container that does not run. `network`: None if it was removed. `names`: the container's own name, short id
@@ -64,7 +64,7 @@ def at_rest(
     )
 
 
-def _aliases(made: EndpointRecord) -> list[str]:
+def _aliases_of(made: EndpointRecord) -> list[str]:
     """A container's short id is one of its aliases, also on a swarm's networks."""
     return list(dict.fromkeys([*made.aliases, *(made.names[1:2] if made.overlay else ())]))
 
@@ -72,7 +72,7 @@ def _aliases(made: EndpointRecord) -> list[str]:
 def _dns_names(made: EndpointRecord) -> list[str] | None:
     """In Docker's order; on the default bridge nobody has any."""
     if made.overlay:
-        return list(dict.fromkeys([*made.names[:1], *_aliases(made)]))
+        return list(dict.fromkeys([*made.names[:1], *_aliases_of(made)]))
     return list(dict.fromkeys([*made.names[:1], *made.aliases])) if made.aliases else None
 
 
@@ -86,7 +86,7 @@ def ports_view(exposed: Iterable[str], published: Iterable[PublishedPort]) -> di
     return view
 
 
-def view(record: SandboxRecord) -> Sandbox:
+def to_view(record: SandboxRecord) -> Sandbox:
     """What containers see of their sandbox."""
     directory = Path(record.files_of or record.directory)
     # A container shows ports only if it is on a network that can publish ports.

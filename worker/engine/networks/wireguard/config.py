@@ -25,7 +25,7 @@ _CLAMP: Final = f"tcp flags syn tcp option maxseg size set {SEGMENT_BYTES}"
 _KEY: Final = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 
-def settings(plan: WireGuardPlan, private_key: str, *, behind_nat: bool) -> str:
+def render_settings(plan: WireGuardPlan, private_key: str, *, behind_nat: bool) -> str:
     """For `wg syncconf`. A peer with an invalid key or endpoint is left out."""
     lines = ["[Interface]", f"PrivateKey = {private_key}", f"ListenPort = {plan.port:d}"]
     for peer in plan.peers:
@@ -54,7 +54,7 @@ def _is_ipv4(text: str) -> bool:
     return True
 
 
-def rules(plan: WireGuardPlan, peer_port: int, *, subnet_in_use: bool = False) -> str:
+def render_rules(plan: WireGuardPlan, peer_port: int, *, subnet_in_use: bool = False) -> str:
     """One transaction that replaces the table.
 
     Args:
@@ -63,23 +63,27 @@ def rules(plan: WireGuardPlan, peer_port: int, *, subnet_in_use: bool = False) -
     """
     outside = [] if subnet_in_use else [f"ip daddr {IPv4Interface(plan.address).network} drop"]
     if plan.phase is Phase.ENFORCED:
-        outside.append(f"{_vxlan(plan)} drop")
-    chains = {"input": [*_input(plan, peer_port), *outside], "forward": _forward(), "output": [*_output(), *outside]}
+        outside.append(f"{_vxlan_match(plan)} drop")
+    chains = {
+        "input": [*_input_rules(plan, peer_port), *outside],
+        "forward": _forward(),
+        "output": [*_output_rules(), *outside],
+    }
     lines = [REMOVE_RULES, f"table inet {TABLE} {{"]
     for name, found in chains.items():
         lines += [f"chain {name} {{", f"type filter hook {name} priority -10; policy accept;", *found, "}"]
     return "\n".join([*lines, "}"])
 
 
-def _vxlan(plan: WireGuardPlan) -> str:
+def _vxlan_match(plan: WireGuardPlan) -> str:
     return f"udp dport {{ {plan.data_port:d}, {ENCRYPTED_PORT} }}"
 
 
-def _input(plan: WireGuardPlan, peer_port: int) -> Iterator[str]:
+def _input_rules(plan: WireGuardPlan, peer_port: int) -> Iterator[str]:
     """Other nodes reach only Shoal's ports, so a firewall can accept everything on the link."""
     yield f'iifname "{LINK}" {_CLAMP}'
     tcp = ", ".join(str(port) for port in sorted({CHECK_PORT, peer_port} - {0}))
-    for allowed in (_vxlan(plan), f"tcp dport {{ {tcp} }}", "meta l4proto { esp, icmp }", "ct state established"):
+    for allowed in (_vxlan_match(plan), f"tcp dport {{ {tcp} }}", "meta l4proto { esp, icmp }", "ct state established"):
         yield f'iifname "{LINK}" {allowed} accept'
     yield f'iifname "{LINK}" drop'
     yield 'iifname "lo" accept'
@@ -91,7 +95,7 @@ def _forward() -> Iterator[str]:
     yield f'oifname "{LINK}" iifname != "{LINK}" drop'
 
 
-def _output() -> Iterator[str]:
+def _output_rules() -> Iterator[str]:
     """Without the link, its subnet would follow the default route, so the rules after these drop it."""
     yield f'oifname "{LINK}" {_CLAMP}'
     yield f'oifname {{ "lo", "{LINK}" }} accept'

@@ -17,9 +17,9 @@ from api.rules.ipam import parse_routes
 from api.types.wireguard import LINK, is_part_of
 from base.atomicfile import write_durably
 from worker.engine.networks.kernel.links import index_of
-from worker.engine.networks.kernel.listeners import socket_address, sockets
+from worker.engine.networks.kernel.listeners import list_sockets, socket_address
 from worker.engine.networks.kernel.rtnl import RouteSocket
-from worker.engine.networks.kernel.sysctls import sysctl
+from worker.engine.networks.kernel.sysctls import write_sysctl
 
 KIND: Final = "wireguard"
 OVERHEAD_BYTES: Final = 80
@@ -35,17 +35,17 @@ _IP_MTU: Final = 14
 _ESTABLISHED: Final = "01"
 
 
-def keys(path: Path) -> tuple[str, str]:
+def load_or_create_keys(path: Path) -> tuple[str, str]:
     """The private and the public key. A new one replaces a missing or damaged one."""
     with contextlib.suppress(FileNotFoundError, ValueError):
         if len(base64.b64decode(private := path.read_text().strip(), validate=True)) == 32:
-            return private, wg("pubkey", text=private).strip()
-    private = wg("genkey").strip()
+            return private, run_wg("pubkey", text=private).strip()
+    private = run_wg("genkey").strip()
     write_durably(path, f"{private}\n".encode())
-    return private, wg("pubkey", text=private).strip()
+    return private, run_wg("pubkey", text=private).strip()
 
 
-def wg(*words: str, text: str = "") -> str:
+def run_wg(*words: str, text: str = "") -> str:
     """Raises Internal. Its errors can quote the configuration, so they are cut before that."""
     try:
         done = subprocess.run(["wg", *words], input=text, capture_output=True, text=True, timeout=WG_S, check=False)
@@ -72,7 +72,7 @@ def networks_around(subnet: IPv4Network) -> list[str]:
     own = index_of(LINK)
     with RouteSocket() as route:
         links = {index for index, _ in route.addresses() if index != own}
-        attached = {address.network for index in links for address in route.subnets(index)}
+        attached = {address.network for index in links for address in route.list_subnets(index)}
     networks = {network for network in attached if isinstance(network, IPv4Network) and subnet.subnet_of(network)}
     for name, destination in parse_routes(ROUTES.read_text()):
         if name not in (LINK, _NO_LINK) and is_part_of(subnet, destination):
@@ -90,7 +90,7 @@ def connections_into(subnet: IPv4Network) -> list[str]:
     """The other ends in `subnet` of the host's TCP connections from addresses outside it. They show users of the subnet
     that only the default route leads to, such as an administrator in a VPN."""
     found = set()
-    for _, local_text, remote_text, state, *_ in (*sockets("tcp"), *sockets("tcp6")):
+    for _, local_text, remote_text, state, *_ in (*list_sockets("tcp"), *list_sockets("tcp6")):
         if state == _ESTABLISHED and socket_address(local_text) not in subnet:
             found.add(socket_address(remote_text))
     return sorted(str(remote) for remote in found if remote in subnet)
@@ -101,7 +101,7 @@ def has_address() -> bool:
     if (index := index_of(LINK)) is None:
         return False
     with RouteSocket() as route:
-        return any(isinstance(address, IPv4Interface) for address in route.subnets(index))
+        return any(isinstance(address, IPv4Interface) for address in route.list_subnets(index))
 
 
 def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:
@@ -115,30 +115,30 @@ def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:
                     raise NotSupported("the kernel has no WireGuard") from None
                 raise
             index = socket.if_nametoindex(LINK)
-        present = [own for own in route.subnets(index) if isinstance(own, IPv4Interface)]
+        present = [own for own in route.list_subnets(index) if isinstance(own, IPv4Interface)]
         if present != [address]:
             route.name_owner(index, owner)
             for existing in present:
                 route.remove_address(index, existing)
             route.add_address(index, str(address.ip), address.network.prefixlen)
-            sysctl(f"ipv4/conf/{LINK}/send_redirects", "0")
-            sysctl(f"ipv4/conf/{LINK}/accept_redirects", "0")
+            write_sysctl(f"ipv4/conf/{LINK}/send_redirects", "0")
+            write_sysctl(f"ipv4/conf/{LINK}/accept_redirects", "0")
         route.set_mtu(index, mtu)
-        route.up(index)
+        route.set_up(index)
 
 
 def remove() -> None:
     if (index := index_of(LINK)) is None:
         return
     with RouteSocket() as route:
-        if route.kind(index) == KIND:
+        if route.kind_of(index) == KIND:
             route.remove_link(index)
             return
-        for own in route.subnets(index):
+        for own in route.list_subnets(index):
             if isinstance(own, IPv4Interface):
                 route.remove_address(index, own)
     with contextlib.suppress(NotSupported):
-        wg("setconf", LINK, "/dev/null")
+        run_wg("setconf", LINK, "/dev/null")
 
 
 def is_own(address: str) -> bool:
@@ -156,7 +156,7 @@ def mtu_towards(endpoints: Iterable[str]) -> int:
     return min(found)
 
 
-def endpoints() -> dict[str, str]:
+def read_endpoints() -> dict[str, str]:
     """By public key, for the peers that have one."""
-    pairs = (line.partition("\t") for line in wg("show", LINK, "endpoints").splitlines())
+    pairs = (line.partition("\t") for line in run_wg("show", LINK, "endpoints").splitlines())
     return {key: endpoint for key, _, endpoint in pairs if endpoint != "(none)"}

@@ -21,11 +21,11 @@ from api.types.wireguard import LINK, Phase, WireGuardPlan, WireGuardReport, fir
 from base.atomicfile import write_durably
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, to_its_end
-from base.taskhealth import busy
+from base.taskhealth import mark_busy
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.kernel.nft import Nft
 from worker.engine.networks.wireguard import config, link
-from worker.engine.networks.wireguard.peers import PATIENCE_S, PeerChecks, responds
+from worker.engine.networks.wireguard.peers import PATIENCE_S, PeerChecks, is_reachable
 
 log = logging.getLogger(__name__)
 
@@ -101,7 +101,7 @@ class WireGuard:
         if not private_peers:
             return
         with contextlib.suppress(ShoalError, OSError):
-            endpoints = {key: endpoint for key, endpoint in link.endpoints().items() if key in private_peers}
+            endpoints = {key: endpoint for key, endpoint in link.read_endpoints().items() if key in private_peers}
             if endpoints and endpoints != self._saved_endpoints:
                 write_durably(self._endpoints_file, msgspec.json.encode(endpoints))
                 self._saved_endpoints = endpoints
@@ -109,8 +109,8 @@ class WireGuard:
     def _restore_endpoints(self) -> None:
         with contextlib.suppress(ShoalError, OSError, msgspec.DecodeError):
             saved = msgspec.json.decode(self._endpoints_file.read_bytes(), type=dict[str, str])
-            for key in (saved.keys() & self._private_peers()) - link.endpoints().keys():
-                link.wg("set", LINK, "peer", key, "endpoint", saved[key])
+            for key in (saved.keys() & self._private_peers()) - link.read_endpoints().keys():
+                link.run_wg("set", LINK, "peer", key, "endpoint", saved[key])
 
     async def apply(self, plan: WireGuardPlan) -> None:
         """Before the overlays get the same message. A failure is reported, and retried."""
@@ -157,7 +157,7 @@ class WireGuard:
                     await self._wake.wait()
             self._wake.clear()
             if self.report is not None:
-                with busy():
+                with mark_busy():
                     await self._check(new=False)
                 await self._confirm_peers()
                 await self._check_peers()
@@ -197,7 +197,7 @@ class WireGuard:
         cut_off = await self._find_cut_off(subnet)
         networks = await self._find_networks_around(subnet)
         is_in_use = bool(addresses or routes or cut_off or networks)
-        rules = config.rules(plan, self._peer_port, subnet_in_use=is_in_use or self._awaits_managers)
+        rules = config.render_rules(plan, self._peer_port, subnet_in_use=is_in_use or self._awaits_managers)
         if self._written.get("rules") != (rules, await self._listed_rules()):
             await self._nft.run(rules)
             self._written["rules"] = rules, await self._listed_rules()
@@ -219,7 +219,7 @@ class WireGuard:
         if self._awaits_managers:
             return False
         if not self._keys[0]:
-            self._keys = await self._pool.run(link.keys, self._key_file)
+            self._keys = await self._pool.run(link.load_or_create_keys, self._key_file)
         mtu = self.mtu
         if new or not mtu:
             mtu = await self._pool.run(link.mtu_towards, [peer.endpoint for peer in plan.peers])
@@ -228,7 +228,7 @@ class WireGuard:
         await self._host_rules.set_relayed_links([LINK])
         behind_nat = not await self._pool.run(link.is_own, plan.endpoint)
         try:
-            await self._pool.run(self._write_peers, config.settings(plan, self._keys[0], behind_nat=behind_nat))
+            await self._pool.run(self._write_peers, config.render_settings(plan, self._keys[0], behind_nat=behind_nat))
         except Internal as error:
             if "Address already in use" not in error.message:
                 raise
@@ -254,12 +254,12 @@ class WireGuard:
         return self._cut_off[subnet]
 
     def _write_peers(self, settings: str) -> None:
-        def listed() -> str:
-            return config.lasting_part(link.wg("show", LINK, "dump"))
+        def read_config() -> str:
+            return config.lasting_part(link.run_wg("show", LINK, "dump"))
 
-        if self._written.get("peers") != (settings, listed()):
-            link.wg("syncconf", LINK, link.STDIN, text=settings)
-            self._written["peers"] = settings, listed()
+        if self._written.get("peers") != (settings, read_config()):
+            link.run_wg("syncconf", LINK, link.STDIN, text=settings)
+            self._written["peers"] = settings, read_config()
 
     async def _listed_rules(self) -> str:
         try:
@@ -284,7 +284,7 @@ class WireGuard:
         plan, report = self._plan, self.report
         if not plan.check or report is None or report.applied == plan.version or "peers" not in self._written:
             return
-        responses = await asyncio.gather(*map(responds, plan.check))
+        responses = await asyncio.gather(*map(is_reachable, plan.check))
         silent = sorted(name for name, response in zip(plan.check.values(), responses, strict=True) if not response)
         if plan is not self._plan or self.report is None:
             return

@@ -42,7 +42,7 @@ class PeerChecks:
         }
         due = sorted(set(addresses) - self._responded_at.keys())
         failing_since = {}
-        for address, has_responded in zip(due, await asyncio.gather(*map(responds, due)), strict=True):
+        for address, has_responded in zip(due, await asyncio.gather(*map(is_reachable, due)), strict=True):
             if has_responded:
                 self._responded_at[address] = now
             else:
@@ -52,7 +52,7 @@ class PeerChecks:
         self.undecided = len(self.silent) < len(failing_since)
 
 
-async def responds(address: str) -> bool:
+async def is_reachable(address: str) -> bool:
     try:
         async with asyncio.timeout(CONNECT_S):
             _, writer = await asyncio.open_connection(address, config.CHECK_PORT)
