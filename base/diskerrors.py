@@ -77,7 +77,11 @@ def explain_message(message: str, cause: BaseException | None) -> str:
             return message.replace(str(error), describe(error))
     for error in _iter_causes(cause):
         if isinstance(error, OSError) and error.strerror and str(error).startswith("[Errno "):
-            paths = [os.fsdecode(each) for each in (error.filename, error.filename2) if isinstance(each, _PATH_TYPES)]
+            paths = [
+                os.fsdecode(filename)
+                for filename in (error.filename, error.filename2)
+                if isinstance(filename, _PATH_TYPES)
+            ]
             message = message.replace(str(error), ": ".join([*paths, error.strerror]))
     return message
 

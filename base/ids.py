@@ -25,7 +25,7 @@ def short_id(full: str) -> str:
 
 def with_prefix(prefix: str, ids: Iterable[str]) -> list[str]:
     """All ids with this prefix, as users shorten them. An empty prefix stands for no id."""
-    return [each for each in ids if each.startswith(prefix)] if prefix else []
+    return [candidate for candidate in ids if candidate.startswith(prefix)] if prefix else []
 
 
 def to_base36(number: int, width: int) -> str:

@@ -17,12 +17,12 @@ def replaced_files(pid: int) -> set[str]:
 
 def deleted_code(maps: str) -> set[str]:
     """The paths in a listing of proc_pid_maps(5)."""
-    found = set()
+    paths = set()
     for line in maps.splitlines():
         if not line.endswith(_DELETED):
             continue
         _, permissions, _, _, _, path = line.removesuffix(_DELETED).split(maxsplit=5)
         # Shared memory and code that is generated at run time are listed as deleted from the start.
         if permissions == "r-xp" and not path.startswith("/memfd:"):
-            found.add(path)
-    return found
+            paths.add(path)
+    return paths

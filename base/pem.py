@@ -29,11 +29,13 @@ def extract_blocks(content: bytes, kind: str) -> bytes:
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         content = content.decode("utf-16", "replace").encode()
     content = content.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
-    found = [_normalize_block(content, match) for match in _BLOCK.finditer(content) if match[1].decode().endswith(kind)]
-    if not found:
+    blocks = [
+        _normalize_block(content, match) for match in _BLOCK.finditer(content) if match[1].decode().endswith(kind)
+    ]
+    if not blocks:
         form = "it is in DER form, not PEM" if content.startswith(_DER_SEQUENCE) else f'no "-----BEGIN {kind}-----"'
         raise ValueError(f"no {kind.lower()} in it: {form}")
-    return b"".join(found)
+    return b"".join(blocks)
 
 
 def each_block(path: Path, kind: str) -> list[bytes]:
@@ -45,11 +47,11 @@ def each_block(path: Path, kind: str) -> list[bytes]:
 
 def read_der_blocks(path: Path, kind: str) -> list[bytes]:
     """The DER data of each block of a kind, also under a longer label, such as `X509 CERTIFICATE`. Raises as `read`."""
-    found = []
+    blocks = []
     for match in _BLOCK.finditer(read(path, kind)):
         lines = [line for line in match[2].split(b"\n") if b":" not in line]  # a colon marks a header
-        found.append(base64.b64decode(b"".join(lines)))
-    return found
+        blocks.append(base64.b64decode(b"".join(lines)))
+    return blocks
 
 
 def read(path: Path, kind: str) -> bytes:

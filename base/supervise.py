@@ -165,7 +165,7 @@ class _End(asyncio.Future[None]):
 
 def _consists_of(error: BaseException, kinds: tuple[type[Exception], ...]) -> bool:
     if isinstance(error, BaseExceptionGroup):
-        return all(_consists_of(each, kinds) for each in error.exceptions)
+        return all(_consists_of(inner, kinds) for inner in error.exceptions)
     return isinstance(error, kinds)
 
 

@@ -126,13 +126,13 @@ class Health:
     def problems(self) -> list[Problem]:
         now = time.monotonic()
         self._expire(now)
-        found = [
+        problems = [
             Problem(self.name, State.FAILING, series.error, series.last_s - series.first_s, series.count, object_id)
             for object_id, series in self.failures.items()
             if not series.resolved and (not series.expected or series.count > EXPECTED_MAX)
         ]
         busy_s = now - min(self.busy_since.values(), default=now)
-        return [*found, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else found
+        return [*problems, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else problems
 
     def _expire(self, now: float) -> None:
         self.failures = {key: failure for key, failure in self.failures.items() if now - failure.last_s < STEADY_S}
@@ -177,11 +177,11 @@ def list_problems() -> list[Problem]:
 
 def interrupt(name: str, error: Exception) -> bool:
     """Make the supervised tasks of this name fail with `error`. Returns whether any was running."""
-    found = False
+    was_running = False
     for health in supervised:
         if health.name == name and health.attempt is not None and health.attempt.cancel():
-            health.interruption, found = error, True
-    return found
+            health.interruption, was_running = error, True
+    return was_running
 
 
 class Activity:

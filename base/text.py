@@ -63,8 +63,8 @@ def parse_byte_size(text: str, *, base: int = 1024) -> int | None:
         return None
     fraction = match[2] or ""
     unit: int = base ** " kmgtp".index(match[3].lower() or " ")
-    found: int = int(match[1] + fraction) * unit // 10 ** len(fraction)
-    return found if found <= SIZE_MAX else None
+    size: int = int(match[1] + fraction) * unit // 10 ** len(fraction)
+    return size if size <= SIZE_MAX else None
 
 
 def human_size(count: float) -> str:

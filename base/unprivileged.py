@@ -103,8 +103,8 @@ class Unprivileged:
         try:
             await self._owner.close()
         finally:
-            for each in self._sockets:
-                each.close()
+            for sock in self._sockets:
+                sock.close()
 
     async def _keep_running(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
         loop = asyncio.get_running_loop()
@@ -123,8 +123,8 @@ class Unprivileged:
         errors, their_errors = socket.socketpair()
         with ours, errors:
             with theirs, their_errors:
-                passed = [theirs.fileno(), *(each.fileno() for each in sockets)]
-                given = {
+                passed = [theirs.fileno(), *(sock.fileno() for sock in sockets)]
+                startup = {
                     "path": [path or os.getcwd() for path in sys.path],
                     "level": logging.getLogger().level,
                     "module": self._module,
@@ -137,7 +137,7 @@ class Unprivileged:
                 }
                 # Not asyncio's subprocess, which kills its process when the event loop ends.
                 process = subprocess.Popen(  # noqa: ASYNC220 - as quick as asyncio's
-                    (sys.executable, "-I", "-S", str(PROGRAM), self._name, json.dumps(given)),
+                    (sys.executable, "-I", "-S", str(PROGRAM), self._name, json.dumps(startup)),
                     pass_fds=passed,
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,

@@ -18,15 +18,17 @@ import sys
 from typing import Any
 
 
-def main(given: dict[str, Any]) -> None:
+def main(startup: dict[str, Any]) -> None:
     """Never in the daemon's own process: nothing brings the rights back."""
     from base import chrooted, privileges  # late: before `sys.path` is set, there is no such module
 
-    logging.basicConfig(format="%(levelname)s %(message)s", level=given["level"])
-    run = importlib.import_module(given["module"]).prepare(given["options"])
+    logging.basicConfig(format="%(levelname)s %(message)s", level=startup["level"])
+    run = importlib.import_module(startup["module"]).prepare(startup["options"])
     chrooted.preload()
-    connection, *sockets = [socket.socket(fileno=descriptor) for descriptor in given["descriptors"]]
-    privileges.drop_privileges(given["user"], given["root"], network=given["network"], outlives=given["outlives"])
+    connection, *sockets = [socket.socket(fileno=descriptor) for descriptor in startup["descriptors"]]
+    privileges.drop_privileges(
+        startup["user"], startup["root"], network=startup["network"], outlives=startup["outlives"]
+    )
     with asyncio.Runner() as runner:
         chrooted.exit_on_error_loop(runner.get_loop())
         runner.run(run(connection, sockets))

@@ -110,7 +110,9 @@ class Authorities:
         except ValueError:
             return []
         return [
-            each for each in chain if is_authority(each) and any(rotation.is_issued_by(each, r) for r in self._roots)
+            certificate
+            for certificate in chain
+            if is_authority(certificate) and any(rotation.is_issued_by(certificate, r) for r in self._roots)
         ]
 
 

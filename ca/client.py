@@ -166,16 +166,16 @@ def fetch_root(addr: str, digest: str) -> bytes:
         inner: Any = connection
         shown: list[Any] = inner._sslobj.get_unverified_chain() or []
     ders = [item.public_bytes(2) if hasattr(item, "public_bytes") else item for item in shown]
-    found = ""
+    actual_digest = ""
     for der in ders[:CHAIN_CERTIFICATES_MAX]:
         try:
             pem = x509.load_der_x509_certificate(der).public_bytes(Encoding.PEM)
         except ValueError as error:
             raise InvalidArgument(f"{addr} presented an invalid certificate") from error
-        found = root_digest(pem)
-        if found == digest:
+        actual_digest = root_digest(pem)
+        if actual_digest == digest:
             return pem
-    raise InvalidArgument(f"remote CA does not match fingerprint. Expected: {digest}, got {found}")
+    raise InvalidArgument(f"remote CA does not match fingerprint. Expected: {digest}, got {actual_digest}")
 
 
 def _accepted_leaf(addr: str, token: Token, root_pem: bytes, now_ns: int) -> KeyPair:

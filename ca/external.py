@@ -98,17 +98,19 @@ def _check(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) ->
     if _public_key_of(certificate) != _public_key_of(request):
         raise ValueError("the certificate is for another key")
     oids = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
-    found = [str(value.value) for oid in oids for value in certificate.subject.get_attributes_for_oid(oid)]
-    if found != list(names):
-        raise ValueError(f"the certificate is for {found}, not for {list(names)}")
-    constraints = [each.value for each in certificate.extensions if isinstance(each.value, x509.BasicConstraints)]
-    if any(each.ca for each in constraints):
+    subject_values = [str(value.value) for oid in oids for value in certificate.subject.get_attributes_for_oid(oid)]
+    if subject_values != list(names):
+        raise ValueError(f"the certificate is for {subject_values}, not for {list(names)}")
+    constraints = [
+        extension.value for extension in certificate.extensions if isinstance(extension.value, x509.BasicConstraints)
+    ]
+    if any(constraint.ca for constraint in constraints):
         raise ValueError("the certificate is a CA certificate")
     hosts = [
         name
-        for each in certificate.extensions
-        if isinstance(each.value, x509.SubjectAlternativeName)
-        for name in each.value.get_values_for_type(x509.DNSName)
+        for extension in certificate.extensions
+        if isinstance(extension.value, x509.SubjectAlternativeName)
+        for name in extension.value.get_values_for_type(x509.DNSName)
     ]
     if sorted(hosts) != sorted(names[:2]):
         raise ValueError("the certificate has other host names than the node's id and role")

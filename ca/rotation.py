@@ -26,7 +26,7 @@ from ca.certificates import create_root, cross_signed, name_and_key
 from ca.tokens import new_tokens, root_digest
 
 
-def begin_rotation(cluster: Cluster, now_ns: int, given: RootCA | None = None) -> Cluster:
+def begin_rotation(cluster: Cluster, now_ns: int, user_root: RootCA | None = None) -> Cluster:
     """Step 1, with a fresh key or a given key.
 
     Raises Conflict during another rotation and with external CAs; InvalidArgument if the present root allows no
@@ -36,7 +36,7 @@ def begin_rotation(cluster: Cluster, now_ns: int, given: RootCA | None = None) -
         raise Conflict("a root CA rotation is already in progress")
     if cluster.spec.ca_config.external_cas:
         raise Conflict("cannot rotate the root CA: certificates are signed by an external CA")
-    fresh = given or create_root(now_ns)
+    fresh = user_root or create_root(now_ns)
     rotation = RootRotation(root_ca=fresh, cross_signed_pem=cross_signed(cluster.root_ca, fresh, now_ns), began=now_ns)
     return msgspec.structs.replace(cluster, root_rotation=rotation)
 
@@ -49,13 +49,13 @@ def current_signer(cluster: Cluster) -> RootCA:
 def signers_by_digest(cluster: Cluster) -> dict[str, Signer]:
     """All possible signers of nodes' certificates, by the digest of their root; under "" the present signer."""
     present = current_signer(cluster)
-    found: dict[str, Signer] = {}
+    signers: dict[str, Signer] = {}
     for root in (cluster.root_ca, present):
         subject, key = name_and_key(root.certificate_pem)
-        found[root_digest(root.certificate_pem)] = found[""] = Signer(
+        signers[root_digest(root.certificate_pem)] = signers[""] = Signer(
             trusted_pem=cluster.root_ca.certificate_pem, subject=subject, public_key=key
         )
-    return found
+    return signers
 
 
 def intermediates_pem(cluster: Cluster) -> bytes:

@@ -51,16 +51,16 @@ class Parser(argparse.ArgumentParser):
         """Exits for `--help` and for wrong arguments."""
         if list(words) == [DESCRIBE]:
             raise Described(self)
-        given, rest = self.parse_known_args(list(words))
+        args, rest = self.parse_known_args(list(words))
         if rest:
             flags = [flag for parser in (self, *self.subcommands.values()) for flag in parser._option_string_actions]
             self.error(f"unrecognized arguments: {' '.join(rest)}{suggest_similar(rest[0].partition('=')[0], flags)}")
-        return given
+        return args
 
     @property
     def subcommands(self) -> dict[str, Parser]:
-        found = (action.choices for action in self._actions if isinstance(action, argparse._SubParsersAction))
-        return dict(next(found, {}))
+        choices = (action.choices for action in self._actions if isinstance(action, argparse._SubParsersAction))
+        return dict(next(choices, {}))
 
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if action.choices is not None and value not in action.choices:
@@ -79,5 +79,5 @@ class Parser(argparse.ArgumentParser):
 
 def suggest_similar(word: str, names: Iterable[str]) -> str:
     """A sentence to append to an error, or ""."""
-    found = difflib.get_close_matches(word, [name for name in names if name != word], 1, 0.65)
-    return f". Did you mean {found[0]}?" if found else ""
+    matches = difflib.get_close_matches(word, [name for name in names if name != word], 1, 0.65)
+    return f". Did you mean {matches[0]}?" if matches else ""

@@ -15,12 +15,12 @@ from daemon.version import SHORT_DIGITS, with_commit
 def main(words: Sequence[str]) -> str:
     parser = Parser("version", "Print the version of this program, and that of the daemon that it uses.", [""])
     parser.add_target()
-    given = parser.parse(words)
+    args = parser.parse(words)
     output.print_line(f"client: {with_commit()}")
     try:
-        with connect(given, changes=False) as client:
-            found = client.get("/version", dict[str, Any])
-            return output.make_printable(f"daemon: {_own_version(found)} at {client.target.name}")
+        with connect(args, changes=False) as client:
+            server_version = client.get("/version", dict[str, Any])
+            return output.make_printable(f"daemon: {_own_version(server_version)} at {client.target.name}")
     except ShoalError as error:  # a laptop may have no swarm yet
         output.warn(error.message)
         return ""

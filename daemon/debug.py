@@ -36,15 +36,17 @@ class Debug:
 
     def node(self) -> NodeCheck:
         clock = self._swarm.clock()
-        found = NodeCheck(
+        node_check = NodeCheck(
             clock=ClockCheck(ahead_ms=clock.ahead_s * 1000, round_trip_ms=clock.round_trip_s * 1000) if clock else None,
             network_lag=self._networks.lag,
             managers=[],
             clocks={},
             findings=[
-                HostCheck(check=each.check, what=": ".join(filter(None, (each.what, each.why))), hint=each.hint)
-                for each in self._host_checks.findings
-                if not each.service_id
+                HostCheck(
+                    check=finding.check, what=": ".join(filter(None, (finding.what, finding.why))), hint=finding.hint
+                )
+                for finding in self._host_checks.findings
+                if not finding.service_id
             ],
             peers=self._check_peers(),
             wireguard_error=(self._networks.wireguard.report or WireGuardReport()).error,
@@ -55,14 +57,16 @@ class Debug:
             raft = manager.raft.status()
             if raft.is_leader:
                 last = max(member.match for member in raft.members.values())
-                found.managers = [
-                    MemberCheck(addr=each.addr, heard=each.recent_active, behind=last - each.match)
-                    for each in raft.members.values()
+                node_check.managers = [
+                    MemberCheck(addr=member.addr, heard=member.recent_active, behind=last - member.match)
+                    for member in raft.members.values()
                 ]
-                found.clocks = {node_id: ahead_s * 1000 for node_id, ahead_s in manager.dispatcher.clocks().items()}
+                node_check.clocks = {
+                    node_id: ahead_s * 1000 for node_id, ahead_s in manager.dispatcher.clocks().items()
+                }
         except ShoalError:
             pass  # a worker, or a manager on its way back
-        return found
+        return node_check
 
     def _check_peers(self) -> list[PeerCheck]:
         """With WireGuard, a firewall sees neither the tunnel's addresses nor the port of VXLAN."""
@@ -98,17 +102,17 @@ class Debug:
         previews, names = self._swarm.manager().rebalance_preview()
         return [
             Balance(
-                service=each.service.spec.name,
-                moves_per_minute=each.moves_a_minute,
+                service=preview.service.spec.name,
+                moves_per_minute=preview.moves_a_minute,
                 moves=[
                     TaskMove(
                         slot=move.task.slot, task=move.task.id, source=names[move.source], target=names[move.target]
                     )
-                    for move in each.moves
+                    for move in preview.moves
                 ],
-                waits=each.waits,
+                waits=preview.waits,
             )
-            for each in previews
+            for preview in previews
         ]
 
     async def root_ca(self) -> RootCaStatus:

@@ -33,10 +33,10 @@ LEAVING_S = 3.0
 """Time for a killed daemon's processes to let go of a port."""
 
 
-def forget_sockets(config: Config, given: Sequence[socket.socket] = ()) -> None:
-    """Remove the unix sockets after the API has closed: clients then see at once that nobody listens. `given` belong to
-    the service manager, who keeps them for the next daemon."""
-    for path in _unix_paths(config.hosts) - {each.getsockname() for each in given}:
+def forget_sockets(config: Config, inherited: Sequence[socket.socket] = ()) -> None:
+    """Remove the unix sockets after the API has closed: clients then see at once that nobody listens. `inherited`
+    belong to the service manager, who keeps them for the next daemon."""
+    for path in _unix_paths(config.hosts) - {sock.getsockname() for sock in inherited}:
         Path(path).unlink(missing_ok=True)
 
 
@@ -44,9 +44,9 @@ def _unix_paths(hosts: Iterable[str]) -> set[str]:
     return {address for scheme, address, _ in map(split_host, hosts) if scheme == "unix"}
 
 
-def unix_path(config: Config, given: Sequence[socket.socket]) -> Path | None:
+def unix_path(config: Config, inherited: Sequence[socket.socket]) -> Path | None:
     """A unix socket with the API, for containers that steer this engine; None without any."""
-    activated = [sock.getsockname() for sock in given if sock.family == socket.AF_UNIX]
+    activated = [sock.getsockname() for sock in inherited if sock.family == socket.AF_UNIX]
     return next((Path(path) for path in [*activated, *sorted(_unix_paths(config.hosts))]), None)
 
 
@@ -59,7 +59,7 @@ def own_sockets(config: Config) -> tuple[Path, ...]:
 async def listen(
     app: App,
     config: Config,
-    given: Sequence[socket.socket] = (),
+    inherited: Sequence[socket.socket] = (),
     reserved: ReservedPorts | None = None,
     security: tls.ServerTls | None = None,
 ) -> None:
@@ -71,7 +71,7 @@ async def listen(
         from daemon.servernames import names_in_certificate  # late: most daemons do without
 
         app.add_host_names(names_in_certificate(pem.read(config.tlscert, pem.CERTIFICATE)))
-    for sock in given:
+    for sock in inherited:
         factory: tls.Factory = app.protocol_factory()
         if sock.family != socket.AF_UNIX and security is not None:
             factory = security.wrap_protocol(factory)
@@ -79,12 +79,12 @@ async def listen(
         log.info("listening socket=%s", sock.getsockname())
     for host in sorted(config.hosts, key=lambda host: host.startswith("tcp://")):  # nobody else has to wait
         scheme, address, port = split_host(host)
-        if scheme == "fd" and not given:
+        if scheme == "fd" and not inherited:
             raise Conflict("no sockets found via socket activation: make sure the service was started by systemd")
-        if scheme == "fd" or (given and host == DEFAULT_HOST):
+        if scheme == "fd" or (inherited and host == DEFAULT_HOST):
             continue
         if scheme == "unix":
-            if any(sock.getsockname() == address for sock in given):
+            if any(sock.getsockname() == address for sock in inherited):
                 continue
             sock = _unix_socket(Path(address), config.group)
             app.add_listener(await loop.create_unix_server(app.protocol_factory(), sock=sock, backlog=BACKLOG))
@@ -107,10 +107,10 @@ async def listen(
 
 
 async def listen_swarm_wide(
-    app: App, config: Config, given: Sequence[socket.socket], stack: contextlib.AsyncExitStack
+    app: App, config: Config, inherited: Sequence[socket.socket], stack: contextlib.AsyncExitStack
 ) -> None:
     """Serve on the second socket, for the group of the main one. The daemon starts even if that fails."""
-    path, main = config.exec_root / SWARM_WIDE_SOCKET, unix_path(config, given)
+    path, main = config.exec_root / SWARM_WIDE_SOCKET, unix_path(config, inherited)
     try:
         sock = _unix_socket(path, str(main.stat().st_gid) if main is not None else "")
     except (OSError, Conflict) as error:
@@ -167,10 +167,12 @@ async def open_sockets(address: str, port: int) -> list[socket.socket]:
 
 def _open(address: str, port: int) -> list[socket.socket]:
     """Raises OSError."""
-    found = dict.fromkeys(socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE))
+    address_infos = dict.fromkeys(
+        socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    )
     with contextlib.ExitStack() as stack:
         opened = []
-        for family, _, _, _, sockaddr in found:
+        for family, _, _, _, sockaddr in address_infos:
             opened.append(stack.enter_context(socket.create_server(sockaddr[:2], family=family, backlog=BACKLOG)))
         stack.pop_all()
         return opened

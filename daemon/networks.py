@@ -124,14 +124,14 @@ class Networks:
         """The host's own network of this name or id. Only the managers answer for overlays: the node's copy may be of
         an overlay that was removed or replaced meanwhile. Raises InvalidArgument (ambiguous)."""
         try:
-            found = self._local.inspect(ref)
+            network = self._local.inspect(ref)
         except NotFound:
             return None
         except InvalidArgument:
             if alone or any(ref in (one.name, one.id) for one in self._local.list({}) if one.scope != SWARM):
                 raise
             return None
-        return found if found.scope != SWARM else None
+        return network if network.scope != SWARM else None
 
     async def list(self, filters: Mapping[str, Sequence[str]]) -> list[Network]:
         """This host's networks, then the swarm's; without a leader, only the swarm networks known here."""

@@ -24,9 +24,12 @@ class Recovery:
 
     async def losses(self) -> Losses:
         rebuilt = await asyncio.to_thread(lambda: list(_find_rebuilt_databases(self._data_root)))
-        found = await self._engine.containers.unknown.list()
+        unknown_containers = await self._engine.containers.unknown.list()
         unknown = [
-            UnknownContainer(id=each.id, path=str(each.path), running=each.running, bytes=each.bytes) for each in found
+            UnknownContainer(
+                id=container.id, path=str(container.path), running=container.running, bytes=container.bytes
+            )
+            for container in unknown_containers
         ]
         return Losses(rebuilt=rebuilt, unknown=unknown)
 
@@ -34,8 +37,8 @@ class Recovery:
         unknown = self._engine.containers.unknown
         chosen = sorted(unknown.ids) if everything else unknown.select(ids)
         before = await self.losses()
-        for each in chosen:
-            await unknown.remove(each)
+        for container_id in chosen:
+            await unknown.remove(container_id)
         if everything:
             await self._engine.settle()
         return before

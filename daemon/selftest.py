@@ -78,10 +78,10 @@ class SelfTest:
             labels=_LABELS,
             host_config=HostConfig(network_mode=name, log_config=LogConfig(type="json-file")),
         )
-        made = await containers.create(name, body, CreateOptions())
-        await containers.start(made.id)
-        status = await containers.wait(made.id)
-        lines = containers.log_lines(made.id, LogOptions(stdout=True, stderr=True), asyncio.Event())
+        created = await containers.create(name, body, CreateOptions())
+        await containers.start(created.id)
+        status = await containers.wait(created.id)
+        lines = containers.log_lines(created.id, LogOptions(stdout=True, stderr=True), asyncio.Event())
         return status, " ".join("".join([line.log async for some in lines for line in some]).split())
 
     async def clean_up(self) -> None:

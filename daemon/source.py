@@ -83,11 +83,11 @@ def _list_source_files(root: Path) -> Iterator[Path]:
         if not (root / name).is_dir():
             yield Path(name)
             continue
-        for found in sorted((root / name).rglob("*")):
-            path = found.relative_to(root)
+        for file in sorted((root / name).rglob("*")):
+            path = file.relative_to(root)
             is_hidden = any(part.startswith(".") or part == "__pycache__" for part in path.parts)
             is_untracked = bool(tracked) and path.as_posix() not in tracked
-            if found.is_file() and not (is_hidden or is_untracked or found.is_symlink()):
+            if file.is_file() and not (is_hidden or is_untracked or file.is_symlink()):
                 yield path
 
 

@@ -52,7 +52,9 @@ def _shorten_task_name(name: str) -> str:
 def _iter_await_chain(work: Any) -> Iterator[str]:
     """From a coroutine to its innermost await."""
     while work is not None:
-        frame = next((found for kind in ("cr", "ag", "gi") if (found := getattr(work, f"{kind}_frame", None))), None)
+        frame = next(
+            (candidate for kind in ("cr", "ag", "gi") if (candidate := getattr(work, f"{kind}_frame", None))), None
+        )
         yield _source_line(frame) if frame is not None else type(work).__name__
         work = getattr(work, "cr_await", None) or getattr(work, "ag_await", None) or getattr(work, "gi_yieldfrom", None)
 

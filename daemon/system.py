@@ -80,7 +80,7 @@ class System:
         self._commit = commit()
 
     def version(self) -> VersionInfo:
-        found = VersionInfo(
+        version_info = VersionInfo(
             version=versions.DOCKER_RELEASE,
             api_version=versions.format_version(versions.NEWEST),
             min_api_version=versions.format_version(versions.OLDEST),
@@ -92,22 +92,22 @@ class System:
             platform=PlatformName(name="Shoal"),
         )
         details = {
-            "ApiVersion": found.api_version,
-            "Arch": found.arch,
-            "BuildTime": found.build_time,
+            "ApiVersion": version_info.api_version,
+            "Arch": version_info.arch,
+            "BuildTime": version_info.build_time,
             "Experimental": "false",
-            "GitCommit": found.git_commit,
-            "GoVersion": found.go_version,
-            "KernelVersion": found.kernel_version,
-            "MinAPIVersion": found.min_api_version,
-            "Os": found.os,
+            "GitCommit": version_info.git_commit,
+            "GoVersion": version_info.go_version,
+            "KernelVersion": version_info.kernel_version,
+            "MinAPIVersion": version_info.min_api_version,
+            "Os": version_info.os,
         }
-        found.components = [
-            Component(name="Engine", version=found.version, details=details),
+        version_info.components = [
+            Component(name="Engine", version=version_info.version, details=details),
             Component(name=self._config.runtime, version=self._runtime_version, details={"GitCommit": ""}),
             Component(name="Shoal", version=VERSION, details={"GitCommit": self._commit}),
         ]
-        return found
+        return version_info
 
     def replaces_docker(self) -> bool:
         return self._config.containers.replace_docker
@@ -192,7 +192,7 @@ class System:
                     f"WARNING: {text}"
                     for text in (*self._settings.pending, *self.setting_problems(), *self._problems())
                 ),
-                *(f"WARNING: {each.message}" for each in taskhealth.list_problems()),
+                *(f"WARNING: {problem.message}" for problem in taskhealth.list_problems()),
             ],
             default_address_pools=[
                 AddressPool(base=pool.base, size=pool.size) for pool in self._config.default_address_pools
@@ -318,32 +318,32 @@ def _program_version(program: str) -> str:
 
 def _find_warnings(config: Config, host: Host) -> list[str]:
     """Gaps of this host, and risky settings: `docker info` prints them."""
-    found = []
+    warnings = []
     for listener in config.hosts:
         scheme, address, _ = split_host(listener)
         if scheme == "tcp" and not config.tlsverify and address not in ("127.0.0.1", "::1", "localhost"):
             how = ("https", "TLS client verification") if config.tls else ("http", "encryption")
-            found.append(
+            warnings.append(
                 f"WARNING: API is accessible on {how[0]}://{listener.partition('://')[2]} without {how[1]}. Access to "
                 "the remote API is equivalent to root access on the host."
             )
     if config.cgroup_driver == "systemd" and not scopes.is_systemd_running():
-        found.append("WARNING: native.cgroupdriver=systemd has no effect: systemd does not run this host")
+        warnings.append("WARNING: native.cgroupdriver=systemd has no effect: systemd does not run this host")
     if not host.memory:
-        found.append("WARNING: No memory limit support")
+        warnings.append("WARNING: No memory limit support")
     if not host.swap_limit:
-        found.append("WARNING: No swap limit support")
+        warnings.append("WARNING: No swap limit support")
     if not host.pids:
-        found.append("WARNING: No pids limit support")
+        warnings.append("WARNING: No pids limit support")
     if not host.cpu:
-        found += [
+        warnings += [
             "WARNING: No cpu cfs quota support",
             "WARNING: No cpu cfs period support",
             "WARNING: No cpu shares support",
         ]
     if not host.cpuset:
-        found.append("WARNING: No cpuset support")
-    return found
+        warnings.append("WARNING: No cpuset support")
+    return warnings
 
 
 def _filesystem_type_of(path: Path) -> str:

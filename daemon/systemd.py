@@ -95,7 +95,7 @@ def _passed_sockets() -> list[socket.socket]:
     os.environ.pop("LISTEN_FDNAMES", None)
     if mine != str(os.getpid()) or not count.isdecimal():
         return []
-    found = [socket.socket(fileno=FIRST + number) for number in range(int(count))]
-    for each in found:
-        each.set_inheritable(False)
-    return found
+    sockets = [socket.socket(fileno=FIRST + number) for number in range(int(count))]
+    for sock in sockets:
+        sock.set_inheritable(False)
+    return sockets

@@ -36,8 +36,8 @@ def apply_remapping(config: Config) -> Config:
         log.warning("userns-remap: root cannot be mapped to itself; containers use the host's user namespace")
         return config
     uids, gids = (ranges_of(_read(path), name, number) for path in (SUBUID, SUBGID))
-    for found, path in ((uids, SUBUID), (gids, SUBGID)):
-        if not found:
+    for ranges, path in ((uids, SUBUID), (gids, SUBGID)):
+        if not ranges:
             raise InvalidArgument(f"userns-remap: {path} has no range for the user {name}")
     ids = IdMap(join_ranges(uids), join_ranges(gids))
     return replace(config, ids=ids, data_root=config.data_root / "{}.{}".format(*ids.root))
@@ -59,12 +59,12 @@ def free_range(*texts: str) -> int:
 
 
 def _parse_ranges(text: str) -> list[tuple[str, int, int]]:
-    found = []
+    ranges = []
     for line in text.splitlines():
         owner, *numbers = line.strip().split(":")
-        if len(numbers) == 2 and all(each.isdecimal() for each in numbers):
-            found.append((owner, int(numbers[0]), int(numbers[1])))
-    return found
+        if len(numbers) == 2 and all(number.isdecimal() for number in numbers):
+            ranges.append((owner, int(numbers[0]), int(numbers[1])))
+    return ranges
 
 
 def _read(path: Path) -> str:
@@ -81,7 +81,7 @@ def _resolve_user(setting: str) -> tuple[str, int]:
         _make_own_user()
         user = OWN_USER
     try:
-        found = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+        account = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
     except KeyError:
         raise InvalidArgument(f"userns-remap: there is no user {user!r}") from None
     group = group if colon else user
@@ -89,7 +89,7 @@ def _resolve_user(setting: str) -> tuple[str, int]:
         _ = grp.getgrgid(int(group)) if group.isdecimal() else grp.getgrnam(group)
     except KeyError:
         raise InvalidArgument(f"userns-remap: there is no group {group!r}") from None
-    return found.pw_name, found.pw_uid
+    return account.pw_name, account.pw_uid
 
 
 def _make_own_user() -> None:

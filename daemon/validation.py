@@ -50,22 +50,22 @@ def check(config: Config) -> None:
 
 def find_warnings(config: Config, plugins: Finder | None = None) -> list[str]:
     """A sentence for each setting that will fail when it is used. `plugins`: those of the running daemon."""
-    found = _collect_failures(
+    warnings = _collect_failures(
         config, (partial(_log_driver, plugins), _network_options, _binding_address, _swarm_root_ca)
     )
     if plugins is None and _has_gateway_without_subnet(config):
-        found.append("default-gateway: the start fails if the default bridge gets another subnet; set bip as well")
-    return found
+        warnings.append("default-gateway: the start fails if the default bridge gets another subnet; set bip as well")
+    return warnings
 
 
 def _collect_failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> list[str]:
-    found = []
+    warnings = []
     for step in checks:
         try:
             step(config)
         except ShoalError as error:
-            found.append(error.message)
-    return found
+            warnings.append(error.message)
+    return warnings
 
 
 def _check_group(config: Config) -> None:

@@ -38,8 +38,8 @@ class Stamp(NamedTuple):
 
 def read_stamp(root: Path) -> Stamp | None:
     """None if the file is missing or holds the placeholder."""
-    found = re.fullmatch(rf"({_HASH}) (\d+)(?: (\d+))?( dirty)?", _read(root / STAMP))
-    return Stamp(found[1], int(found[2]), int(found[3] or 0), bool(found[4])) if found else None
+    match = re.fullmatch(rf"({_HASH}) (\d+)(?: (\d+))?( dirty)?", _read(root / STAMP))
+    return Stamp(match[1], int(match[2]), int(match[3] or 0), bool(match[4])) if match else None
 
 
 @cache

@@ -136,7 +136,7 @@ def _differs_only_in(label: str, before: ServiceSpec, after: ServiceSpec) -> boo
 
 def add_promotion_token(tokens: list[str], spec: ServiceSpec) -> list[str]:
     token = spec.labels.get(PROMOTE)
-    return tokens if token is None else [*(each for each in tokens if each != token), token][-TOKENS_MAX:]
+    return tokens if token is None else [*(earlier for earlier in tokens if earlier != token), token][-TOKENS_MAX:]
 
 
 def _with_volumes(promoted: ServiceSpec, before: ServiceSpec, after: ServiceSpec) -> ServiceSpec:

@@ -52,9 +52,9 @@ def _advance_rollout(batch: Batch) -> str:
             if follow.names_nothing(batch.view, kind, dependency):
                 continue  # not done: it stays a problem, and a corrected label takes effect
             older = {
-                each.id: each.spec.name
-                for each in batch.view.list_dependencies(kind)
-                if follow.is_successor_of(dependency, each)
+                candidate.id: candidate.spec.name
+                for candidate in batch.view.list_dependencies(kind)
+                if follow.is_successor_of(dependency, candidate)
             }
             skipped = False
             for service in batch.view.all(Service):
@@ -84,20 +84,20 @@ def with_new_version(
     container = service.spec.task_template.container_spec
     if kind == "secret":
         secrets = [
-            msgspec.structs.replace(each, secret_id=dependency.id, secret_name=dependency.spec.name)
-            if each.secret_id in older
-            else each
-            for each in container.secrets
+            msgspec.structs.replace(secret, secret_id=dependency.id, secret_name=dependency.spec.name)
+            if secret.secret_id in older
+            else secret
+            for secret in container.secrets
         ]
         variables = {name: dependency.spec.name for name, old in container.secret_env.items() if old in older.values()}
         labels = labels | {secretenv.PREFIX + name: new for name, new in variables.items()}
         changed = msgspec.structs.replace(container, secrets=secrets, secret_env=container.secret_env | variables)
     else:
         configs = [
-            msgspec.structs.replace(each, config_id=dependency.id, config_name=dependency.spec.name)
-            if each.config_id in older
-            else each
-            for each in container.configs
+            msgspec.structs.replace(config, config_id=dependency.id, config_name=dependency.spec.name)
+            if config.config_id in older
+            else config
+            for config in container.configs
         ]
         changed = msgspec.structs.replace(container, configs=configs)
     if changed == container:

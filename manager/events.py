@@ -128,16 +128,16 @@ def action_of(change: Change) -> str:
 def attributes_of(change: Change) -> dict[str, str]:
     """The object's name, and for an update the fields of interest, before and after."""
     now = change.new if change.new is not None else change.old
-    found = {"name": _name_of(now)}
+    attributes = {"name": _name_of(now)}
     if change.old is None or change.new is None:
-        return found
+        return attributes
     before, after = _watched_attributes(change.old), _watched_attributes(change.new)
     for key in after:
         if before[key] != after[key]:
-            found |= {f"{key}.{when}": text for when, text in (("old", before[key]), ("new", after[key])) if text}
+            attributes |= {f"{key}.{when}": text for when, text in (("old", before[key]), ("new", after[key])) if text}
     if isinstance(now, Service) and now.last_scaling not in (None, change.old.last_scaling):
-        found["reason"] = now.last_scaling.reason
-    return found
+        attributes["reason"] = now.last_scaling.reason
+    return attributes
 
 
 def _name_of(item: Any) -> str:

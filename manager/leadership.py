@@ -74,11 +74,11 @@ class Leadership:
     async def _watch_progress(self) -> None:
         while True:
             await asyncio.sleep(CHECK_S)
-            stuck = [each for each in taskhealth.list_problems() if _makes_no_progress(each)]
+            stuck = [problem for problem in taskhealth.list_problems() if _makes_no_progress(problem)]
             if stuck and not await self._hand_over(stuck[0]):
-                for each in stuck:
-                    if each.state is State.STALLED:
-                        taskhealth.interrupt(each.task, TimeoutError(f"no progress for {each.seconds:.0f} s"))
+                for problem in stuck:
+                    if problem.state is State.STALLED:
+                        taskhealth.interrupt(problem.task, TimeoutError(f"no progress for {problem.seconds:.0f} s"))
 
     async def _hand_over(self, cause: Problem) -> bool:
         now = asyncio.get_running_loop().time()
@@ -97,16 +97,16 @@ class Leadership:
 def with_leader_problems(usages: Mapping[str, NodeUsage], node_id: str) -> dict[str, NodeUsage]:
     """The nodes' reports, and in the leader's own the present problems of its loops. A heartbeat cannot be relied on to
     bring them: the dispatcher may be the loop that fails."""
-    loops = [each for each in taskhealth.list_problems() if each.task.startswith(PREFIX)]
+    loops = [problem for problem in taskhealth.list_problems() if problem.task.startswith(PREFIX)]
     if not loops:
         return dict(usages)
     own = usages.get(node_id, NodeUsage())
-    found = [BackgroundProblem(message=each.message, object_id=each.object_id) for each in loops]
-    return {**usages, node_id: replace(own, background=found + without_leader_problems(own).background)}
+    problems = [BackgroundProblem(message=problem.message, object_id=problem.object_id) for problem in loops]
+    return {**usages, node_id: replace(own, background=problems + without_leader_problems(own).background)}
 
 
 def without_leader_problems(usage: NodeUsage) -> NodeUsage:
-    others = [each for each in usage.background if not each.object_id and f" {PREFIX}" not in each.message]
+    others = [problem for problem in usage.background if not problem.object_id and f" {PREFIX}" not in problem.message]
     return replace(usage, background=others)
 
 

@@ -206,7 +206,9 @@ class Manager:
         if self._parts is None or addr == self._config.advertise_addr:
             return False
         status = self._parts.raft.status()
-        return status.forced and bool(status.leader_id) and all(each.addr != addr for each in status.members.values())
+        return (
+            status.forced and bool(status.leader_id) and all(member.addr != addr for member in status.members.values())
+        )
 
     def rival_addr(self) -> str:
         """As `Parts.rival_addr`; "" while the manager starts or stops."""

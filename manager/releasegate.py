@@ -37,8 +37,8 @@ async def admit(store: Store, operation: ops.Operation) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(REPORT_S):
             await _wait_until_open(store)
-    if found := find_blocking_nodes(store.view().all(Node)):
-        raise Unavailable(f"the swarm accepts no changes: {describe_refusal(found)}")
+    if blockers := find_blocking_nodes(store.view().all(Node)):
+        raise Unavailable(f"the swarm accepts no changes: {describe_refusal(blockers)}")
 
 
 def gate_loops(store: Store, loops: Loops) -> Loops:

@@ -81,4 +81,6 @@ class _LateHandler(grpc.GenericRpcHandler):  # type: ignore[misc]
         self._inner.append(inner)
 
     def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
-        return next((found for inner in self._inner if (found := inner.service(details)) is not None), None)
+        return next(
+            (method_handler for inner in self._inner if (method_handler := inner.service(details)) is not None), None
+        )

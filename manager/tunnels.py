@@ -34,13 +34,13 @@ class Tunnel:
     def __init__(self, node_id: str) -> None:
         self.node_id = node_id
         self.called = asyncio.Event()
-        self._given: asyncio.Queue[bytes | None] = asyncio.Queue(1)
+        self._pending: asyncio.Queue[bytes | None] = asyncio.Queue(1)
         self._wanted: asyncio.Queue[TunnelReceived] = asyncio.Queue(1)
         self._closed = asyncio.Event()
 
     async def read(self) -> bytes:
         """The next bytes of the container's engine; `b""` at the end. Raises Unavailable if the node is gone."""
-        data = await self._given.get()
+        data = await self._pending.get()
         if data is None:
             raise errors.Unavailable("the node of the task is gone")
         return data
@@ -56,7 +56,7 @@ class Tunnel:
     async def give(self, data: bytes) -> None:
         """Bytes from the node. Returns once the buffer can take more."""
         if not self._closed.is_set():
-            await self._run_until_closed(self._given.put(data))
+            await self._run_until_closed(self._pending.put(data))
 
     async def take(self) -> TunnelReceived:
         """For the node, which always waits here: so its end is noticed."""
@@ -64,9 +64,9 @@ class Tunnel:
         try:
             taken = await self._run_until_closed(self._wanted.get())
         except asyncio.CancelledError:
-            while not self._given.empty():
-                self._given.get_nowait()
-            self._given.put_nowait(None)
+            while not self._pending.empty():
+                self._pending.get_nowait()
+            self._pending.put_nowait(None)
             raise
         return taken or TunnelReceived(closed=True)
 
@@ -75,8 +75,8 @@ class Tunnel:
         async with asyncio.TaskGroup() as group:
             doing, closing = group.create_task(_await_work(work)), group.create_task(self._closed.wait())
             await asyncio.wait((doing, closing), return_when=asyncio.FIRST_COMPLETED)
-            for each in (doing, closing):
-                each.cancel()
+            for task in (doing, closing):
+                task.cancel()
         return None if doing.cancelled() else doing.result()
 
 

@@ -64,7 +64,7 @@ class ReadPoints:
         """Runs until cancelled."""
         while True:
             await self._wanted.wait()
-            self._waiting = deque(each for each in self._waiting if not each[1].done())
+            self._waiting = deque(waiting_read for waiting_read in self._waiting if not waiting_read[1].done())
             if not self._waiting:
                 self._wanted.clear()
                 self._asked.clear()

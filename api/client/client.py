@@ -143,11 +143,11 @@ class Client:
             stream: socket.socket = connection.sock
             with stream.makefile("rb", buffering=0) as file:  # unbuffered: what follows the head is the caller's
                 status_line = file.readline(CHUNK_BYTES).split()
-                found = http.client.parse_headers(file)
+                response_headers = http.client.parse_headers(file)
             if len(status_line) < 2 or not status_line[1].isdigit():
                 raise http.client.RemoteDisconnected("the connection ended without a response")
             if (status := int(status_line[1])) not in (101, 200):
-                raise error_of(status, found.get(KIND_HEADER), _read_error_body(stream, found))
+                raise error_of(status, response_headers.get(KIND_HEADER), _read_error_body(stream, response_headers))
             on_failure.pop_all()
         stream.settimeout(None)
         return stream

@@ -32,9 +32,9 @@ BECOME = Path(base.__file__).with_name("runas.py")
 
 def docker_program() -> str:
     """Raises NotFound."""
-    if (found := shutil.which("docker")) is None:
+    if (program := shutil.which("docker")) is None:
         raise NotFound("the docker CLI is needed for this, and is not in the PATH")
-    return found
+    return program
 
 
 def run_docker_stack(

@@ -20,7 +20,7 @@ def user_headers() -> dict[str, str]:
     """Empty outside the web UI."""
     user = current.get()
     value = os.environ.get(VARIABLE) if user is None else quote(user[:256], safe="", errors="replace")
-    found = {} if value is None else {UI_USER_HEADER: value}
+    headers = {} if value is None else {UI_USER_HEADER: value}
     if is_reader.get():
-        found[ROLE_HEADER] = READER
-    return found
+        headers[ROLE_HEADER] = READER
+    return headers

@@ -84,7 +84,7 @@ def with_protection(earlier: ServiceSpec, present: ServiceSpec, options: Collect
 
 
 def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
-    route, found = loss.other, dict(labels)
+    route, repaired = loss.other, dict(labels)
     prefix = httplabels.prefix_of(route.name)
     hosts = [host for host in route.hosts if host in loss.present.hosts] or [loss.host]
     is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
@@ -95,11 +95,11 @@ def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Lo
             name += "-2"
         if route.name:
             own = {label.removeprefix(prefix): value for label, value in labels.items() if label.startswith(prefix)}
-            found |= {httplabels.prefix_of(name) + option: value for option, value in own.items()}
+            repaired |= {httplabels.prefix_of(name) + option: value for option, value in own.items()}
         prefix = httplabels.prefix_of(name)
-        found[f"{prefix}path"] = loss.path.rstrip("/")
+        repaired[f"{prefix}path"] = loss.path.rstrip("/")
         if tuple(hosts) != route.hosts:
-            found[f"{prefix}host"] = ",".join(hosts)
+            repaired[f"{prefix}host"] = ",".join(hosts)
     options = [loss.option]
     if loss.option == FORWARD_AUTH:
         options.append(f"{FORWARD_AUTH}-headers")
@@ -107,8 +107,8 @@ def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Lo
         inherited = present.get(httplabels.PREFIX + option)
         value = present.get(httplabels.prefix_of(loss.present.name) + option, inherited)
         if value:
-            found[prefix + option] = value
-    return found
+            repaired[prefix + option] = value
+    return repaired
 
 
 def with_versions(spec: ServiceSpec, names: Sequence[str], sources: Mapping[str, str]) -> ServiceSpec:
@@ -132,22 +132,24 @@ def password_files(spec: ServiceSpec) -> list[Reference]:
 
 def lost_protections(present: ServiceSpec, other: ServiceSpec) -> list[str]:
     """For the user. A protection that was set by hand is in no file, so a deployment removes it too."""
-    found = []
+    warnings = []
     for loss in find_losses(present.labels, other.labels):
         if not loss.is_other_file:
             url = loss.host + loss.path.rstrip("/")
-            found.append(f"{url} loses its present {loss.option} protection. To keep it, deploy or set it again")
-    return list(dict.fromkeys(found))
+            warnings.append(f"{url} loses its present {loss.option} protection. To keep it, deploy or set it again")
+    return list(dict.fromkeys(warnings))
 
 
 def describe_rollback_losses(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
     """For the user: what protects the service less after a rollback from `present` to `restored`."""
-    found = lost_protections(present, restored)
+    warnings = lost_protections(present, restored)
     in_use = {reference.name for reference in password_files(present)}
     replaced = {
         loss.other.policy.users_secret for loss in find_losses(present.labels, restored.labels) if loss.is_other_file
     }
     for reference in password_files(restored):
         if reference.name not in in_use or reference.name in replaced:
-            found.append(f"gets the passwords of {reference.name}. Any that were revoked since that version are valid")
-    return list(dict.fromkeys(found))
+            warnings.append(
+                f"gets the passwords of {reference.name}. Any that were revoked since that version are valid"
+            )
+    return list(dict.fromkeys(warnings))

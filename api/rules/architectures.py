@@ -11,12 +11,12 @@ _32_BIT = re.compile(r"i[3-6]86|arm(v\d.*)?")
 def why_unsupported(machine: str, pointer_bits: int) -> str:
     """Why a daemon can't run on this host; empty if it can. `pointer_bits`: of this Python."""
     if _32_BIT.fullmatch(machine):
-        found = f"this host is a 32-bit system ({machine})"
+        reason = f"this host is a 32-bit system ({machine})"
     elif pointer_bits < 64:
-        found = f"this host has 32-bit programs on a 64-bit kernel ({machine})"
+        reason = f"this host has 32-bit programs on a 64-bit kernel ({machine})"
     else:
         return ""
-    return f"{found}, which is not supported: install a 64-bit operating system (amd64 or arm64)"
+    return f"{reason}, which is not supported: install a 64-bit operating system (amd64 or arm64)"
 
 
 def architecture_of(machine: str) -> str:

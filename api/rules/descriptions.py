@@ -268,8 +268,8 @@ def hide_quotation(error: str) -> str:
 
 def _summarize_quotation(quotation: str) -> str:
     lower = quotation.lower()
-    found = [cause for cause in dict.fromkeys(_CAUSES) if cause.lower() in lower]
-    causes = [cause for cause in found if not any(cause != other and cause in other for other in found)]
+    known_causes = [cause for cause in dict.fromkeys(_CAUSES) if cause.lower() in lower]
+    causes = [cause for cause in known_causes if not any(cause != other and cause in other for other in known_causes)]
     return f"{HIDDEN} ({', '.join(causes)})" if causes else HIDDEN
 
 

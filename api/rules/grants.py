@@ -144,10 +144,10 @@ def is_foreign(grant: str) -> bool:
 
 def host_path(grant: str) -> str:
     """The path of the hosts that a grant opens; empty if none. `//` begins a CIFS share."""
-    found = re.fullmatch(r"bind:(.*)|volume-option:[^:]*:device=(/(?!/).*)", grant.removesuffix(":ro"), re.DOTALL)
-    if found is None:
+    match = re.fullmatch(r"bind:(.*)|volume-option:[^:]*:device=(/(?!/).*)", grant.removesuffix(":ro"), re.DOTALL)
+    if match is None:
         return ""
-    return posixpath.normpath("/" + (found[1] or found[2] or "").lstrip("/"))
+    return posixpath.normpath("/" + (match[1] or match[2] or "").lstrip("/"))
 
 
 def equals_root(grant: str) -> bool:

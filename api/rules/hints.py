@@ -64,21 +64,21 @@ def _reservation_hint(task: Task) -> str:
 
 
 def _constraints_hint(task: Task) -> str:
-    found, volumes = [], _local_volumes(task)
+    parsed, volumes = [], _local_volumes(task)
     if task.spec.placement is not None:
         for text in task.spec.placement.constraints:
             key, equal, value = (part.strip() for part in text.partition("=="))
             if equal and key.casefold().startswith(_NODE_LABEL):
-                found.append(f"docker node update --label-add {key[len(_NODE_LABEL) :]}={value} NODE")
+                parsed.append(f"docker node update --label-add {key[len(_NODE_LABEL) :]}={value} NODE")
             elif not volumes:
-                found.append(f"docker service update --constraint-rm '{text}' {task.service_name}")
+                parsed.append(f"docker service update --constraint-rm '{text}' {task.service_name}")
     if volumes:
-        labels = f" ({', '.join(found)})" if found else ""
+        labels = f" ({', '.join(parsed)})" if parsed else ""
         return (
             f"the node with the data of its local volumes ({volumes}) has to be active and meet all constraints{labels}"
             "; on any other node the volumes would be empty"
         )
-    hint = "a node has to meet all constraints: " + ", or ".join(found)
+    hint = "a node has to meet all constraints: " + ", or ".join(parsed)
     if directories := written_directories(task.spec.container_spec.mounts):
         hint += f". Another node does not have the files in {directories[0].source}: copy them first"
     return hint
@@ -86,7 +86,7 @@ def _constraints_hint(task: Task) -> str:
 
 def _platforms_hint(task: Task) -> str:
     platforms = task.spec.placement.platforms if task.spec.placement is not None else []
-    names = sorted({f"{each.os}/{each.architecture}" for each in platforms})
+    names = sorted({f"{platform.os}/{platform.architecture}" for platform in platforms})
     return f"the image is for {', '.join(names)}: add such a node, or build it for your nodes' platforms"
 
 

@@ -128,14 +128,14 @@ def match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | No
     """As the proxy chooses: an exact host name before a wildcard, and then the longest prefix."""
     for name in (host, f"*.{host.partition('.')[2]}"):
         prefixes = [(own, route) for route in routes if name in route.hosts for own in route.paths]
-        if found := [(own, route) for own, route in prefixes if path.startswith(own)]:
-            return max(found, key=lambda pair: len(pair[0]))[1]
+        if matches := [(own, route) for own, route in prefixes if path.startswith(own)]:
+            return max(matches, key=lambda pair: len(pair[0]))[1]
     return None
 
 
-def needs_options(found: Sequence[HttpLabels]) -> bool:
+def needs_options(all_routes: Sequence[HttpLabels]) -> bool:
     """Whether nodes get these routes of a service nested in `HttpRoute.routes`."""
-    return len(found) > 1 or any(route.policy != NO_POLICY for route in found)
+    return len(all_routes) > 1 or any(route.policy != NO_POLICY for route in all_routes)
 
 
 def on_ingress(spec: ServiceSpec) -> bool:
@@ -188,10 +188,10 @@ def replaces_task(task_labels: Mapping[str, str], spec: ServiceSpec) -> bool:
 
 def check(spec: ServiceSpec) -> None:
     """Raises InvalidArgument."""
-    given = sorted(name for name in spec.labels if name.startswith(PREFIX))
-    if not given:
+    label_names = sorted(name for name in spec.labels if name.startswith(PREFIX))
+    if not label_names:
         return
-    for name in given:
+    for name in label_names:
         if not _is_option(_split(name)[1]):
             options = ", ".join(label.removeprefix(PREFIX) for label in NAMES)
             raise InvalidArgument(
@@ -199,7 +199,7 @@ def check(spec: ServiceSpec) -> None:
                 f"{ROUTE}NAME.OPTION, with the options {options} and {HEADER}NAME"
             )
     if HOST not in spec.labels:
-        raise InvalidArgument(f"label {given[0]} needs the label {HOST} (example: shop.example.com)")
+        raise InvalidArgument(f"label {label_names[0]} needs the label {HOST} (example: shop.example.com)")
     _parse(_select_http_labels(spec.labels))
     networks = [*spec.task_template.networks, *spec.networks]
     if any((network if isinstance(network, str) else network.target) == "host" for network in networks):
@@ -227,21 +227,26 @@ def _is_option(option: str) -> bool:
 @lru_cache(maxsize=4096)
 def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
     """A further route has the options of the main route, except those that it sets."""
-    given: dict[str | None, dict[str, tuple[str, str]]] = {None: {}}
+    options_by_route: dict[str | None, dict[str, tuple[str, str]]] = {None: {}}
     for label, value in sorted(labels):
         name, option = _split(label)
         if name is not None and not ROUTE_PATTERN.fullmatch(name):
             raise InvalidArgument(f"invalid label {label[:300]!r}: a route's name has up to 32 of a-z, 0-9 and -")
-        given.setdefault(name, {})[option] = (label, value)
-    if len(given) > ROUTES_MAX:
-        raise InvalidArgument(f"the labels {ROUTE}* give the service {len(given)} routes: the limit is {ROUTES_MAX}")
-    found = [_parse_route(name or "", Options(_inherit_options(given[None], own) | own)) for name, own in given.items()]
-    _check_together(found)
+        options_by_route.setdefault(name, {})[option] = (label, value)
+    if len(options_by_route) > ROUTES_MAX:
+        raise InvalidArgument(
+            f"the labels {ROUTE}* give the service {len(options_by_route)} routes: the limit is {ROUTES_MAX}"
+        )
+    all_routes = [
+        _parse_route(name or "", Options(_inherit_options(options_by_route[None], own) | own))
+        for name, own in options_by_route.items()
+    ]
+    _check_together(all_routes)
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
-    trusted = {header: None for route in found for header in route.policy.identity_headers}
-    if any(route.policy.forward_auth for route in found):
+    trusted = {header: None for route in all_routes for header in route.policy.identity_headers}
+    if any(route.policy.forward_auth for route in all_routes):
         trusted |= dict.fromkeys(httppolicy.IDENTITY_HEADERS)
-    return tuple(route._replace(policy=replace(route.policy, removed_headers=tuple(trusted))) for route in found)
+    return tuple(route._replace(policy=replace(route.policy, removed_headers=tuple(trusted))) for route in all_routes)
 
 
 def _inherit_options(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:
@@ -288,10 +293,10 @@ def _parse_strip_prefixes(paths: Sequence[str], text: str) -> tuple[str, ...]:
     return prefixes
 
 
-def _check_together(found: Sequence[HttpLabels]) -> None:
+def _check_together(all_routes: Sequence[HttpLabels]) -> None:
     taken: set[str] = set()
     modes: dict[str, str] = {}
-    for route in found:
+    for route in all_routes:
         for host in route.hosts:
             keys = {host + path for path in route.paths}
             if same := taken & keys:
@@ -302,7 +307,7 @@ def _check_together(found: Sequence[HttpLabels]) -> None:
             taken |= keys
             if route.tls != OFF and modes.setdefault(host, route.tls) != route.tls:
                 raise InvalidArgument(f"host {host} has one certificate, so its routes need the same tls, or {OFF}")
-    if (count := len({host for route in found for host in route.hosts})) > HOSTS_MAX:
+    if (count := len({host for route in all_routes for host in route.hosts})) > HOSTS_MAX:
         raise InvalidArgument(f"the routes of the service have {count} host names, and the limit is {HOSTS_MAX}")
 
 

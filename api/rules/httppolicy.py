@@ -103,10 +103,10 @@ def _make_reference_parser(kind: str) -> Callable[[str], str]:
 
 
 def _forward_auth(text: str) -> ForwardAuth:
-    found = re.fullmatch(r"service:([^/]+)(/[!-~]{0,1000})", text)
-    if found is None or not SERVICE_PATTERN.fullmatch(found[1].lower()):
+    match = re.fullmatch(r"service:([^/]+)(/[!-~]{0,1000})", text)
+    if match is None or not SERVICE_PATTERN.fullmatch(match[1].lower()):
         raise ValueError("expected service:NAME/PATH (example: service:auth_authelia/api/authz/forward-auth)")
-    return ForwardAuth(service=found[1].lower(), path=found[2])
+    return ForwardAuth(service=match[1].lower(), path=match[2])
 
 
 def _header_names(text: str) -> tuple[str, ...]:
@@ -123,10 +123,10 @@ def _parse_host(text: str) -> str:
 
 
 def _parse_rate(text: str) -> RateLimit:
-    found = re.fullmatch(r"([1-9][0-9]{0,5})/([smh])", text)
-    if found is None:
+    match = re.fullmatch(r"([1-9][0-9]{0,5})/([smh])", text)
+    if match is None:
         raise ValueError("expected up to 999999 requests per second, minute or hour (examples: 20/s, 600/m, 1000/h)")
-    return RateLimit(requests=int(found[1]), period_s=_PERIODS_S[found[2]])
+    return RateLimit(requests=int(match[1]), period_s=_PERIODS_S[match[2]])
 
 
 def _parse_size(text: str) -> int:
@@ -216,12 +216,12 @@ def read_users(content: bytes) -> str:
     for number, line in enumerate(lines, 1):
         if not line or line.startswith("#"):
             continue
-        found = USER_PATTERN.fullmatch(line)
-        if found is None:
+        match = USER_PATTERN.fullmatch(line)
+        if match is None:
             raise ValueError(f"line {number} {_fault_of(line)}")
-        if int(found["cost"] or 0) > BCRYPT_COST_MAX:
+        if int(match["cost"] or 0) > BCRYPT_COST_MAX:
             raise ValueError(f"line {number} has a bcrypt cost above {BCRYPT_COST_MAX}, which would stall the proxy")
-        if users.setdefault(found["user"], line) != line:
+        if users.setdefault(match["user"], line) != line:
             raise ValueError(f"line {number} repeats a user")
     if not 0 < len(users) <= USERS_MAX:
         raise ValueError(f"it has {len(users)} users, and needs 1 to {USERS_MAX}")

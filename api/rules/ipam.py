@@ -270,7 +270,7 @@ def paired_ipv6_address(address: str, subnet: str, ip_range: str = "") -> str:
 
 def parse_routes(text: str) -> list[tuple[str, IPv4Network]]:
     """(interface, destination) of each line of /proc/net/route, default routes left out."""
-    found = []
+    subnets = []
     for line in text.splitlines()[1:]:
         fields = line.split()
         if len(fields) < 8 or fields[1] == "00000000":
@@ -278,5 +278,5 @@ def parse_routes(text: str) -> list[tuple[str, IPv4Network]]:
         destination = IPv4Address(int.from_bytes(bytes.fromhex(fields[1]), "little"))
         mask = IPv4Address(int.from_bytes(bytes.fromhex(fields[7]), "little"))
         if int(mask):
-            found.append((fields[0], IPv4Network(f"{destination}/{mask}")))
-    return found
+            subnets.append((fields[0], IPv4Network(f"{destination}/{mask}")))
+    return subnets

@@ -21,7 +21,7 @@ _VARIABLE = re.compile(r"[A-Z_][A-Z0-9_]*(?:=|\Z)|[\w.-]+=[^=]", re.ASCII)
 
 def without_logins(text: str) -> str:
     """Also without the passwords among mount options, and the arguments of a command that was not found."""
-    text = _FAILED_COMMAND.sub(lambda found: _ARGUMENTS.sub(HIDDEN, found[0]), text)
+    text = _FAILED_COMMAND.sub(lambda match: _ARGUMENTS.sub(HIDDEN, match[0]), text)
     text = _URL_LOGIN.sub(HIDDEN, _S3_LOGIN.sub(rf"\1{HIDDEN}", text))
     return _PASSWORD.sub(rf"\1={HIDDEN}", text)
 

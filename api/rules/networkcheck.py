@@ -30,10 +30,10 @@ def check_name(name: str) -> None:
 def check_ipam(ipam: IPAM | None, *, ipv6: bool) -> None:
     """Raises InvalidArgument with all faults of the requested addresses, in dockerd's words. IPv6 addresses count only
     with `ipv6`."""
-    wrong = [each for config in (ipam and ipam.config) or () for each in _find_errors(config, ipv6=ipv6)]
+    wrong = [message for config in (ipam and ipam.config) or () for message in _find_errors(config, ipv6=ipv6)]
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
-        raise InvalidArgument("\n".join(["invalid network config:", *(f"{mark}{each}" for each in wrong)]))
+        raise InvalidArgument("\n".join(["invalid network config:", *(f"{mark}{message}" for message in wrong)]))
 
 
 def _find_errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
@@ -46,7 +46,7 @@ def _find_errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
     if subnet.ip != subnet.network.network_address:
         yield f"invalid subnet {subnet}: it should be {subnet.network}"
     if config.ip_range:
-        yield from (f"invalid ip-range {config.ip_range}: {each}" for each in _of_range(config.ip_range, subnet))
+        yield from (f"invalid ip-range {config.ip_range}: {message}" for message in _of_range(config.ip_range, subnet))
     if config.gateway and (reason := _of_address(config.gateway, subnet)):
         yield f"invalid gateway {config.gateway}: {reason}"
     for name, address in (config.auxiliary_addresses or config.aux_address or {}).items():

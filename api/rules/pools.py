@@ -24,7 +24,7 @@ def parse_pool_settings(pools: Sequence[str], subnet_size: int, port: int) -> Wi
     size = subnet_size or SUBNET_SIZE
     if size > SUBNET_SIZE_MAX:
         raise InvalidArgument(f"subnet size is out of range: {size}")
-    found: list[IPv4Network] = []
+    subnets: list[IPv4Network] = []
     for text in pools:
         try:
             pool = IPv4Network(text, strict=False)
@@ -32,13 +32,15 @@ def parse_pool_settings(pools: Sequence[str], subnet_size: int, port: int) -> Wi
             raise InvalidArgument(f"invalid base pool {text}: invalid CIDR address: {text}") from None
         if pool.prefixlen > size:
             raise InvalidArgument(f'invalid CIDR: "{text}". Subnet size is too small for pool: {size}')
-        for other in found:
+        for other in subnets:
             if pool.overlaps(other):
                 raise InvalidArgument(f"DefaultAddrPool: {pool} overlaps {other}")
-        found.append(pool)
+        subnets.append(pool)
     if port and port not in _PORTS:
         raise InvalidArgument(f"Datapath port number is not in valid range (1024-49151) : {port}")
-    return Wire(pools=[str(pool) for pool in found], subnet_size=size if found else 0, port=port if port != PORT else 0)
+    return Wire(
+        pools=[str(pool) for pool in subnets], subnet_size=size if subnets else 0, port=port if port != PORT else 0
+    )
 
 
 def address_pools(wire: Wire) -> AddressPools:

@@ -26,8 +26,8 @@ _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
 
 def values_by_port(labels: Mapping[str, str]) -> dict[int, str]:
     """The values by published port."""
-    found = {name.removeprefix(PREFIX): value for name, value in labels.items() if name.startswith(PREFIX)}
-    return {port: value for text, value in found.items() if (port := parse_whole_number(text)) is not None}
+    values = {name.removeprefix(PREFIX): value for name, value in labels.items() if name.startswith(PREFIX)}
+    return {port: value for text, value in values.items() if (port := parse_whole_number(text)) is not None}
 
 
 def taken_ports(labels: Mapping[str, str]) -> set[int]:
@@ -104,10 +104,10 @@ def node_labels(value: str) -> list[str]:
 
 def resolve_node_labels(value: str, labels: Mapping[str, str]) -> str:
     """The value with those of the node's labels in the place of their names."""
-    found = [
+    resolved = [
         labels.get(word.removeprefix(OF_NODE), "") if word.startswith(OF_NODE) else word for word in split_words(value)
     ]
-    return ",".join(each for each in found if each)
+    return ",".join(resolved_word for resolved_word in resolved if resolved_word)
 
 
 def on_node(labels: Mapping[str, str], node: Mapping[str, str]) -> dict[str, str]:
@@ -120,8 +120,10 @@ def on_node(labels: Mapping[str, str], node: Mapping[str, str]) -> dict[str, str
 
 def resolve_addresses(value: str, of_interface: Callable[[str], Sequence[str]]) -> tuple[str, ...]:
     """The addresses of a host. `of_interface`: those of an interface; none if there is no such interface."""
-    found = [each for word in split_words(value) for each in ([word] if is_address(word) else of_interface(word))]
-    return tuple(dict.fromkeys(str(ipaddress.ip_address(each)) for each in found))
+    addresses = [
+        address for word in split_words(value) for address in ([word] if is_address(word) else of_interface(word))
+    ]
+    return tuple(dict.fromkeys(str(ipaddress.ip_address(address)) for address in addresses))
 
 
 def choose_ports_to_try(labels: Mapping[str, str], ports: Iterable[PortConfig]) -> list[int]:

@@ -45,16 +45,16 @@ def find_in_labels(labels: Mapping[str, str]) -> Iterator[Reference]:
             yield Reference(label, "secret", value)
         elif (option := _HTTP_OPTION.fullmatch(label)) and option[1] in _HTTP_VALUES:
             kind, pattern = _HTTP_VALUES[option[1]]
-            if found := pattern.fullmatch(value):
-                yield Reference(label, kind, found[2], found[1], found[3])
+            if match := pattern.fullmatch(value):
+                yield Reference(label, kind, match[2], match[1], match[3])
 
 
 def files_of(spec: ServiceSpec) -> set[tuple[str, str]]:
     """The kind and name of each secret and config that the spec mounts, or names in a label."""
     container = spec.task_template.container_spec
-    found = {("secret", secret.secret_name) for secret in container.secrets}
-    found |= {("config", config.config_name) for config in container.configs}
-    return found | {(named.kind, named.name) for named in find_in_labels(spec.labels) if named.kind != "service"}
+    files = {("secret", secret.secret_name) for secret in container.secrets}
+    files |= {("config", config.config_name) for config in container.configs}
+    return files | {(named.kind, named.name) for named in find_in_labels(spec.labels) if named.kind != "service"}
 
 
 def unkeyed_names(stored: Iterable[SpecView]) -> list[str]:

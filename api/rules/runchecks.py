@@ -41,8 +41,8 @@ def _is_profile(text: str) -> bool:
 
 
 def device_rule(rule: str) -> None:
-    found = _DEVICE_RULE.fullmatch(rule)
-    if found is None or any(number != "*" and int(number) >> 32 for number in found.groups()):
+    match = _DEVICE_RULE.fullmatch(rule)
+    if match is None or any(number != "*" and int(number) >> 32 for number in match.groups()):
         raise ValueError("expected a device cgroup rule such as 'c 188:* rmw'")
 
 

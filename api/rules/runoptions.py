@@ -44,7 +44,7 @@ def apply(labels: Mapping[str, str], host: HostConfig) -> None:
 
 def cdi_devices(labels: Mapping[str, str]) -> list[str]:
     """Devices that are named as in `nvidia.com/gpu=all`."""
-    return [each for each in split_words(options_in(labels).get("devices", "")) if _CDI_NAME.fullmatch(each)]
+    return [device for device in split_words(options_in(labels).get("devices", "")) if _CDI_NAME.fullmatch(device)]
 
 
 def check(spec: ServiceSpec) -> None:
@@ -63,32 +63,32 @@ def check(spec: ServiceSpec) -> None:
     for name, text in options_in(spec.labels).items():
         value = getattr(host, _OPTIONS[name][0])
         try:
-            for each in value if isinstance(value, list) else [value]:
-                checks.get(name, lambda _: None)(each)
+            for element in value if isinstance(value, list) else [value]:
+                checks.get(name, lambda _: None)(element)
         except ValueError as error:
             raise InvalidArgument(f"label {PREFIX}{name}: invalid value {text!r:.100}: {error}") from None
 
 
 def _parse_devices(text: str) -> list[DeviceMapping]:
-    found = []
-    for each in split_words(text):
-        if _CDI_NAME.fullmatch(each):
+    devices = []
+    for entry in split_words(text):
+        if _CDI_NAME.fullmatch(entry):
             continue
-        source, _, rest = each.partition(":")
+        source, _, rest = entry.partition(":")
         target, _, rights = rest.partition(":")
         if not target.startswith("/"):
             target, rights = source, rights or target
         if not source.startswith("/") or not re.fullmatch("[rwm]{0,3}", rights):
             raise ValueError("not a device (examples: /dev/ttyUSB0, /dev/sda:/dev/xvda:r, nvidia.com/gpu=all)")
-        found.append(DeviceMapping(path_on_host=source, path_in_container=target, cgroup_permissions=rights or "rwm"))
-    return found
+        devices.append(DeviceMapping(path_on_host=source, path_in_container=target, cgroup_permissions=rights or "rwm"))
+    return devices
 
 
 def _parse_size(text: str) -> int:
-    found = parse_byte_size(text.strip())
-    if found is None:
+    size = parse_byte_size(text.strip())
+    if size is None:
         raise ValueError("not a size (example: 64m)")
-    return found
+    return size
 
 
 def _parse_swap(text: str) -> int:

@@ -137,24 +137,24 @@ def _normalize(spec: Spec) -> Spec:
 
 def _flatten(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     """A spec's values other than defaults, by path; lists and maps are whole."""
-    found: dict[str, Any] = {}
+    flat: dict[str, Any] = {}
     for field in fields_of(type(spec)):
         value = getattr(spec, field.name)
         name = f"{path}.{field.encode_name}".strip(".")
         if isinstance(value, PinnedImage):
-            found[name] = value.id
+            flat[name] = value.id
         elif isinstance(value, msgspec.Struct):
-            found |= _flatten(value, name)
+            flat |= _flatten(value, name)
         elif (value or (value == 0 and field.name in _ZERO_COUNTS)) and value != field.default:
-            found[name] = value
-    return found
+            flat[name] = value
+    return flat
 
 
 def _entries_by_name(spec: Spec) -> dict[str, Any]:
     if isinstance(spec, NodeSpec):
         labels = {f"Labels.{key}": text for key, text in spec.labels.items()}
         return {"Name": spec.name or None, "Role": spec.role, "Availability": spec.availability} | labels
-    found: dict[str, Any] = {}
+    entries: dict[str, Any] = {}
     for path, value in _flatten(spec).items():
         name = path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.")
         name = "ContainerLabels" if path == f"{_CONTAINER}Labels" else name
@@ -169,19 +169,19 @@ def _entries_by_name(spec: Spec) -> dict[str, Any]:
                 for element in msgspec.to_builtins(value)
                 if element.get("File")
             }
-        found |= (
+        entries |= (
             {f"{name}.{key}": element for key, element in value.items()} if isinstance(value, dict) else {name: value}
         )
-    return found
+    return entries
 
 
 def _parse_variables(entries: list[str]) -> dict[str, str]:
     """Malformed entries are one value under a name that reveals nothing."""
-    found: dict[str, str] = {}
+    variables: dict[str, str] = {}
     for entry in entries:
         name = variable_name(entry)
-        found[name] = found.get(name, "") + entry if name == HIDDEN else entry.partition("=")[2]
-    return found
+        variables[name] = variables.get(name, "") + entry if name == HIDDEN else entry.partition("=")[2]
+    return variables
 
 
 def _format_reference(reference: dict[str, Any], kind: str) -> str:

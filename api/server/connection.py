@@ -99,16 +99,16 @@ class Connection(RequestHandler):
 
     def _process_request_head(self) -> None:
         data, self._head = bytes(self._head), bytearray()
-        found = hijack.find_hijack_split(data)
-        if found is None:
+        split = hijack.find_hijack_split(data)
+        if split is None:
             self._feed_parser(data)
             return
         self.taking_over = True
         self.http2 = data.startswith(hijack.HTTP2_PREFACE)
-        self._own = found.body_bytes
-        self._feed_parser(found.head)
+        self._own = split.body_bytes
+        self._feed_parser(split.head)
         self._hijacker = self._last and self._last[0]
-        self._buffer_during_hijack(data[found.head_bytes :])
+        self._buffer_during_hijack(data[split.head_bytes :])
 
     def _buffer_during_hijack(self, data: bytes) -> None:
         own, rest = data[: self._own], data[self._own :]

@@ -63,11 +63,11 @@ def _check_integers(value: Any, path: str) -> None:
     if isinstance(value, int) and not -(2**63) <= value < 2**64:
         raise InvalidArgument(f"invalid request body: the number does not fit into 64 bits - at `{path}`")
     if isinstance(value, dict):
-        for key, each in value.items():
-            _check_integers(each, f"{path}.{key}")
+        for key, element in value.items():
+            _check_integers(element, f"{path}.{key}")
     elif isinstance(value, list | tuple):
-        for at, each in enumerate(value):
-            _check_integers(each, f"{path}[{at}]")
+        for at, element in enumerate(value):
+            _check_integers(element, f"{path}[{at}]")
 
 
 def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
@@ -153,10 +153,10 @@ def query_integer(request: web.Request, name: str, default: int | None = None) -
     value = request.query.get(name, "")
     if value == "":
         return default
-    found = parse_whole_number(value.removeprefix("-"))
-    if found is None:
+    number = parse_whole_number(value.removeprefix("-"))
+    if number is None:
         raise InvalidArgument(f"invalid value for {name}: {value[:40]!r} is not a whole number")
-    return -found if value.startswith("-") else found
+    return -number if value.startswith("-") else number
 
 
 def query_text(request: web.Request, name: str) -> str:

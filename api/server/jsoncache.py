@@ -33,14 +33,14 @@ class Encoded:
         """The items in the shape of a version."""
         if len(self._known) > 2 * len(items) + SPARE:  # most are gone, or of other versions
             self._known.clear()
-        found = []
+        encoded = []
         for item in items:
             key = item.id, version
             known = self._known.get(key)
             if known is None or known[0] is not item:
                 known = self._known[key] = item, _encode_item(self._adapt(item, version), version)
-            found.append(known[1])
-        return found
+            encoded.append(known[1])
+        return encoded
 
 
 def _encode_item(item: Item, version: Version | None) -> msgspec.Raw:

@@ -38,9 +38,9 @@ def requested_platform(request: web.Request, since: Version) -> str:
 
 def _parse_platform(text: str) -> ImagePlatform:
     try:
-        found = msgspec.json.decode(text, type=ImagePlatform)
+        platform = msgspec.json.decode(text, type=ImagePlatform)
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidArgument(f"failed to parse platform: {error}") from None
-    if not found.os or not found.architecture:
+    if not platform.os or not platform.architecture:
         raise InvalidArgument("both OS and Architecture must be provided")
-    return found
+    return platform

@@ -22,6 +22,6 @@ async def serve(
     factory: tls.Factory = app.protocol_factory()
     if security is not None:
         factory = tls.ServerTls(security).wrap_protocol(factory)
-    for each in listening:
-        app.add_listener(await loop.create_server(factory, sock=each, backlog=BACKLOG))
+    for listener in listening:
+        app.add_listener(await loop.create_server(factory, sock=listener, backlog=BACKLOG))
     await ended.wait()

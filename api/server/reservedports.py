@@ -33,8 +33,8 @@ def _bind_sockets(host: str) -> list[socket.socket]:
     _, address, port = split_host(host)
     held: list[socket.socket] = []
     with contextlib.suppress(OSError):
-        found = socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        for family, _, _, _, sockaddr in found:
+        address_infos = socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        for family, _, _, _, sockaddr in address_infos:
             held.append(socket.socket(family))
             if family == socket.AF_INET6:
                 held[-1].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)

@@ -41,7 +41,7 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
         host = _of_today(host)
         settings = body.networking_config.endpoints_config or {}
         body.networking_config.endpoints_config = {
-            "bridge" if name == "default" else name: each for name, each in settings.items()
+            "bridge" if name == "default" else name: endpoint for name, endpoint in settings.items()
         }
     if version < (1, 42):
         host = msgspec.structs.replace(host, console_size=None)
@@ -49,8 +49,10 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
     mounts = host.mounts
     if isinstance(mounts, list):
         mounts = [_mount(mount, version) for mount in mounts]
-    volumes = [each.volume_options for each in host.mounts or [] if each.type == "volume"]
-    named = [each is not None and each.driver_config is not None and each.driver_config.name for each in volumes]
+    volumes = [mount.volume_options for mount in host.mounts or [] if mount.type == "volume"]
+    named = [
+        volume is not None and volume.driver_config is not None and volume.driver_config.name for volume in volumes
+    ]
     if version >= (1, 48) and host.volume_driver and not all(named):
         warnings.append(_OTHER_DRIVER)
     if version >= (1, 52) and (
@@ -61,11 +63,11 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
     if version < (1, 44):
         settings = body.networking_config.endpoints_config or {}
         body.networking_config.endpoints_config = {
-            name: adapt_endpoint(each, version) for name, each in settings.items()
+            name: adapt_endpoint(endpoint, version) for name, endpoint in settings.items()
         }
     if version < (1, 48):  # a connection has the priority at any version
-        for each in (body.networking_config.endpoints_config or {}).values():
-            each.gw_priority = 0
+        for endpoint in (body.networking_config.endpoints_config or {}).values():
+            endpoint.gw_priority = 0
     if version >= (1, 44):
         if body.mac_address:
             warnings.append(_OLD_MAC)
@@ -131,7 +133,7 @@ def _with_mac_address(body: CreateBody, host: HostConfig) -> CreateBody:
     # gives the address to the container's first network then.
     without_main = bool(endpoints) and main not in endpoints
     takers = endpoints.values() if without_main else [endpoint]
-    if all(each.mac_address not in ("", body.mac_address) for each in takers):
+    if all(endpoint.mac_address not in ("", body.mac_address) for endpoint in takers):
         raise InvalidArgument(
             "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be "
             "left empty"

@@ -149,7 +149,7 @@ class OverlayService(Record, frozen=True, kw_only=True):
         if self.http is None:
             return self
         certificates = [replace(certificate, pem=b"") for certificate in self.http.certificates]
-        routes = [replace(each, users=each.users and replace(each.users, lines="")) for each in self.http.routes]
+        routes = [replace(route, users=route.users and replace(route.users, lines="")) for route in self.http.routes]
         return replace(self, http=replace(self.http, certificates=certificates, routes=routes))
 
     @property

@@ -46,21 +46,21 @@ def parse(terms: Iterable[str]) -> list[GenericResource]:
                 f"could not parse GenericResource: incorrect term {term}, missing '=' or malformed expression"
             )
         values.setdefault(kind, []).append(value)
-    found: list[GenericResource] = []
-    for kind, given in values.items():
-        numbers = [value for value in given if _is_number(value)]
+    resources: list[GenericResource] = []
+    for kind, kind_values in values.items():
+        numbers = [value for value in kind_values if _is_number(value)]
         if not numbers:
-            found += [named_resource(kind, value) for value in dict.fromkeys(given)]
-        elif len(given) > 1:
+            resources += [named_resource(kind, value) for value in dict.fromkeys(kind_values)]
+        elif len(kind_values) > 1:
             raise InvalidArgument(
                 "could not parse GenericResource: mixed discrete and named resources in expression "
-                f"'{kind}=[{' '.join(given)}]'"
+                f"'{kind}=[{' '.join(kind_values)}]'"
             )
-        elif int(given[0]) < 0:
+        elif int(kind_values[0]) < 0:
             raise InvalidArgument(f"could not parse GenericResource: cannot ask for negative resource {kind}")
         else:
-            found.append(counted_resource(kind, int(given[0])))
-    return found
+            resources.append(counted_resource(kind, int(kind_values[0])))
+    return resources
 
 
 def _is_number(text: str) -> bool:
@@ -69,8 +69,10 @@ def _is_number(text: str) -> bool:
 
 def to_environment(resources: Iterable[GenericResource]) -> list[str]:
     """A container's resources as variables: `DOCKER_RESOURCE_GPU=UUID1,UUID2`."""
-    found: dict[str, list[str]] = {}
-    for each in resources:
-        if (given := each.named_resource_spec or each.discrete_resource_spec) is not None:
-            found.setdefault(f"DOCKER_RESOURCE_{given.kind}".upper(), []).append(str(given.value))
-    return [f"{name}={','.join(values)}" for name, values in found.items()]
+    values_by_kind: dict[str, list[str]] = {}
+    for resource in resources:
+        if (resource_spec := resource.named_resource_spec or resource.discrete_resource_spec) is not None:
+            values_by_kind.setdefault(f"DOCKER_RESOURCE_{resource_spec.kind}".upper(), []).append(
+                str(resource_spec.value)
+            )
+    return [f"{name}={','.join(values)}" for name, values in values_by_kind.items()]

@@ -65,8 +65,8 @@ def _fix_field_case(value: Any, kind: inspect.Type, path: str, reader: _Reader) 
         case inspect.Metadata():
             return _fix_field_case(value, kind.type, path, reader)
         case inspect.UnionType():
-            for each in kind.types:
-                value = _fix_field_case(value, each, path, reader)
+            for member in kind.types:
+                value = _fix_field_case(value, member, path, reader)
         case inspect.StructType() if isinstance(value, dict):
             return _match_fields(value, kind, path, reader)
         case inspect.DictType() if isinstance(value, dict):
@@ -79,22 +79,22 @@ def _fix_field_case(value: Any, kind: inspect.Type, path: str, reader: _Reader) 
 def _match_fields(value: dict[str, Any], kind: inspect.StructType, path: str, reader: _Reader) -> dict[str, Any]:
     types = {field.encode_name: field.type for field in kind.fields}
     right = _right_case(kind.cls)
-    found: dict[str, Any] = {}
+    matched: dict[str, Any] = {}
     for key in _wrong_ones_first(value, types):
         name = key if key in types else right.get(key.casefold(), key)
         if name not in types:
-            found[name] = value[key]
+            matched[name] = value[key]
             reader.unknown.append(UnknownKey(f"{path}{name}", _is_significant(kind.cls, name, value[key])))
         elif not reader.reads_field(types[name]):
             reader.unknown.append(UnknownKey(f"{path}{name}", False))
         else:
-            found[name] = _fix_field_case(value[key], types[name], f"{path}{name}.", reader)
-    return found
+            matched[name] = _fix_field_case(value[key], types[name], f"{path}{name}.", reader)
+    return matched
 
 
 def _is_significant(kind: type[msgspec.Struct], key: str, value: Any) -> bool:
     unserved = getattr(kind, "unserved", {})
-    name = next((each for each in unserved if each.casefold() == key.casefold()), None)
+    name = next((field_name for field_name in unserved if field_name.casefold() == key.casefold()), None)
     return name is not None and not _is_empty(value) and value not in unserved[name]
 
 
@@ -120,8 +120,8 @@ def _without_nulls(value: Any, kind: inspect.Type) -> Any:
         case inspect.Metadata():
             return _without_nulls(value, kind.type)
         case inspect.UnionType():
-            for each in kind.types:
-                value = _without_nulls(value, each)
+            for member in kind.types:
+                value = _without_nulls(value, member)
         case inspect.StructType() if isinstance(value, dict):
             types = {field.encode_name: field.type for field in kind.fields}
             return {
@@ -148,7 +148,7 @@ def _zero_value_of(kind: inspect.Type) -> Any:
         case inspect.UnionType():
             return (
                 None
-                if any(isinstance(each, inspect.NoneType) for each in kind.types)
+                if any(isinstance(member, inspect.NoneType) for member in kind.types)
                 else _zero_value_of(kind.types[0])
             )
         case inspect.StrType():

@@ -38,7 +38,7 @@ def level_needed_by(spec: Any, path: str = "") -> Need:
     if not isinstance(spec, msgspec.Struct):
         return Need()
     levels: Levels = getattr(type(spec), "level", {})
-    found = Need()
+    highest = Need()
     for field in fields_of(type(spec)):
         value = getattr(spec, field.name)
         if not value and value is not False and not (value == 0 and field.default is None):
@@ -48,5 +48,5 @@ def level_needed_by(spec: Any, path: str = "") -> Need:
         if levels and isinstance(value, list):  # options, each a list that begins with its name
             names = [option[0] for option in value if isinstance(option, list) and option]
             level = max([level, *(levels.get(f"{field.name}={option}", 0) for option in names)])
-        found = max(found, Need(level, name) if level else Need(), level_needed_by(value, name))
-    return found
+        highest = max(highest, Need(level, name) if level else Need(), level_needed_by(value, name))
+    return highest

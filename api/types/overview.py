@@ -136,15 +136,18 @@ class Problem(ProblemEntry, kw_only=True, frozen=True):
 
 def with_consequence_entries(problems: Iterable[Problem]) -> list[Problem]:
     """A grouped list, with each consequence also as an entry of its own: clients of 0.2.0 look only there."""
-    found = []
+    entries = []
     for problem in problems:
-        found += [problem, *(replace(Problem(**asdict(each)), cause=problem.key) for each in problem.consequences)]
-    return found
+        entries += [
+            problem,
+            *(replace(Problem(**asdict(consequence)), cause=problem.key) for consequence in problem.consequences),
+        ]
+    return entries
 
 
 def flatten_problems(problems: Iterable[Problem]) -> list[ProblemEntry]:
     """Each problem, followed by its consequences."""
-    return [each for problem in problems for each in (problem, *problem.consequences)]
+    return [entry for problem in problems for entry in (problem, *problem.consequences)]
 
 
 class OverviewMessage(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):

@@ -310,10 +310,10 @@ class TaskSpec(Spec, frozen=True, kw_only=True):
     def drivers(self) -> list[tuple[str, str]]:
         """The volume and log drivers that a node needs for the task: `Volume` or `Log`, and the name."""
         options = [mount.volume_options for mount in self.container_spec.mounts if mount.volume_options is not None]
-        found = [("Volume", each.driver_config.name) for each in options if each.driver_config is not None]
+        drivers = [("Volume", option.driver_config.name) for option in options if option.driver_config is not None]
         if self.log_driver is not None:
-            found.append(("Log", self.log_driver.name))
-        return [(kind, name) for kind, name in found if name not in ("", "local", "none")]
+            drivers.append(("Log", self.log_driver.name))
+        return [(kind, name) for kind, name in drivers if name not in ("", "local", "none")]
 
 
 class ReplicatedService(Spec, frozen=True, kw_only=True):

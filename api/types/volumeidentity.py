@@ -80,13 +80,13 @@ def origin_of_directory(path: str) -> str:
 
 
 def describe_mismatch(
-    expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]
+    expected: VolumeIdentity, actual: VolumeIdentity | None, removed: Collection[VolumeIdentity]
 ) -> str:
     """Completes "volume NAME …" if a task must not use what a node has. A removal is the choice to start empty."""
-    if found == expected or expected in removed:
+    if actual == expected or expected in removed:
         return ""
-    if found is None:
+    if actual is None:
         return "is missing"
-    if found.created_ns != expected.created_ns:
+    if actual.created_ns != expected.created_ns:
         return "is not the one that has the data"
-    return "is an outdated copy" if found.generation < expected.generation else "is newer than the managers know"
+    return "is an outdated copy" if actual.generation < expected.generation else "is newer than the managers know"

@@ -24,12 +24,14 @@ def parse(text: str, allowed: Collection[str] | None = None) -> Filters:
         raw = _decode(text)
     except msgspec.MsgspecError as error:
         raise InvalidArgument("invalid filter", legacy_message=f"invalid filters: {error}") from None
-    found: Filters = {}
+    filters: Filters = {}
     for name, values in (raw or {}).items():
         if allowed is not None and name not in allowed:
             raise unknown_filter_error(name)
-        found[name] = [value for value, on in values.items() if on] if isinstance(values, dict) else list(values or ())
-    return found
+        filters[name] = (
+            [value for value, on in values.items() if on] if isinstance(values, dict) else list(values or ())
+        )
+    return filters
 
 
 def unknown_filter_error(name: str) -> InvalidArgument:
@@ -48,10 +50,10 @@ def boolean_filter(filters: Mapping[str, Sequence[str]], name: str) -> bool | No
     if not values:
         return None
     wanted = {"0": False, "false": False, "1": True, "true": True}
-    found = {wanted[value] for value in values if value in wanted}
-    if len(found) != 1:
+    booleans = {wanted[value] for value in values if value in wanted}
+    if len(booleans) != 1:
         raise invalid_value_error(name, f"[{' '.join(values)}]")
-    return found.pop()
+    return booleans.pop()
 
 
 def matches_text(wanted: Sequence[str], *texts: str) -> bool:

@@ -56,15 +56,15 @@ def encode(message: Message) -> bytes:
         if value is None or (not value and not isinstance(value, Message)):
             continue
         if key is not None:
-            for each, its in value.items():
-                _put(out, number, _BYTES, _encode_field(1, key, each) + _encode_field(2, kind, its))
+            for element, its in value.items():
+                _put(out, number, _BYTES, _encode_field(1, key, element) + _encode_field(2, kind, its))
         elif not many:
             _put(out, number, kind.wire, kind.write(value))
         elif kind.wire == _VARINT:
             _put(out, number, _BYTES, b"".join(map(kind.write, value)))
         else:
-            for each in value:
-                _put(out, number, kind.wire, kind.write(each))
+            for element in value:
+                _put(out, number, kind.wire, kind.write(element))
     return bytes(out)
 
 
@@ -80,7 +80,7 @@ def _decode(cls: type[M], data: bytes) -> M:
     """Decode a message. Plain fields are decoded in this function for speed: a build context has tens of thousands of
     small messages."""
     plain, at, end = _plain_field_decoders(cls), 0, len(data)
-    found: dict[str, Any] = {}
+    values: dict[str, Any] = {}
     try:
         while at < end:
             name, read = plain[data[at]]
@@ -89,18 +89,18 @@ def _decode(cls: type[M], data: bytes) -> M:
             if value > 0x7F:
                 value, at = _decode_varint(data, at - 1)
             if read is None:
-                found[name] = value if value >> 63 == 0 else _to_signed(value)
+                values[name] = value if value >> 63 == 0 else _to_signed(value)
                 continue
             if at + value > end:
                 raise ValueError("the message is truncated")
-            found[name] = read(data[at : at + value])
+            values[name] = read(data[at : at + value])
             at += value
     except KeyError:
-        _decode_rest(cls, data[at:], found)
-    return cls(**found)
+        _decode_rest(cls, data[at:], values)
+    return cls(**values)
 
 
-def _decode_rest(cls: type[M], data: bytes, found: dict[str, Any]) -> None:
+def _decode_rest(cls: type[M], data: bytes, values: dict[str, Any]) -> None:
     """Decode all other kinds of fields."""
     known = _fields_by_number(cls)
     for number, wire, value in _iter_raw_fields(data):
@@ -110,14 +110,14 @@ def _decode_rest(cls: type[M], data: bytes, found: dict[str, Any]) -> None:
         name, _, kind, many, key = field
         if key is not None:
             parts = {number: raw for number, _, raw in _iter_raw_fields(_check_wire_type(_BYTES, wire, value))}
-            each = key.read(parts.get(1, 0 if key.wire == _VARINT else b""))
-            found.setdefault(name, {})[each] = kind.read(parts.get(2, 0 if kind.wire == _VARINT else b""))
+            map_key = key.read(parts.get(1, 0 if key.wire == _VARINT else b""))
+            values.setdefault(name, {})[map_key] = kind.read(parts.get(2, 0 if kind.wire == _VARINT else b""))
         elif not many:
-            found[name] = kind.read(_check_wire_type(kind.wire, wire, value))
+            values[name] = kind.read(_check_wire_type(kind.wire, wire, value))
         elif kind.wire == _VARINT and wire == _BYTES:
-            found.setdefault(name, []).extend(map(kind.read, _decode_packed(value)))
+            values.setdefault(name, []).extend(map(kind.read, _decode_packed(value)))
         else:
-            found.setdefault(name, []).append(kind.read(_check_wire_type(kind.wire, wire, value)))
+            values.setdefault(name, []).append(kind.read(_check_wire_type(kind.wire, wire, value)))
 
 
 def _check_wire_type(wanted: int, wire: int, value: Any) -> Any:
@@ -211,20 +211,20 @@ def _kind_of(of: Any) -> _Kind:
 
 @cache
 def _fields_of(cls: type[Message]) -> tuple[_Field, ...]:
-    found = []
+    fields = []
     for name, annotated in typing.get_type_hints(cls, include_extras=True).items():
         of, number = typing.get_args(annotated)
         arguments = typing.get_args(of)
         match typing.get_origin(of):
             case None:
-                found.append(_Field(name, number, _kind_of(of), False, None))
+                fields.append(_Field(name, number, _kind_of(of), False, None))
             case types.UnionType:  # an optional message
-                found.append(_Field(name, number, _kind_of(arguments[0]), False, None))
+                fields.append(_Field(name, number, _kind_of(arguments[0]), False, None))
             case origin if origin is list:
-                found.append(_Field(name, number, _kind_of(arguments[0]), True, None))
+                fields.append(_Field(name, number, _kind_of(arguments[0]), True, None))
             case _:
-                found.append(_Field(name, number, _kind_of(arguments[1]), False, _kind_of(arguments[0])))
-    return tuple(found)
+                fields.append(_Field(name, number, _kind_of(arguments[1]), False, _kind_of(arguments[0])))
+    return tuple(fields)
 
 
 @cache

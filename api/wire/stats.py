@@ -15,11 +15,11 @@ def of_version(document: Mapping[str, Any], version: Version) -> Mapping[str, An
     """1.24 has fewer fields, and writes out empty ones."""
     if version >= (1, 25):
         return document
-    found = {name: value for name, value in document.items() if name not in _LATER}
-    found["networks"] = document.get("networks", {})
-    found["blkio_stats"] = {name: rows for name in _BLKIO if (rows := document["blkio_stats"][name]) is not None}
+    converted = {name: value for name, value in document.items() if name not in _LATER}
+    converted["networks"] = document.get("networks", {})
+    converted["blkio_stats"] = {name: rows for name in _BLKIO if (rows := document["blkio_stats"][name]) is not None}
     for part in ("cpu_stats", "precpu_stats"):
-        found[part] = document[part] | {"cpu_usage": {"percpu_usage": [], **document[part]["cpu_usage"]}}
+        converted[part] = document[part] | {"cpu_usage": {"percpu_usage": [], **document[part]["cpu_usage"]}}
     if document["memory_stats"]:
-        found["memory_stats"] = {"failcnt": 0, **document["memory_stats"]}
-    return found
+        converted["memory_stats"] = {"failcnt": 0, **document["memory_stats"]}
+    return converted

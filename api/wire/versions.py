@@ -85,7 +85,7 @@ def _make_converter(kind: inspect.Type, version: Version | None) -> Cut | None:
         case inspect.Metadata():
             return _make_converter(kind.type, version)
         case inspect.UnionType():
-            return next(filter(None, (_make_converter(each, version) for each in kind.types)), None)
+            return next(filter(None, (_make_converter(member, version) for member in kind.types)), None)
         case inspect.StructType():
             return _make_struct_converter(kind, version)
         case inspect.ListType() | inspect.VarTupleType():

@@ -77,7 +77,7 @@ def _slice(value: object, *digits: object) -> object:
 
 _HTML = {'"': "&#34;", "'": "&#39;", "&": "&amp;", "<": "&lt;", ">": "&gt;", "\0": "\N{REPLACEMENT CHARACTER}"}
 _JS = {"\\": r"\\", "'": r"\'", '"': r"\""} | {
-    each: f"\\u{ord(each):04X}" for each in "<>&=" + bytes(range(32)).decode()
+    char: f"\\u{ord(char):04X}" for char in "<>&=" + bytes(range(32)).decode()
 }
 
 

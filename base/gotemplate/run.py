@@ -109,12 +109,12 @@ class _Run:
     def _execute_range(self, node: tree.Branch, dot: object) -> None:
         known = len(self._variables)
         names, new = node.pipe.variables, node.pipe.new
-        found = False
+        has_entries = False
         for key, value in _iter_entries(self._command_line(node.pipe, dot)):
-            found = True
+            has_entries = True
             self._count_step()
-            for name, each in zip(names, (key, value)[-len(names) :] if names else (), strict=True):
-                self._assign(name, each, new=new)
+            for name, assigned in zip(names, (key, value)[-len(names) :] if names else (), strict=True):
+                self._assign(name, assigned, new=new)
             try:
                 self._execute_nodes(node.body, value)
             except _Left as left:
@@ -122,7 +122,7 @@ class _Run:
                     break
             finally:
                 del self._variables[known:]
-        if not found:
+        if not has_entries:
             self._execute_nodes(node.otherwise, dot)
 
     # --- values -----------------------------------------------------------------------------------------------------
@@ -144,12 +144,14 @@ class _Run:
         if isinstance(first, tree.Function):
             if first.name in _LAZY:
                 return self._evaluate_short_circuit(first.name, rest, dot, last)
-            return self._call(self._functions[first.name], [self._evaluate_operand(each, dot) for each in rest] + last)
+            return self._call(
+                self._functions[first.name], [self._evaluate_operand(argument, dot) for argument in rest] + last
+            )
         if first == tree.Constant(None):
             raise Failed("nil is not a command")
         value = self._evaluate_operand(first, dot, called=True)
         if callable(value):
-            return self._call(value, [self._evaluate_operand(each, dot) for each in rest] + last)
+            return self._call(value, [self._evaluate_operand(argument, dot) for argument in rest] + last)
         if rest or last:
             raise Failed("only functions take arguments")
         return value

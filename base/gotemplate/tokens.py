@@ -71,9 +71,9 @@ def _scan_action(text: str, start: int, at: int) -> tuple[Action, int, bool]:
     if comment is not None:
         at = comment.end()
     while True:
-        found = _GAP.match(text, at)
-        apart = found is not None and found.end() > at
-        at = found.end() if found is not None else at
+        match = _GAP.match(text, at)
+        apart = match is not None and match.end() > at
+        at = match.end() if match is not None else at
         trims = apart and text.startswith("-" + CLOSE, at)
         if trims or text.startswith(CLOSE, at):
             action = Action(start, text[inside:at].strip(SPACE), tokens, comment is not None)
@@ -121,9 +121,9 @@ def unquote(text: str) -> str:
 def parse_number(text: str) -> int:
     """Raises Failed."""
     try:
-        found = int(text, 8 if re.fullmatch(r"[+-]?0\d+", text) else 0)
+        number = int(text, 8 if re.fullmatch(r"[+-]?0\d+", text) else 0)
     except ValueError:
         raise Failed("not a whole number") from None
-    if not -(2**63) <= found < 2**63:
+    if not -(2**63) <= number < 2**63:
         raise Failed("number too large")
-    return found
+    return number

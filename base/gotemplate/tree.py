@@ -232,28 +232,28 @@ class _Parser:
 
     def _parse_operand(self, line: _Line) -> Operand:
         token = line.next()
-        found: Operand
+        operand: Operand
         fields: list[str] = []
         if token.kind == "text":
-            found = Constant(unquote(token.text))
+            operand = Constant(unquote(token.text))
         elif token.kind == "number":
-            found = Constant(parse_number(token.text))
+            operand = Constant(parse_number(token.text))
         elif token.kind == "variable":
             self._require_defined(token.text)
-            found = Variable(token.text)
+            operand = Variable(token.text)
         elif token.kind == "field":
-            found, fields = Dot(), [token.text[1:]]
+            operand, fields = Dot(), [token.text[1:]]
         elif token.kind == "word":
-            found = self._parse_word(token.text)
+            operand = self._parse_word(token.text)
         elif token.text == ".":
-            found = Dot()
+            operand = Dot()
         elif token.text == "(":
-            found = self._parse_parentheses(line)
+            operand = self._parse_parentheses(line)
         else:
             raise Failed("a value is missing")
         while line.kind == "field" and not line.apart:
             fields.append(line.next().text[1:])
-        return Field(found, tuple(fields)) if fields else found
+        return Field(operand, tuple(fields)) if fields else operand
 
     def _parse_parentheses(self, line: _Line) -> Pipe:
         self._increase_depth()
@@ -318,9 +318,9 @@ class _Line:
             sign = ahead[2 * count - 1].text if len(ahead) >= 2 * count else ""
             if (
                 sign in ("=", ":=")
-                and all(each.kind == "variable" for each in names)
-                and all(each.text == "," for each in commas)
+                and all(name.kind == "variable" for name in names)
+                and all(token.text == "," for token in commas)
             ):
                 self._at += 2 * count
-                return [each.text for each in names], sign
+                return [name.text for name in names], sign
         return [], ""

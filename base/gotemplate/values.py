@@ -66,10 +66,10 @@ _ESCAPES |= {"\\": r"\\", '"': r"\""}
 def go_quote(text: str) -> str:
     """In double quotes, with Go's escapes."""
 
-    def letter(each: str) -> str:
-        if each in _ESCAPES or each.isprintable():
-            return _ESCAPES.get(each, each)
-        number = ord(each)
+    def letter(char: str) -> str:
+        if char in _ESCAPES or char.isprintable():
+            return _ESCAPES.get(char, char)
+        number = ord(char)
         if 0xDC80 <= number <= 0xDCFF:  # a byte outside of UTF-8
             return f"\\x{number - 0xDC00:02x}"
         return f"\\x{number:02x}" if number < 0x80 else f"\\u{number:04x}" if number < 0x10000 else f"\\U{number:08x}"
@@ -96,9 +96,9 @@ def go_printf(template: str, values: Sequence[object]) -> str:
         value = next(waiting, missing)
         return f"%!{verb}(MISSING)" if value is missing else _format_verb(match, verb, value)
 
-    found = _VERB.sub(fill_verb, template)
+    formatted = _VERB.sub(fill_verb, template)
     extra = ", ".join(f"{go_type_name(value)}={format_value(value)}" for value in waiting)
-    return f"{found}%!(EXTRA {extra})" if extra else found
+    return f"{formatted}%!(EXTRA {extra})" if extra else formatted
 
 
 def _parse_length(digits: str | None) -> int:
@@ -144,6 +144,6 @@ def _format_unpadded(verb: str, value: object, flags: str) -> str | None:
     if value is None:
         return None
     if isinstance(value, Sequence):
-        inner = [_format_unpadded(verb, each, flags) for each in value]
-        return None if None in inner else "[" + " ".join(each or "" for each in inner) + "]"
+        inner = [_format_unpadded(verb, element, flags) for element in value]
+        return None if None in inner else "[" + " ".join(element or "" for element in inner) + "]"
     return format_value(value) if verb == "s" else None

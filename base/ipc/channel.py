@@ -49,10 +49,10 @@ class Channel:
 
     async def receive_any(self) -> bytes | str:
         """The next message, if it is text or bytes. Raises ConnectionError."""
-        found = await self.receive(cast(type[Any], Any))
-        if not isinstance(found, bytes | str):
+        received = await self.receive(cast(type[Any], Any))
+        if not isinstance(received, bytes | str):
             raise ConnectionResetError("unexpected message type")
-        return found
+        return received
 
     async def wait_until_ended(self) -> None:
         """Until the other side hangs up, or sends something."""

@@ -81,13 +81,13 @@ def run_backup(words: Sequence[str]) -> str:
     parser = _parser("backup", "Copy a manager's state into an encrypted file.")
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="the manager's API (a unix socket)")
     parser.add_argument("--offline", action="store_true", help="back up the files of a daemon that is not running")
-    given = parser.parse(words)
-    secret, unlock_key = _read_secret(given.key_file), _unlock_key(given.unlock_key_file)
-    if not given.offline:
-        catch_up(given.host)
-        unlock_key = unlock_key or str(ask(given.host, "/swarm/unlockkey")["UnlockKey"])
-    made = take(given.data_root, given.file, secret, unlock_key)
-    return f"backup of node {made.node_id} up to index {made.index} written to {given.file} and verified"
+    args = parser.parse(words)
+    secret, unlock_key = _read_secret(args.key_file), _unlock_key(args.unlock_key_file)
+    if not args.offline:
+        catch_up(args.host)
+        unlock_key = unlock_key or str(ask(args.host, "/swarm/unlockkey")["UnlockKey"])
+    backup = take(args.data_root, args.file, secret, unlock_key)
+    return f"backup of node {backup.node_id} up to index {backup.index} written to {args.file} and verified"
 
 
 def run_restore(words: Sequence[str]) -> str:
@@ -98,21 +98,21 @@ def run_restore(words: Sequence[str]) -> str:
     parser.add_argument(
         "--keep-clients", action="store_true", help="keep the certificates of shoal access, even those revoked since"
     )
-    given = parser.parse(words)
-    unlock_key = _unlock_key(given.unlock_key_file)
-    secret = _read_secret(given.key_file)
-    found = restore(
-        given.data_root,
-        given.file,
+    args = parser.parse(words)
+    unlock_key = _unlock_key(args.unlock_key_file)
+    secret = _read_secret(args.key_file)
+    backup = restore(
+        args.data_root,
+        args.file,
         secret,
-        given.advertise_addr,
+        args.advertise_addr,
         unlock_key,
-        force=given.force,
-        keep_clients=given.keep_clients,
+        force=args.force,
+        keep_clients=args.keep_clients,
     )
-    unlock = "unlock it (docker swarm unlock), " if LOCK in found.files else ""
+    unlock = "unlock it (docker swarm unlock), " if LOCK in backup.files else ""
     return (
-        f"restored node {found.node_id} as it was at {rfc3339nano(found.created)}, as the only manager of its swarm; "
+        f"restored node {backup.node_id} as it was at {rfc3339nano(backup.created)}, as the only manager of its swarm; "
         f"start shoald, {unlock}then let other managers join"
     )
 

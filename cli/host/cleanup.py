@@ -64,7 +64,9 @@ def end_containers(config: Config) -> None:
 def containers_run(config: Config) -> bool:
     """Whether any container has a monitor. Works without a daemon."""
     return any(
-        any(each.iterdir()) for each in (config.exec_root / "m", *config.exec_root.glob("r/*/m")) if each.is_dir()
+        any(directory.iterdir())
+        for directory in (config.exec_root / "m", *config.exec_root.glob("r/*/m"))
+        if directory.is_dir()
     )
 
 
@@ -106,10 +108,10 @@ def remove_data(config: Config) -> None:
 
 def _empty_directory(directory: Path, skip_prefix: str = "\0") -> None:
     if directory.is_dir():
-        for each in list(directory.iterdir()):
-            if each.name.startswith(skip_prefix):
+        for entry in list(directory.iterdir()):
+            if entry.name.startswith(skip_prefix):
                 continue
-            if each.is_dir() and not each.is_symlink():
-                shutil.rmtree(each)
+            if entry.is_dir() and not entry.is_symlink():
+                shutil.rmtree(entry)
             else:
-                each.unlink()
+                entry.unlink()

@@ -24,6 +24,6 @@ def main(words: Sequence[str]) -> str:
     )
     parser.add_argument("question", choices=["network-check", "network-rekey", "rebalance"])
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
-    given = parser.parse(words)
-    with Client(local_target(given.host), version="") as client:
-        return output.as_json(client.request("POST", f"/debug/{given.question}"))
+    args = parser.parse(words)
+    with Client(local_target(args.host), version="") as client:
+        return output.as_json(client.request("POST", f"/debug/{args.question}"))

@@ -47,12 +47,12 @@ def install(words: Sequence[str]) -> str:
         action="store_true",
         help="take dockerd's place: its socket, unit names, daemon.json, link names, cgroups and /var/lib/docker",
     )
-    given = parser.parse(words)
+    args = parser.parse(words)
     _need_systemd()
-    replaces = given.replace_docker or MARKER.exists()
+    replaces = args.replace_docker or MARKER.exists()
     config = daemon_config.load(["--replace-docker"]) if replaces else cleanup.load_settings()
     _need_programs(config.runtime)
-    if given.docker_socket or replaces:
+    if args.docker_socket or replaces:
         _need_free(DOCKER_SOCKET)
     if replaces:
         _need_no_dockerd()
@@ -63,9 +63,9 @@ def install(words: Sequence[str]) -> str:
         for unit in UNITS:
             _write(DIRECTORY / unit, unit_text(unit, program))
     if replaces:
-        packaged = next((each for each in PACKAGED_UNITS if (each / UNITS[0]).exists()), DIRECTORY)
+        packaged = next((unit_path for unit_path in PACKAGED_UNITS if (unit_path / UNITS[0]).exists()), DIRECTORY)
         replacedocker.link(packaged if program == PACKAGED else DIRECTORY, config.data_root)
-    if given.docker_socket or replaces:
+    if args.docker_socket or replaces:
         _write(DROP_IN, f"[Socket]\nListenStream={DOCKER_SOCKET}\n")
     _run("systemctl", "daemon-reload")
     _run("systemctl", "enable", *UNITS)
@@ -89,10 +89,10 @@ def uninstall(words: Sequence[str]) -> str:
     parser.add_argument(
         "--purge", action="store_true", help="also remove all containers, images, volumes and networks of this host"
     )
-    given = parser.parse(words)
+    args = parser.parse(words)
     _need_systemd()
     config = cleanup.load_settings()
-    if given.purge:
+    if args.purge:
         cleanup.end_containers(config)
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:
         _run("systemctl", "disable", "--now", *installed)
@@ -108,7 +108,7 @@ def uninstall(words: Sequence[str]) -> str:
         done += " Containers that run now run on until they end."
     else:
         cleanup.clear_host(config)
-    if given.purge:
+    if args.purge:
         cleanup.remove_data(config)
         return f"{done} All data in {config.data_root} is removed."
     return f"{done}\nImages, volumes and containers are still in {config.data_root}: a later installation uses them."
@@ -130,9 +130,9 @@ def unit_text(unit: str, program: Path) -> str:
 def writable_ancestor(program: Path) -> Path | None:
     """The program itself, or the nearest directory above the program, if other users than root may write there."""
     for path in (program, *program.parents):
-        found = path.stat()
-        others = stat.S_IWOTH | (stat.S_IWGRP if found.st_gid != 0 else 0)
-        if found.st_uid != 0 or (found.st_mode & others and not found.st_mode & stat.S_ISVTX):
+        path_stat = path.stat()
+        others = stat.S_IWOTH | (stat.S_IWGRP if path_stat.st_gid != 0 else 0)
+        if path_stat.st_uid != 0 or (path_stat.st_mode & others and not path_stat.st_mode & stat.S_ISVTX):
             return path
     return None
 

@@ -46,18 +46,18 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--read-only", action="store_true", help="no changes or terminals, but secret values are shown")
     parser.add_argument("--reader", action="store_true", help="the reader role: no changes, and no secret values")
     parser.add_argument("--key", action="store_true", help="only print a login link for the daemon's own web UI (--ui)")
-    given = parser.parse(words)
+    args = parser.parse(words)
     user = os.environ.get("SUDO_USER") or getpass.getuser()
-    if not given.host and not given.context:
-        given.host = _own_daemon()
-    with connect(given, changes=True) as client:
+    if not args.host and not args.context:
+        args.host = _own_daemon()
+    with connect(args, changes=True) as client:
         client.version, client.timeout_s = "", ASK_S
-        if given.key:
+        if args.key:
             # The daemon's own web UI has no read-only links, and a link must not give more than was asked for.
-            return _link_of_daemon(client, user, is_reader=given.reader or given.read_only)
-        is_reader = _is_reader(client, wanted=given.reader)
+            return _link_of_daemon(client, user, is_reader=args.reader or args.read_only)
+        is_reader = _is_reader(client, wanted=args.reader)
         client.disconnect()
-        _open(client, given.port, user, Grant(is_reader=is_reader), read_only=given.read_only)
+        _open(client, args.port, user, Grant(is_reader=is_reader), read_only=args.read_only)
     return ""
 
 
@@ -75,10 +75,10 @@ def _own_daemon() -> str:
 
 
 def _link_of_daemon(client: Client, user: str, *, is_reader: bool) -> str:
-    found = client.post("/ui/keys", dict[str, Any], {"User": user} | ({"Reader": True} if is_reader else {}))
-    if is_reader and not found.get("Reader"):
+    response = client.post("/ui/keys", dict[str, Any], {"User": user} | ({"Reader": True} if is_reader else {}))
+    if is_reader and not response.get("Reader"):
         raise NotSupported(NO_READERS)
-    return link(found["Address"], found["Key"])
+    return link(response["Address"], response["Key"])
 
 
 def _is_reader(client: Client, *, wanted: bool) -> bool:

@@ -26,29 +26,34 @@ def main(words: Sequence[str]) -> str:
         help="remove all of them; the next start also removes unreferenced images, layers and volume mounts",
     )
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
-    given = parser.parse(words)
-    with Client(local_target(given.host), version="") as client:
-        if not given.remove and not given.remove_all:
+    args = parser.parse(words)
+    with Client(local_target(args.host), version="") as client:
+        if not args.remove and not args.remove_all:
             return "\n".join(describe(client.get("/debug/losses", Losses)))
-        before = client.post("/debug/losses/remove", Losses, Removal(ids=given.remove or [], all=given.remove_all))
+        before = client.post("/debug/losses/remove", Losses, Removal(ids=args.remove or [], all=args.remove_all))
         after = client.get("/debug/losses", Losses)
-    left = {each.id for each in after.unknown}
-    gone = [each.id for each in before.unknown if each.id not in left]
-    return "\n".join([*(f"removed {each}" for each in gone), f"{len(left)} unknown containers are left"])
+    left = {container.id for container in after.unknown}
+    gone = [container.id for container in before.unknown if container.id not in left]
+    return "\n".join(
+        [*(f"removed {container_id}" for container_id in gone), f"{len(left)} unknown containers are left"]
+    )
 
 
 def describe(losses: Losses) -> Iterator[str]:
     """The response in lines. Pure."""
-    for each in losses.rebuilt:
-        old_file = f"; the old file is {each.kept}" if each.kept else ""
-        rest = "" if each.whole else "; something may be missing"
-        yield f"{each.file} was {each.reason} at {each.at} and rebuilt with {each.found} records{rest}{old_file}"
+    for rebuilt in losses.rebuilt:
+        old_file = f"; the old file is {rebuilt.kept}" if rebuilt.kept else ""
+        rest = "" if rebuilt.whole else "; something may be missing"
+        yield (
+            f"{rebuilt.file} was {rebuilt.reason} at {rebuilt.at} and rebuilt with {rebuilt.found} "
+            f"records{rest}{old_file}"
+        )
     for unknown in losses.unknown:
         state = "running" if unknown.running else "not running"
         yield f"container {unknown.id} has no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"
     if losses.unknown:
         yield f"Remove them with: {output.program} recover --remove ID, or --remove-all"
-    elif all(each.whole for each in losses.rebuilt):
+    elif all(rebuilt.whole for rebuilt in losses.rebuilt):
         yield "No missing records or unknown containers."
     else:
         yield f"No unknown containers. If nothing is missing, run {output.program} recover --remove-all"

@@ -28,9 +28,9 @@ _FROM_INPUT: Final = "- reads it from standard input, which keeps it out of the 
 
 
 def main(words: Sequence[str]) -> str:
-    given = _parser().parse(words)
-    with connect(given, changes=given.run not in (_show, _send_test_alert)) as client:
-        return str(given.run(client, given))
+    args = _parser().parse(words)
+    with connect(args, changes=args.run not in (_show, _send_test_alert)) as client:
+        return str(args.run(client, args))
 
 
 def _parser() -> Parser:
@@ -46,10 +46,10 @@ def _parser() -> Parser:
 
     def command(name: str, run: Callable[[Client, argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
         description = f"{purpose[0].upper()}{purpose[1:]}."
-        made = commands.add_parser(name, help=purpose, description=description, examples=examples)
-        made.add_target(nested=True)
-        made.set_defaults(run=run)
-        return made
+        subparser = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        subparser.add_target(nested=True)
+        subparser.set_defaults(run=run)
+        return subparser
 
     ls = command("ls", _show, "list problems, receivers and silences (the default)", "")
     ls.add_argument("--json", action="store_true", default=argparse.SUPPRESS, help="print JSON")
@@ -104,9 +104,9 @@ def _parse_seconds(text: str) -> int:
         raise argparse.ArgumentTypeError(f"invalid duration {text!r}: expected one like 90s, 2h or 3d") from None
 
 
-def _read_url(given: str) -> str:
-    url = make_printable(sys.stdin.readline().strip() if given == "-" else given)
-    if given == "-" and not url:
+def _read_url(argument: str) -> str:
+    url = make_printable(sys.stdin.readline().strip() if argument == "-" else argument)
+    if argument == "-" and not url:
         raise InvalidArgument("standard input has no URL")
     return url
 
@@ -123,32 +123,32 @@ def _receiver_path(name: str) -> str:
     return f"/swarm/alerts/receivers/{segment(name)}"
 
 
-def _add(client: Client, given: argparse.Namespace) -> str:
+def _add(client: Client, args: argparse.Namespace) -> str:
     try:
-        roots = Path(given.ca_file).read_text(errors="replace") if given.ca_file else ""
+        roots = Path(args.ca_file).read_text(errors="replace") if args.ca_file else ""
     except OSError as error:
-        raise InvalidArgument(f"cannot read {given.ca_file}: {error.strerror}") from None
-    path, url = _receiver_path(given.name), _read_url(given.url)
+        raise InvalidArgument(f"cannot read {args.ca_file}: {error.strerror}") from None
+    path, url = _receiver_path(args.name), _read_url(args.url)
     body = ReceiverBody(
-        type=given.type or _type_of(url),
+        type=args.type or _type_of(url),
         url=url,
-        sender=make_printable(given.sender),
-        recipients=[make_printable(recipient) for recipient in given.to],
+        sender=make_printable(args.sender),
+        recipients=[make_printable(recipient) for recipient in args.to],
         ca_certificate=roots,
-        replace=given.replace,
+        replace=args.replace,
     )
     client.request("POST", path, body)
-    return f"receiver {given.name} ({body.type}) is set; check it with {output.program} alerts test {given.name}"
+    return f"receiver {args.name} ({body.type}) is set; check it with {output.program} alerts test {args.name}"
 
 
-def _remove(client: Client, given: argparse.Namespace) -> str:
-    client.request("DELETE", _receiver_path(given.name))
-    return f"receiver {given.name} removed"
+def _remove(client: Client, args: argparse.Namespace) -> str:
+    client.request("DELETE", _receiver_path(args.name))
+    return f"receiver {args.name} removed"
 
 
-def _send_test_alert(client: Client, given: argparse.Namespace) -> str:
+def _send_test_alert(client: Client, args: argparse.Namespace) -> str:
     with client.timeout(TEST_S):
-        results = client.post("/swarm/alerts/test", list[DeliveryResult], receiver=given.name)
+        results = client.post("/swarm/alerts/test", list[DeliveryResult], receiver=args.name)
     for result in results:
         output.print_line(f"{result.name}: {result.error or 'delivered'}")
     if failed := [result.name for result in results if result.error]:
@@ -156,12 +156,12 @@ def _send_test_alert(client: Client, given: argparse.Namespace) -> str:
     return ""
 
 
-def _set(client: Client, given: argparse.Namespace) -> str:
+def _set(client: Client, args: argparse.Namespace) -> str:
     body = SettingsBody(
-        name=given.name and make_printable(given.name),
-        delay_seconds=given.delay,
-        heartbeat_url=given.heartbeat and _read_url(given.heartbeat),
-        heartbeat_seconds=given.heartbeat_interval,
+        name=args.name and make_printable(args.name),
+        delay_seconds=args.delay,
+        heartbeat_url=args.heartbeat and _read_url(args.heartbeat),
+        heartbeat_seconds=args.heartbeat_interval,
     )
     if body == SettingsBody():
         raise InvalidArgument("set needs at least one setting")
@@ -169,22 +169,20 @@ def _set(client: Client, given: argparse.Namespace) -> str:
     return "\n".join(_format_settings(client.get("/swarm/alerts", AlertsReport)))
 
 
-def _silence(client: Client, given: argparse.Namespace) -> str:
-    body = SilenceBody(
-        target=make_printable(given.target), seconds=given.seconds, comment=make_printable(given.comment)
-    )
+def _silence(client: Client, args: argparse.Namespace) -> str:
+    body = SilenceBody(target=make_printable(args.target), seconds=args.seconds, comment=make_printable(args.comment))
     client.request("POST", "/swarm/alerts/silences", body)
     return "\n".join(_format_silences(client.get("/swarm/alerts", AlertsReport)))
 
 
-def _unsilence(client: Client, given: argparse.Namespace) -> str:
-    client.request("DELETE", "/swarm/alerts/silences", target=make_printable(given.target))
-    return f"the silence of {make_printable(given.target)} has ended"
+def _unsilence(client: Client, args: argparse.Namespace) -> str:
+    client.request("DELETE", "/swarm/alerts/silences", target=make_printable(args.target))
+    return f"the silence of {make_printable(args.target)} has ended"
 
 
-def _show(client: Client, given: argparse.Namespace) -> str:
+def _show(client: Client, args: argparse.Namespace) -> str:
     content, problems = client.request("GET", "/swarm/alerts"), client.request("GET", "/swarm/troubles", grouped=1)
-    if given.json:
+    if args.json:
         return output.as_json(msgspec.json.decode(content) | {"Problems": msgspec.json.decode(problems)})
     report = decode(content, AlertsReport)
     sections = (

@@ -41,12 +41,12 @@ def main(words: Sequence[str]) -> str:
     )
     add("--json", action="store_true", help="print one JSON object for each entry")
     parser.add_target()
-    given = parser.parse(words)
-    times = {name: _parse_time_option(name, getattr(given, name)) for name in ("since", "until")}
-    wanted = {name: getattr(given, name) for name in ("user", "action", "result", "tail")}
-    with connect(given, changes=False) as client:
-        report = client.get("/audit", AuditReport, object=given.name, **times, **wanted)
-    if given.json:
+    args = parser.parse(words)
+    times = {name: _parse_time_option(name, getattr(args, name)) for name in ("since", "until")}
+    wanted = {name: getattr(args, name) for name in ("user", "action", "result", "tail")}
+    with connect(args, changes=False) as client:
+        report = client.get("/audit", AuditReport, object=args.name, **times, **wanted)
+    if args.json:
         for entry in report.entries:
             output.print_line(msgspec.json.encode(entry).decode())
     elif report.entries:
@@ -55,7 +55,7 @@ def main(words: Sequence[str]) -> str:
     else:
         output.note("no entries")
     if report.more:
-        output.note(f"these are the last {given.tail} entries: use --tail or --until for earlier ones")
+        output.note(f"these are the last {args.tail} entries: use --tail or --until for earlier ones")
     if not report.swarm:
         output.note("this node is not a manager, so it shows only its own log")
     output.warn(*(f"node {missing.node} did not respond: {missing.reason}" for missing in report.missing))

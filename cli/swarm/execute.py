@@ -42,19 +42,19 @@ def main(words: Sequence[str]) -> NoReturn:
     at = words.index("--") if "--" in words else len(words)
     if "--" not in words:
         parser.advice = f"Put -- before a command that has options: {output.program} exec db -- ls -l"
-    given = parser.parse(words[:at])
-    given.command += words[at + 1 :]
-    run_and_exit(_execute, given)
+    args = parser.parse(words[:at])
+    args.command += words[at + 1 :]
+    run_and_exit(_execute, args)
 
 
-def _execute(client: Client, given: argparse.Namespace) -> int:
-    task, tty = running_task(client, given), terminal.has_terminal() and not given.no_tty
+def _execute(client: Client, args: argparse.Namespace) -> int:
+    task, tty = running_task(client, args), terminal.has_terminal() and not args.no_tty
     size = list(reversed(os.get_terminal_size(terminal.STDOUT))) if tty else None
     body = ExecBody(
-        cmd=given.command or SHELL,
-        env=[parse_variable(assignment) for assignment in given.env],
-        user=given.user,
-        working_dir=given.workdir,
+        cmd=args.command or SHELL,
+        env=[parse_variable(assignment) for assignment in args.env],
+        user=args.user,
+        working_dir=args.workdir,
         tty=tty,
         console_size=size,
         attach_stdin=True,

@@ -37,13 +37,13 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--address", default="127.0.0.1", help="the local address to listen on (default 127.0.0.1)")
     add_task_arguments(parser)
     parser.add_target()
-    given = parser.parse(words)
-    local, port = ports_of(given.port)
-    with exiting_on_signals(), connect(given, changes=True) as client:
-        forwarder = _Forwarder(client, given, port)
-        with _listen(given.address, local) as listener:
-            address = f"[{given.address}]" if ":" in given.address else given.address
-            output.print_line(f"forwarding {address}:{listener.getsockname()[1]} to port {port} of {given.service}")
+    args = parser.parse(words)
+    local, port = ports_of(args.port)
+    with exiting_on_signals(), connect(args, changes=True) as client:
+        forwarder = _Forwarder(client, args, port)
+        with _listen(args.address, local) as listener:
+            address = f"[{args.address}]" if ":" in args.address else args.address
+            output.print_line(f"forwarding {address}:{listener.getsockname()[1]} to port {port} of {args.service}")
             while True:
                 threading.Thread(target=forwarder.serve, args=(listener.accept()[0],), daemon=True).start()
 
@@ -66,9 +66,9 @@ def _listen(address: str, port: int) -> socket.socket:
 class _Forwarder:
     """Keeps to one task, and chooses again when that fails."""
 
-    def __init__(self, client: Client, given: argparse.Namespace, port: int) -> None:
-        self._client, self._given, self._port = client, given, port
-        self._task = running_task(client, given).id
+    def __init__(self, client: Client, args: argparse.Namespace, port: int) -> None:
+        self._client, self._args, self._port = client, args, port
+        self._task = running_task(client, args).id
         self._lock = threading.Lock()
         self._turns = threading.Semaphore(CONNECTS_AT_ONCE)
 
@@ -93,7 +93,7 @@ class _Forwarder:
             return self._client.hijack(f"/containers/task/{task}/connect", port=self._port)
         except ShoalError:
             with self._lock:
-                self._task = running_task(self._client, self._given).id
+                self._task = running_task(self._client, self._args).id
             if self._task == task:
                 raise
         return self._client.hijack(f"/containers/task/{self._task}/connect", port=self._port)

@@ -19,30 +19,30 @@ from cli.swarm.status import route_lines
 
 def main(words: Sequence[str]) -> str:
     parser = _parser()
-    given = parser.parse(words)
-    change = _change(given)
-    if (given.action == "set") == (change == HttpSettingsChange()):
-        parser.error("set needs at least one setting" if given.action == "set" else "settings need the action set")
-    if (given.action == "renew") == (given.name is None):
-        parser.error("renew needs a host name" if given.name is None else "only renew takes a host name")
-    if given.action != "logs" and (given.follow or given.tail is not None):
+    args = parser.parse(words)
+    change = _change(args)
+    if (args.action == "set") == (change == HttpSettingsChange()):
+        parser.error("set needs at least one setting" if args.action == "set" else "settings need the action set")
+    if (args.action == "renew") == (args.name is None):
+        parser.error("renew needs a host name" if args.name is None else "only renew takes a host name")
+    if args.action != "logs" and (args.follow or args.tail is not None):
         parser.error("--follow and --tail need the action logs")
-    with connect(given, changes=given.action in ("set", "renew")) as client:
-        if given.action == "logs":
-            accesslog.show(client, (), follow=given.follow, tail=given.tail, as_json=given.json)
+    with connect(args, changes=args.action in ("set", "renew")) as client:
+        if args.action == "logs":
+            accesslog.show(client, (), follow=args.follow, tail=args.tail, as_json=args.json)
             return ""
-        if given.action == "ca":
+        if args.action == "ca":
             return client.post("/swarm/http/ca", InternalCa).certificate.rstrip()
-        if given.action == "renew":
-            client.request("POST", "/swarm/http/renew", host=given.name)
-            return f"renewal of {given.name} requested; {output.program} http shows the result"
-        if given.action == "set":
+        if args.action == "renew":
+            client.request("POST", "/swarm/http/renew", host=args.name)
+            return f"renewal of {args.name} requested; {output.program} http shows the result"
+        if args.action == "set":
             client.request("POST", "/swarm/http/settings", change)
         content = client.request("GET", "/swarm/http")
     report = decode(content, HttpReport)
     if change.proxy_protocol and not report.proxy_protocol:
         raise NotSupported("--proxy-protocol was not set, because a manager runs a release without it: upgrade first")
-    return output.as_json(content) if given.json else "\n".join(map(make_printable, _format_report(report)))
+    return output.as_json(content) if args.json else "\n".join(map(make_printable, _format_report(report)))
 
 
 def _parser() -> Parser:
@@ -89,22 +89,22 @@ def _parser() -> Parser:
     return parser
 
 
-def _change(given: argparse.Namespace) -> HttpSettingsChange:
+def _change(args: argparse.Namespace) -> HttpSettingsChange:
     try:
-        roots = given.acme_ca_file and Path(given.acme_ca_file).read_text(errors="replace")
+        roots = args.acme_ca_file and Path(args.acme_ca_file).read_text(errors="replace")
     except OSError as error:
-        raise InvalidArgument(f"cannot read {given.acme_ca_file}: {error.strerror}") from None
+        raise InvalidArgument(f"cannot read {args.acme_ca_file}: {error.strerror}") from None
     return HttpSettingsChange(
-        http_port=given.http_port,
-        https_port=given.https_port,
-        constraints=given.constraint and [make_printable(each) for each in given.constraint if each],
-        trusted_proxies=given.trusted_proxy and [make_printable(each) for each in given.trusted_proxy if each],
-        proxy_protocol=given.proxy_protocol and [make_printable(each) for each in given.proxy_protocol if each],
-        acme_directory=given.acme_directory and make_printable(given.acme_directory),
-        acme_accept_terms=given.accept_terms,
-        acme_email=given.acme_email and make_printable(given.acme_email),
+        http_port=args.http_port,
+        https_port=args.https_port,
+        constraints=args.constraint and [make_printable(constraint) for constraint in args.constraint if constraint],
+        trusted_proxies=args.trusted_proxy and [make_printable(subnet) for subnet in args.trusted_proxy if subnet],
+        proxy_protocol=args.proxy_protocol and [make_printable(subnet) for subnet in args.proxy_protocol if subnet],
+        acme_directory=args.acme_directory and make_printable(args.acme_directory),
+        acme_accept_terms=args.accept_terms,
+        acme_email=args.acme_email and make_printable(args.acme_email),
         acme_ca_certificate=roots,
-        access_log=None if given.access_log is None else given.access_log == "on",
+        access_log=None if args.access_log is None else args.access_log == "on",
     )
 
 

@@ -65,33 +65,33 @@ def _parser() -> Parser:
 
 def main(words: Sequence[str]) -> str:
     """Raises Unavailable, after the other lines, if some logs are missing."""
-    given = _parser().parse(words)
-    since, pattern = since_of(given.since, time.time_ns()), pattern_of(given.grep)
-    if given.json and not given.access:
+    args = _parser().parse(words)
+    since, pattern = since_of(args.since, time.time_ns()), pattern_of(args.grep)
+    if args.json and not args.access:
         raise InvalidArgument("--json needs --access")
-    if given.slot is not None and (given.access or given.slot < 1):
+    if args.slot is not None and (args.access or args.slot < 1):
         raise InvalidArgument("--slot needs a number from 1, and does not work with --access")
-    with connect(given, changes=False) as client:
-        given.name = project.full_name(client, given.name)
+    with connect(args, changes=False) as client:
+        args.name = project.full_name(client, args.name)
         try:
-            services = services_named(client, given.name)
+            services = services_named(client, args.name)
         except NotFound:
-            if given.access or not _print_removed(client, given, since):
+            if args.access or not _print_removed(client, args, since):
                 raise
             return ""
-        if given.access:
+        if args.access:
             names = [str(service.spec["Name"]) for service in services]
             accesslog.show(
                 client,
                 names,
-                follow=given.follow,
-                tail=given.tail,
+                follow=args.follow,
+                tail=args.tail,
                 since=_format_seconds(since),
                 pattern=pattern,
-                as_json=given.json,
+                as_json=args.json,
             )
         else:
-            _print(client, services, given, since, pattern)
+            _print(client, services, args, since, pattern)
     return ""
 
 
@@ -117,25 +117,25 @@ class _Found(NamedTuple):
     """The IDs of the nodes that cannot search."""
 
 
-def _search(client: Client, given: argparse.Namespace, since: int, **selection: object) -> _Found | None:
+def _search(client: Client, args: argparse.Namespace, since: int, **selection: object) -> _Found | None:
     """None if the manager's release cannot search."""
-    found = _Found([], set(), [], set())
-    query = {"since": _format_seconds(since), "tail": given.tail, "grep": given.grep, **selection}
+    result = _Found([], set(), [], set())
+    query = {"since": _format_seconds(since), "tail": args.tail, "grep": args.grep, **selection}
     try:
         for lines in client.stream_lines("/swarm/logs/search", **query):
             for message in (decode(line, LogSearchMessage) for line in lines):
                 source = f"{message.task}@{message.node}"
-                found.lines.extend(
+                result.lines.extend(
                     Line(_parse_line_time(line.time), source, line.text.encode()) for line in message.lines
                 )
-                found.tasks.update([message.task_id] if message.task_id else [])
+                result.tasks.update([message.task_id] if message.task_id else [])
                 if message.outdated:
-                    found.outdated.add(message.node_id)
+                    result.outdated.add(message.node_id)
                 elif message.missing:
-                    found.missing.append(f"node {message.node}: {message.missing}")
+                    result.missing.append(f"node {message.node}: {message.missing}")
     except NotSupported:
         return None
-    return found
+    return result
 
 
 def _parse_line_time(text: str) -> int:
@@ -146,16 +146,16 @@ def _parse_line_time(text: str) -> int:
         return 0
 
 
-def _print_removed(client: Client, given: argparse.Namespace, since: int) -> bool:
+def _print_removed(client: Client, args: argparse.Namespace, since: int) -> bool:
     """Returns whether a node has logs of a service or stack with this name."""
-    found = _search(client, given, since, services=given.name, stack=given.name)
-    if found is None:
+    result = _search(client, args, since, services=args.name, stack=args.name)
+    if result is None:
         return False
-    if not found.tasks:
-        output.warn(*(f"cannot look for kept logs on {missing}" for missing in found.missing))
+    if not result.tasks:
+        output.warn(*(f"cannot look for kept logs on {missing}" for missing in result.missing))
         return False
-    _Printer(timestamps=given.timestamps, slot=given.slot).print(found.lines)
-    _report(found.missing)
+    _Printer(timestamps=args.timestamps, slot=args.slot).print(result.lines)
+    _report(result.missing)
     return True
 
 
@@ -167,33 +167,33 @@ def _report(missing: Sequence[str]) -> None:
 def _print(
     client: Client,
     services: Sequence[ServiceView],
-    given: argparse.Namespace,
+    args: argparse.Namespace,
     since: int,
     pattern: re.Pattern[str] | None,
 ) -> None:
-    printer, found = _Printer(timestamps=given.timestamps, slot=given.slot), None
-    if given.since is not None or given.grep is not None:
-        stack = given.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == given.name else ""
-        stack = "" if any(service.spec["Name"] == given.name for service in services) else stack
+    printer, result = _Printer(timestamps=args.timestamps, slot=args.slot), None
+    if args.since is not None or args.grep is not None:
+        stack = args.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == args.name else ""
+        stack = "" if any(service.spec["Name"] == args.name for service in services) else stack
         wanted = ",".join(str(service.spec["Name"]) for service in services)
-        found = _search(client, given, since, services=wanted, stack=stack, removed=given.follow)
-    held, missing = (found.lines, found.missing) if found else ([], [])
-    if found and not given.follow and not found.outdated:
+        result = _search(client, args, since, services=wanted, stack=stack, removed=args.follow)
+    held, missing = (result.lines, result.missing) if result else ([], [])
+    if result and not args.follow and not result.outdated:
         printer.print(held)
         _report(missing)
         return
-    output.warn(*missing if given.follow else ())
+    output.warn(*missing if args.follow else ())
     names, joiner = _Names(client, services), Joiner()
-    query = {"follow": given.follow, "tail": given.tail, "since": _format_seconds(since)}
+    query = {"follow": args.follow, "tail": args.tail, "since": _format_seconds(since)}
     for batch in _stream_batches(client, {"services": ",".join(service.id for service in services), **query}):
         if batch is None:
-            if given.follow:
+            if args.follow:
                 printer.print(held)
                 held.clear()
         elif batch.error:
             missing.append(f"{names.service(batch)}: {names.with_hostnames(batch.error)}")
-            output.warn(*missing[-1:] if given.follow else ())
-        elif not found or batch.task_id not in found.tasks:
+            output.warn(*missing[-1:] if args.follow else ())
+        elif not result or batch.task_id not in result.tasks:
             held += _filter_lines(joiner.lines(batch, names.task_label(batch)), pattern)
     printer.print([*held, *_filter_lines(joiner.rest(), pattern)])
     _report(missing)
@@ -279,7 +279,7 @@ class _Names:
         return f"{name}@{self._nodes.get(batch.node_id) or batch.node_id}"
 
     def with_hostnames(self, text: str) -> str:
-        return re.sub(r"\b[a-z0-9]{25}\b", lambda found: self._nodes.get(found[0]) or found[0], text)
+        return re.sub(r"\b[a-z0-9]{25}\b", lambda match: self._nodes.get(match[0]) or match[0], text)
 
 
 class _Printer:

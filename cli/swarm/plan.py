@@ -20,19 +20,19 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--show-values", action="store_true", help="also print the values of variables and arguments")
     parser.add_target()
     parser.add_argument("stack", metavar=STACK, help="the stack's name")
-    given = parser.parse(words)
-    files = [word for file in given.compose_file for word in ("-c", file)]
-    with connect(given, changes=False) as client:
+    args = parser.parse(words)
+    files = [word for file in args.compose_file for word in ("-c", file)]
+    with connect(args, changes=False) as client:
         client.request("GET", "/_ping")  # over SSH, this opens the connection that the others share
-        options = [*files, "--prune"] if given.prune else files
-        changes = dry_run(client, [*options, given.stack])
+        options = [*files, "--prune"] if args.prune else files
+        changes = dry_run(client, [*options, args.stack])
         results = evaluate(client, changes)
-    found = [output.make_printable(line) for line in format_plan(changes, results, show_values=given.show_values)]
+    lines = [output.make_printable(line) for line in format_plan(changes, results, show_values=args.show_values)]
     refusal = next((result for result in results if result.error), None)
     if refusal is None:
         # Scripts check the last line, so warnings must not take its place.
-        is_unchanged = all(line.startswith("warning: ") for line in found)
-        return "\n".join([*found, "nothing would change"] if is_unchanged else found)
-    for line in found:
+        is_unchanged = all(line.startswith("warning: ") for line in lines)
+        return "\n".join([*lines, "nothing would change"] if is_unchanged else lines)
+    for line in lines:
         output.print_line(line)
     raise InvalidArgument(f"docker stack deploy would fail at {refusal.name}: {refusal.error}")

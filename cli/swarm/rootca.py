@@ -13,9 +13,9 @@ def main(words: Sequence[str]) -> str:
     parser = Parser("ca", "Show or rotate the swarm's root CA.", ["status", "rotate"])
     parser.add_argument("command", choices=["rotate", "status"], help="start a rotation, or show the root")
     parser.add_target()
-    given = parser.parse(words)
-    rotate = given.command == "rotate"
-    with connect(given, changes=rotate) as client:
+    args = parser.parse(words)
+    rotate = args.command == "rotate"
+    with connect(args, changes=rotate) as client:
         client.version = ""  # daemons of older API versions have these routes too
         status = client.post("/debug/rotate-root-ca" if rotate else "/debug/root-ca", RootCaStatus)
     if not status.rotating:

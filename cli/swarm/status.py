@@ -46,31 +46,31 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("-a", "--all", action="store_true", help="all services, also in a project's directory")
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per service")
     parser.add_target()
-    given = parser.parse(words)
-    with connect(given, changes=False) as client:
-        name = _chosen_name(client, given)
+    args = parser.parse(words)
+    with connect(args, changes=False) as client:
+        name = _chosen_name(client, args)
         stack = {service.id for service in services_of_stack(client, name)} if name is not None else set()
-        if not given.json:
+        if not args.json:
             _warn_about_deployments(client, name)
         content = client.request("GET", "/swarm/status", service=None if stack else name)
-        if not given.json and (stack or name is None):
+        if not args.json and (stack or name is None):
             _note_protection(client)
     reports = decode(content, list[ServiceReport])
     if stack:
-        if given.name is None and len(reports) > len(stack):
+        if args.name is None and len(reports) > len(stack):
             output.note(f"this is the stack {name}. {output.program} status --all also shows the other services")
         reports = [report for report in reports if report.id in stack]
-    if given.json:
+    if args.json:
         return output.as_json(reports if stack else content)
     return format_table(reports) if stack or name is None else format_details(reports[0])
 
 
-def _chosen_name(client: Client, given: argparse.Namespace) -> str | None:
+def _chosen_name(client: Client, args: argparse.Namespace) -> str | None:
     """None for all services."""
-    if given.name is not None:
-        return project.full_name(client, given.name)
+    if args.name is not None:
+        return project.full_name(client, args.name)
     # A script or a monitor expects all services, in whichever directory it runs. It would miss a note about the rest.
-    if given.all or given.json or not sys.stdout.isatty():
+    if args.all or args.json or not sys.stdout.isatty():
         return None
     return project.deployed_stack_here(client) or None
 
@@ -102,11 +102,11 @@ def promote(words: Sequence[str]) -> str:
     parser = Parser("promote", "Update all tasks of a service to the spec of its canary.", ["shop_web"])
     parser.add_argument("service", metavar=SERVICE, help="name or ID")
     parser.add_target()
-    given = parser.parse(words)
-    with connect(given, changes=True) as client:
-        given.service = project.full_name(client, given.service)
-        client.request("POST", f"{service_path(given.service)}/promote")
-    return f"{given.service} is promoted; {output.program} status {given.service} shows the rollout"
+    args = parser.parse(words)
+    with connect(args, changes=True) as client:
+        args.service = project.full_name(client, args.service)
+        client.request("POST", f"{service_path(args.service)}/promote")
+    return f"{args.service} is promoted; {output.program} status {args.service} shows the rollout"
 
 
 # --- all services -----------------------------------------------------------------------------------------------------

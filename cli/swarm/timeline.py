@@ -34,25 +34,27 @@ def main(words: Sequence[str]) -> str:
     )
     add("--json", action="store_true", help="print JSON")
     parser.add_target()
-    given = parser.parse(words)
-    if not 1 <= given.tail <= ENTRIES_MAX:
-        raise InvalidArgument(f"invalid --tail {given.tail}: use a number from 1 to {ENTRIES_MAX}")
-    query = {"node": given.node, "kind": ",".join(given.kind or ()), "limit": given.tail}
-    since = str(since_of(given.since, time.time_ns()) // NS)
-    with connect(given, changes=False) as client:
-        if given.node:
-            _choose_query_parameter(client, given.node, "node")
-        if given.service:
-            given.service = project.full_name(client, given.service)
-            query[_choose_query_parameter(client, given.service, "service", "stack")] = given.service
-        found = client.get("/swarm/timeline", Timeline, since=since, **query)
-    output.warn(*(f"the entries of manager {missing.node} are missing: {missing.reason}" for missing in found.missing))
-    if given.json:
-        return output.as_json(found)
-    output.warn("there are older entries: raise --tail to see them" if found.more else "")
+    args = parser.parse(words)
+    if not 1 <= args.tail <= ENTRIES_MAX:
+        raise InvalidArgument(f"invalid --tail {args.tail}: use a number from 1 to {ENTRIES_MAX}")
+    query = {"node": args.node, "kind": ",".join(args.kind or ()), "limit": args.tail}
+    since = str(since_of(args.since, time.time_ns()) // NS)
+    with connect(args, changes=False) as client:
+        if args.node:
+            _choose_query_parameter(client, args.node, "node")
+        if args.service:
+            args.service = project.full_name(client, args.service)
+            query[_choose_query_parameter(client, args.service, "service", "stack")] = args.service
+        timeline = client.get("/swarm/timeline", Timeline, since=since, **query)
+    output.warn(
+        *(f"the entries of manager {missing.node} are missing: {missing.reason}" for missing in timeline.missing)
+    )
+    if args.json:
+        return output.as_json(timeline)
+    output.warn("there are older entries: raise --tail to see them" if timeline.more else "")
     rows = [
         (_format_local_time(entry.time), entry.kind, output.make_printable(_format_entry(entry)))
-        for entry in reversed(found.entries)
+        for entry in reversed(timeline.entries)
     ]
     return output.format_table([("TIME", "KIND", "WHAT"), *rows]) if rows else "the timeline has no such entries"
 

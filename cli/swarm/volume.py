@@ -40,18 +40,18 @@ CREDENTIALS_MAX: Final = 500 << 10
 
 
 def main(words: Sequence[str]) -> str:
-    given = _parser().parse(words)
-    run: Callable[[Client, argparse.Namespace], str] = given.run
+    args = _parser().parse(words)
+    run: Callable[[Client, argparse.Namespace], str] = args.run
     try:
         with connect(
-            given, changes=run not in (_list_volumes, _list_backups) and not getattr(given, "dry_run", False)
+            args, changes=run not in (_list_volumes, _list_backups) and not getattr(args, "dry_run", False)
         ) as client:
-            if getattr(given, "service", ""):
-                given.service = project.full_name(client, given.service)
+            if getattr(args, "service", ""):
+                args.service = project.full_name(client, args.service)
             # With a repository, the name may be that of a backup without a service.
-            if getattr(given, "name", "") and not given.repository:
-                given.name = project.full_name(client, given.name)
-            return run(client, given)
+            if getattr(args, "name", "") and not args.repository:
+                args.name = project.full_name(client, args.name)
+            return run(client, args)
     except KeyboardInterrupt:
         raise Unavailable(f"interrupted; {output.program} volume ls shows what continues in the background") from None
 
@@ -66,10 +66,10 @@ def _parser() -> Parser:
 
     def command(name: str, run: Callable[[Client, argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
         description = f"{purpose[0].upper()}{purpose[1:]}."
-        made = commands.add_parser(name, help=purpose, description=description, examples=examples)
-        made.add_target()
-        made.set_defaults(run=run)
-        return made
+        subparser = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        subparser.add_target()
+        subparser.set_defaults(run=run)
+        return subparser
 
     ls = command(
         "ls", _list_volumes, "list volumes with node, size, service, last backup and standby age", "", "shop_db"
@@ -160,74 +160,72 @@ def _poll_resource(client: Client, path: str, kind: type[T], **query: object) ->
                 raise
 
 
-def _list_volumes(client: Client, given: argparse.Namespace) -> str:
-    found = client.get("/swarm/volumes", SwarmVolumes, size=1, service=given.service)
-    if given.json:
-        return output.as_json(found)
-    output.warn(*found.warnings)
-    return text.volume_table(found.volumes, time.time_ns())
+def _list_volumes(client: Client, args: argparse.Namespace) -> str:
+    listing = client.get("/swarm/volumes", SwarmVolumes, size=1, service=args.service)
+    if args.json:
+        return output.as_json(listing)
+    output.warn(*listing.warnings)
+    return text.volume_table(listing.volumes, time.time_ns())
 
 
-def _move(client: Client, given: argparse.Namespace) -> str:
-    body = TransferBody(service=given.service, slot=given.slot, node=given.node, dry_run=given.dry_run)
+def _move(client: Client, args: argparse.Namespace) -> str:
+    body = TransferBody(service=args.service, slot=args.slot, node=args.node, dry_run=args.dry_run)
     started = _post(client, "/move", TransferView, body)
     what = f"{', '.join(started.volumes)} from {started.source} to {started.target}"
-    if given.dry_run or given.detach:
-        return (
-            f"would move {what}" if given.dry_run else f"moving {what}; {output.program} volume ls shows the progress"
-        )
+    if args.dry_run or args.detach:
+        return f"would move {what}" if args.dry_run else f"moving {what}; {output.program} volume ls shows the progress"
     _follow(client, started)
-    if failure := start_failure(client, given.service, started):
+    if failure := start_failure(client, args.service, started):
         raise Unavailable(f"moved {what}, but {failure}")
     result = f"moved {what}. The old copy is kept on {started.source} as {', '.join(started.old_copies)}"
-    return _with_onward_move(client, given.service, started, result)
+    return _with_onward_move(client, args.service, started, result)
 
 
-def _run_failover(client: Client, given: argparse.Namespace) -> str:
+def _run_failover(client: Client, args: argparse.Namespace) -> str:
     body = TransferBody(
-        service=given.service,
-        slot=given.slot,
-        force=given.force,
-        dry_run=given.dry_run,
-        allow_empty_volumes=given.allow_empty_volumes,
+        service=args.service,
+        slot=args.slot,
+        force=args.force,
+        dry_run=args.dry_run,
+        allow_empty_volumes=args.allow_empty_volumes,
     )
     started = _post(client, "/failover", TransferView, body)
     loss = text.describe_loss(started, time.time_ns())
-    if given.dry_run or given.detach:
-        return f"{given.service} {'would start' if given.dry_run else 'starts'} on {started.target}. {loss}"
+    if args.dry_run or args.detach:
+        return f"{args.service} {'would start' if args.dry_run else 'starts'} on {started.target}. {loss}"
     output.print_line(loss)
     _follow(client, started)
-    if failure := start_failure(client, given.service, started):
+    if failure := start_failure(client, args.service, started):
         raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
     old_copy_note = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
     if started.source_has_left:
         old_copy_note = "The node that had the data has left the swarm, and its copy is not used if it joins again"
-    onward = onward_move(client, given.service, started)
+    onward = onward_move(client, args.service, started)
     if onward:
         return f"the standby copy on {started.target} became the current copy. {old_copy_note}\n{onward}"
-    return f"{given.service} starts on {started.target}. {old_copy_note}"
+    return f"{args.service} starts on {started.target}. {old_copy_note}"
 
 
-def _adopt(client: Client, given: argparse.Namespace) -> str:
+def _adopt(client: Client, args: argparse.Namespace) -> str:
     body = TransferBody(
-        service=given.service,
-        slot=given.slot,
-        node=given.node,
-        copies=given.copy or [],
-        dry_run=given.dry_run,
-        allow_empty_volumes=given.allow_empty_volumes,
+        service=args.service,
+        slot=args.slot,
+        node=args.node,
+        copies=args.copy or [],
+        dry_run=args.dry_run,
+        allow_empty_volumes=args.allow_empty_volumes,
     )
     started = _post(client, "/adopt", TransferView, body)
     output.warn(started.warning)
     result = (
-        f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
+        f"{args.service} {'would use' if args.dry_run else 'uses'} {', '.join(args.copy or started.volumes)} on "
         f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
     )
-    if given.dry_run:
+    if args.dry_run:
         return result
     _follow(client, started)
-    _require_start(client, given.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
-    return _with_onward_move(client, given.service, started, result)
+    _require_start(client, args.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
+    return _with_onward_move(client, args.service, started, result)
 
 
 def _with_onward_move(client: Client, service: str, transfer: TransferView, result: str) -> str:
@@ -256,50 +254,50 @@ def _follow(client: Client, transfer: TransferView) -> None:
         progress.show("")
 
 
-def _backup_body(given: argparse.Namespace) -> BackupBody:
+def _backup_body(args: argparse.Namespace) -> BackupBody:
     credentials = b""
-    if given.credentials is not None:
+    if args.credentials is not None:
         try:
-            with Path(given.credentials).open("rb") as file:
+            with Path(args.credentials).open("rb") as file:
                 credentials = file.read(CREDENTIALS_MAX)
         except OSError as error:
-            raise InvalidArgument(f"failed to read {given.credentials}: {error.strerror}") from None
+            raise InvalidArgument(f"failed to read {args.credentials}: {error.strerror}") from None
     return BackupBody(
-        name=given.name,
-        slot=given.slot,
-        node=given.node,
-        repository=given.repository,
-        secret=given.secret,
+        name=args.name,
+        slot=args.slot,
+        node=args.node,
+        repository=args.repository,
+        secret=args.secret,
         credentials=credentials,
-        volumes=given.volume or [],
-        keep=given.keep,
-        snapshot=given.snapshot,
-        target=given.to,
-        replace=given.replace,
-        new_repository=given.new_repository,
-        allow_empty_volumes=given.allow_empty_volumes,
+        volumes=args.volume or [],
+        keep=args.keep,
+        snapshot=args.snapshot,
+        target=args.to,
+        replace=args.replace,
+        new_repository=args.new_repository,
+        allow_empty_volumes=args.allow_empty_volumes,
     )
 
 
-def _run_backup(client: Client, given: argparse.Namespace) -> str:
-    follows_labels = not given.volume and not given.repository
+def _run_backup(client: Client, args: argparse.Namespace) -> str:
+    follows_labels = not args.volume and not args.repository
     before: dict[str, BackupView] = {}
-    if follows_labels and given.name and not given.detach:
-        before = _backups_by_slot(client.get("/swarm/volumes", SwarmVolumes, service=given.name))
-    with show_elapsed_time(f"backing up {given.name}"):
-        made = _post(client, "/backup", list[SnapshotView], _backup_body(given))
-    if made:
-        output.warn(made[0].warning)
-        return f"made snapshot {made[0].id} of {', '.join(made[0].volumes)}"
-    if given.detach:
+    if follows_labels and args.name and not args.detach:
+        before = _backups_by_slot(client.get("/swarm/volumes", SwarmVolumes, service=args.name))
+    with show_elapsed_time(f"backing up {args.name}"):
+        snapshots = _post(client, "/backup", list[SnapshotView], _backup_body(args))
+    if snapshots:
+        output.warn(snapshots[0].warning)
+        return f"made snapshot {snapshots[0].id} of {', '.join(snapshots[0].volumes)}"
+    if args.detach:
         return f"the backup has started; {output.program} volume ls shows the progress"
-    backups = _own_runs(client, given, before)
+    backups = _own_runs(client, args, before)
     if errors := [f"the backup of {slot} failed: {backup.error}" for slot, backup in backups.items() if backup.error]:
         raise Unavailable(make_printable("; ".join(errors)))
     if not backups or any(
         run.snapshot in ("", before.get(slot, BackupView()).snapshot) for slot, run in backups.items()
     ):
-        raise Unavailable(f"the backup of {given.name} ended without a snapshot, because the service has changed")
+        raise Unavailable(f"the backup of {args.name} ended without a snapshot, because the service has changed")
     output.warn(*(backup.warning for backup in backups.values()))
     return "\n".join(
         f"made snapshot {backup.snapshot} of {slot}; it was frozen for {backup.freeze_seconds:.2f} s"
@@ -307,19 +305,19 @@ def _run_backup(client: Client, given: argparse.Namespace) -> str:
     )
 
 
-def _own_runs(client: Client, given: argparse.Namespace, before: Mapping[str, BackupView]) -> dict[str, BackupView]:
+def _own_runs(client: Client, args: argparse.Namespace, before: Mapping[str, BackupView]) -> dict[str, BackupView]:
     """Waits for the runs that this command has started, and returns them by slot. Other slots and other services may
     use the same volumes, and their status is of other runs."""
-    service = service_named(client, given.name).spec["Name"]
+    service = service_named(client, args.name).spec["Name"]
     started: set[str] = set()
     with Progress(sys.stderr) as progress:
         while True:
-            found = _backups_by_slot(_poll_resource(client, "", SwarmVolumes, service=given.name))
+            backups = _backups_by_slot(_poll_resource(client, "", SwarmVolumes, service=args.name))
             if not started:
-                own = [slot for slot in found if slot.rpartition(".")[0] == service]
-                own = [slot for slot in own if not given.slot or slot == f"{service}.{given.slot}"]
-                started = {slot for slot in own if _is_new_run(found[slot], before.get(slot))}
-            runs = {slot: found.get(slot, BackupView()) for slot in sorted(started)}
+                own = [slot for slot in backups if slot.rpartition(".")[0] == service]
+                own = [slot for slot in own if not args.slot or slot == f"{service}.{args.slot}"]
+                started = {slot for slot in own if _is_new_run(backups[slot], before.get(slot))}
+            runs = {slot: backups.get(slot, BackupView()) for slot in sorted(started)}
             progress.show("; ".join(f"{slot}: {text.running_backup(run)}" for slot, run in runs.items() if run.running))
             if not any(run.running for run in runs.values()):
                 return runs
@@ -330,9 +328,9 @@ def _is_new_run(now: BackupView, before: BackupView | None) -> bool:
     return before is None or now.running or now.started != before.started or (not now.started and now != before)
 
 
-def _backups_by_slot(found: SwarmVolumes) -> dict[str, BackupView]:
+def _backups_by_slot(listing: SwarmVolumes) -> dict[str, BackupView]:
     backups: dict[str, BackupView] = {}
-    for row in found.volumes:
+    for row in listing.volumes:
         if row.backups:
             backups |= row.backups
         elif row.backup is not None:  # an earlier release has one status for all slots of a volume
@@ -340,23 +338,23 @@ def _backups_by_slot(found: SwarmVolumes) -> dict[str, BackupView]:
     return backups
 
 
-def _list_backups(client: Client, given: argparse.Namespace) -> str:
-    found = _post(client, "/snapshots", list[SnapshotView], _backup_body(given))
-    return output.as_json(found) if given.json else text.snapshot_table(found)
+def _list_backups(client: Client, args: argparse.Namespace) -> str:
+    snapshots = _post(client, "/snapshots", list[SnapshotView], _backup_body(args))
+    return output.as_json(snapshots) if args.json else text.snapshot_table(snapshots)
 
 
-def _restore(client: Client, given: argparse.Namespace) -> str:
-    with show_elapsed_time(f"restoring {given.name}"):
-        restored = _post(client, "/restore", Restored, _backup_body(given))
+def _restore(client: Client, args: argparse.Namespace) -> str:
+    with show_elapsed_time(f"restoring {args.name}"):
+        restored = _post(client, "/restore", Restored, _backup_body(args))
     line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.transfer is not None:
         output.warn(restored.transfer.warning)
         _follow(client, restored.transfer)
-        _require_start(client, given.name, restored.transfer, line)
+        _require_start(client, args.name, restored.transfer, line)
     if restored.set_aside:
         line += f". The replaced data is kept as {', '.join(restored.set_aside)}"
-    elif given.replace:
+    elif args.replace:
         line += f". Any replaced data is kept; {output.program} volume ls lists it"
     if restored.transfer is None:
         return line
-    return _with_onward_move(client, given.name, restored.transfer, line)
+    return _with_onward_move(client, args.name, restored.transfer, line)

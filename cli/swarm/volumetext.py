@@ -13,15 +13,15 @@ from cli.swarm.common.times import format_age
 def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
     rows = [
         (
-            each.name,
-            each.node,
-            human_size(each.size) if each.size >= 0 else "",
-            ",".join(each.slots),
-            _format_backup(each, now),
-            _format_standby(each.standby, now),
-            _format_status(each),
+            volume.name,
+            volume.node,
+            human_size(volume.size) if volume.size >= 0 else "",
+            ",".join(volume.slots),
+            _format_backup(volume, now),
+            _format_standby(volume.standby, now),
+            _format_status(volume),
         )
-        for each in volumes
+        for volume in volumes
     ]
     return format_table([("VOLUME", "NODE", "SIZE", "SERVICE", "LAST BACKUP", "STANDBY", "STATUS"), *rows])
 
@@ -100,9 +100,15 @@ def describe_snapshot(view: SnapshotView) -> str:
 def snapshot_table(snapshots: Sequence[SnapshotView]) -> str:
     rows = [
         (
-            *(each.id, format_time(each.time), each.name, ",".join(each.volumes), describe_owner(each)),
-            *((human_size(each.size), str(each.files)) if each.size >= 0 else ("", "")),
+            *(
+                snapshot.id,
+                format_time(snapshot.time),
+                snapshot.name,
+                ",".join(snapshot.volumes),
+                describe_owner(snapshot),
+            ),
+            *((human_size(snapshot.size), str(snapshot.files)) if snapshot.size >= 0 else ("", "")),
         )
-        for each in snapshots
+        for snapshot in snapshots
     ]
     return format_table([("SNAPSHOT", "TIME", "NAME", "VOLUMES", "OWNER", "SIZE", "FILES"), *rows])

@@ -34,16 +34,16 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--force", action="store_true", help="with off: also if nodes then lose their overlay networks")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_target()
-    given = parser.parse(words)
-    if (given.port or given.subnet) and given.action != "on":
+    args = parser.parse(words)
+    if (args.port or args.subnet) and args.action != "on":
         raise InvalidArgument("--port and --subnet need the action on")
-    with connect(given, changes=given.action is not None) as client:
-        if given.action == "off" and not given.force:
+    with connect(args, changes=args.action is not None) as client:
+        if args.action == "off" and not args.force:
             _turn_off_if_overlays_work(client)
-        elif given.action is not None:
-            apply_change(client, WireGuardChange(enabled=given.action == "on", subnet=given.subnet, port=given.port))
+        elif args.action is not None:
+            apply_change(client, WireGuardChange(enabled=args.action == "on", subnet=args.subnet, port=args.port))
         status = status_of(client)
-    return output.as_json(status) if given.json else _format_status(status)
+    return output.as_json(status) if args.json else _format_status(status)
 
 
 def _turn_off_if_overlays_work(client: Client) -> None:

@@ -73,11 +73,11 @@ def _flatten_settings(path: Path, settings: dict[str, Any]) -> dict[str, Any]:
 
 
 def _check_settings(path: Path, settings: dict[str, Any], refusals: ConfigErrors) -> dict[str, Any]:
-    found = {}
+    checked = {}
     for key, value in settings.items():
         with refusals.collect():
-            found[key] = _check_type(path, key, value)
-    return found
+            checked[key] = _check_type(path, key, value)
+    return checked
 
 
 def _check_type(path: Path, key: str, value: Any) -> Any:

@@ -22,29 +22,31 @@ def take(settings: dict[str, Any], refusals: ConfigErrors) -> Defaults:
     """Remove the settings for containers from `settings`."""
     for key, reader in _READERS.items():
         refusals.read(settings, key, reader)
-    given = {field: settings.pop(key) for key, field in _FIELDS.items() if key in settings}
-    return Defaults(**given, program=str(settings.get("runtime", "crun")), runtimes=frozenset(settings["runtimes"]))
+    values = {field: settings.pop(key) for key, field in _FIELDS.items() if key in settings}
+    return Defaults(**values, program=str(settings.get("runtime", "crun")), runtimes=frozenset(settings["runtimes"]))
 
 
-def _parse_ulimits(given: dict[str, Any] | list[str]) -> tuple[Ulimit, ...]:
-    found = tuple(_from_flag(text) for text in given) if isinstance(given, list) else _from_file(given)
-    for limit in found:
+def _parse_ulimits(setting: dict[str, Any] | list[str]) -> tuple[Ulimit, ...]:
+    ulimits = tuple(_from_flag(text) for text in setting) if isinstance(setting, list) else _from_file(setting)
+    for limit in ulimits:
         if limit.name not in RLIMITS:
             raise InvalidArgument(f"default-ulimits: invalid ulimit type: {limit.name}")
         if limit.hard != -1 and (limit.soft > limit.hard or limit.soft == -1):
             raise InvalidArgument(f"default-ulimits: {limit.name}: the soft limit is above the hard one")
-    return found
+    return ulimits
 
 
-def _from_file(given: dict[str, Any]) -> tuple[Ulimit, ...]:
+def _from_file(setting: dict[str, Any]) -> tuple[Ulimit, ...]:
     """`{"nofile": {"Name": "nofile", "Soft": 1024, "Hard": 2048}}`."""
-    found = []
-    for name, value in given.items():
-        words = {key.lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
+    ulimits = []
+    for name, value in setting.items():
+        words = {key.lower(): limit for key, limit in value.items()} if isinstance(value, dict) else {}
         if words.get("name", name) != name:
             raise InvalidArgument(f"default-ulimits: {name}: Name is {words['name']!r}, and must be the same")
-        found.append(Ulimit(name=name, soft=_parse_limit(name, "Soft", words), hard=_parse_limit(name, "Hard", words)))
-    return tuple(found)
+        ulimits.append(
+            Ulimit(name=name, soft=_parse_limit(name, "Soft", words), hard=_parse_limit(name, "Hard", words))
+        )
+    return tuple(ulimits)
 
 
 def _parse_limit(name: str, key: str, words: dict[str, Any]) -> int:
@@ -67,16 +69,16 @@ def _from_flag(text: str) -> Ulimit:
     return Ulimit(name=name, soft=numbers[0] or 0, hard=numbers[1] or 0)
 
 
-def _parse_size(given: str | int) -> int:
-    found = parse_byte_size(str(given))
-    if found is None:
-        raise InvalidArgument(f"default-shm-size: invalid size {given!r} (example: 64m)")
-    return found
+def _parse_size(setting: str | int) -> int:
+    size = parse_byte_size(str(setting))
+    if size is None:
+        raise InvalidArgument(f"default-shm-size: invalid size {setting!r} (example: 64m)")
+    return size
 
 
-def _read_seccomp_profile(given: Any) -> str:
+def _read_seccomp_profile(setting: Any) -> str:
     """The matching value of `--security-opt seccomp=`."""
-    path = str(given)
+    path = str(setting)
     if path in _OWN_PROFILE:
         return ""
     if path == "unconfined":
@@ -90,10 +92,10 @@ def _read_seccomp_profile(given: Any) -> str:
 
 
 def _make_choice_parser(key: str, *words: str) -> Callable[[Any], str]:
-    def read(given: Any) -> str:
-        if given not in ("", *words):
-            raise InvalidArgument(f"{key}: {str(given)!r} is neither {words[0]} nor {words[1]}")
-        return str(given)
+    def read(setting: Any) -> str:
+        if setting not in ("", *words):
+            raise InvalidArgument(f"{key}: {str(setting)!r} is neither {words[0]} nor {words[1]}")
+        return str(setting)
 
     return read
 
@@ -104,7 +106,7 @@ _READERS: Mapping[str, Callable[[Any], Any]] = {
     "default-ipc-mode": _make_choice_parser("default-ipc-mode", "private", "shareable"),
     "default-cgroupns-mode": _make_choice_parser("default-cgroupns-mode", "private", "host"),
     "seccomp-profile": _read_seccomp_profile,
-    "cdi-spec-dirs": lambda given: tuple(str(each) for each in given if each),
+    "cdi-spec-dirs": lambda setting: tuple(str(entry) for entry in setting if entry),
 }
 _FIELDS = {
     "default-ulimits": "ulimits",

@@ -26,9 +26,9 @@ class ConfigErrors:
     def read(self, settings: dict[str, Any], key: str, reader: Callable[[Any], Any]) -> None:
         """Replace a setting by the result of `reader`. A refused setting is dropped, so its default counts."""
         if key in settings:
-            given = settings.pop(key)
+            setting = settings.pop(key)
             with self.collect():
-                settings[key] = reader(given)
+                settings[key] = reader(setting)
 
     def raise_all(self) -> None:
         """Raises InvalidArgument with a line for each refusal, if there is any."""

@@ -63,17 +63,17 @@ def unknown_keys(builder: Any) -> list[str]:
         objects += [(rule, of_rules) for rule in policy if isinstance(rule, dict)]
     return [
         f"builder: gc: unknown key {key!r}; use {', '.join(known)}"
-        for given, known in objects
-        for key in given
+        for section, known in objects
+        for key in section
         if key.lower() not in map(str.lower, known)
     ]
 
 
 def _parse_rule(rule: dict[str, Any]) -> CacheRule:
-    given, filters, unused_for_ns = rule.get("filter") or [], dict[str, list[str]](), 0
-    if not isinstance(given, list):
+    filter_setting, filters, unused_for_ns = rule.get("filter") or [], dict[str, list[str]](), 0
+    if not isinstance(filter_setting, list):
         raise InvalidArgument('builder: gc: filter must be a list such as ["unused-for=48h"]')
-    for text in map(str, given):
+    for text in map(str, filter_setting):
         name, _, value = text.replace("==", "=", 1).partition("=")
         if name in ("unused-for", "until"):
             unused_for_ns = _parse_duration(f"builder: gc: {name}", value)
@@ -84,13 +84,13 @@ def _parse_rule(rule: dict[str, Any]) -> CacheRule:
     return CacheRule(_parse_limits(rule, ""), unused_for_ns, filters)
 
 
-def _parse_limits(given: dict[str, Any], prefix: str) -> CacheLimits:
+def _parse_limits(section: dict[str, Any], prefix: str) -> CacheLimits:
     def read(name: str) -> int:
-        text = given.get(f"{prefix}{name.lower()}") or "0"
-        found = parse_byte_size(str(text))
-        if found is None:
+        text = section.get(f"{prefix}{name.lower()}") or "0"
+        size = parse_byte_size(str(text))
+        if size is None:
             raise InvalidArgument(f"builder: gc: {prefix}{name}: {text!r} is not a size such as 20GB")
-        return found
+        return size
 
     reserved = read("ReservedSpace") or read("KeepStorage")
     return CacheLimits(reserved=reserved, most=read("MaxUsedSpace"), free=read("MinFreeSpace"))
@@ -98,9 +98,9 @@ def _parse_limits(given: dict[str, Any], prefix: str) -> CacheLimits:
 
 def _parse_duration(key: str, text: Any) -> int:
     try:
-        found = parse_duration(str(text))
+        duration_ns = parse_duration(str(text))
     except ValueError:
-        found = -1
-    if found < 0:
+        duration_ns = -1
+    if duration_ns < 0:
         raise InvalidArgument(f"{key}: {text!r} is not a duration such as 72h")
-    return found
+    return duration_ns

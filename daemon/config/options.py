@@ -267,7 +267,7 @@ class Builder(Foreign, frozen=True):
 
 def lowercase_keys(value: Any) -> dict[str, Any]:
     """An object of daemon.json by keys in lower case; dockerd takes both cases."""
-    return {str(key).lower(): each for key, each in value.items()} if isinstance(value, dict) else {}
+    return {str(key).lower(): entry for key, entry in value.items()} if isinstance(value, dict) else {}
 
 
 class Nri(Foreign, frozen=True):

@@ -44,9 +44,9 @@ def parse_number(key: str, value: Any) -> int:
 
 
 def _parse_positive(key: str, value: Any) -> int:
-    if (found := parse_number(key, value)) < 1:
+    if (number := parse_number(key, value)) < 1:
         raise InvalidArgument(f"{key}: must be at least 1")
-    return found
+    return number
 
 
 def _parse_level(text: Any) -> str:
@@ -66,12 +66,12 @@ def _parse_path(text: Any) -> Path:
     return Path(os.path.abspath(text))
 
 
-def _parse_hosts(given: list[Any]) -> tuple[str, ...]:
+def _parse_hosts(setting: list[Any]) -> tuple[str, ...]:
     """As for dockerd, an address without a scheme is one for TCP."""
-    found = tuple(dict.fromkeys(host if "://" in host else f"tcp://{host}" for host in map(str, given)))
-    for host in found:
+    hosts = tuple(dict.fromkeys(host if "://" in host else f"tcp://{host}" for host in map(str, setting)))
+    for host in hosts:
         split_host(host)
-    return found
+    return hosts
 
 
 def _parse_listener(text: Any) -> str:
@@ -80,21 +80,21 @@ def _parse_listener(text: Any) -> str:
     return str(text)
 
 
-def _parse_labels(given: list[Any]) -> tuple[str, ...]:
-    for label in given:
+def _parse_labels(setting: list[Any]) -> tuple[str, ...]:
+    for label in setting:
         if "=" not in str(label):
             raise InvalidArgument(f"label: bad attribute format: {label}")
-    return tuple(map(str, given))
+    return tuple(map(str, setting))
 
 
-def _parse_resources(given: list[Any]) -> tuple[str, ...]:
-    found = tuple(map(str, given))
-    genericresource.parse(found)
-    return found
+def _parse_resources(setting: list[Any]) -> tuple[str, ...]:
+    resources = tuple(map(str, setting))
+    genericresource.parse(resources)
+    return resources
 
 
-def _parse_pools(given: list[Any]) -> tuple[AddressPool, ...]:
-    return tuple(map(_parse_pool, given))
+def _parse_pools(setting: list[Any]) -> tuple[AddressPool, ...]:
+    return tuple(map(_parse_pool, setting))
 
 
 def _parse_pool(item: Any) -> AddressPool:
@@ -128,44 +128,44 @@ def _peer_port(port: int) -> int:
     return port
 
 
-def _network_options(given: Any) -> dict[str, dict[str, str]]:
+def _network_options(setting: Any) -> dict[str, dict[str, str]]:
     """Flags give texts as `bridge=com.docker.network.driver.mtu=1400`, the file an object for each driver."""
-    key, found = "default-network-opts", dict[str, dict[str, str]]()
-    if isinstance(given, list):
-        for text in map(str, given):
+    key, by_driver = "default-network-opts", dict[str, dict[str, str]]()
+    if isinstance(setting, list):
+        for text in map(str, setting):
             driver, _, option = text.partition("=")
             name, _, value = option.partition("=")
             if not name:
                 raise InvalidArgument(f"{key}: {text!r}: must be driver=option=value")
-            found.setdefault(driver, {})[name] = value
+            by_driver.setdefault(driver, {})[name] = value
     else:
-        for driver, options in given.items():
-            if not isinstance(options, dict) or not all(isinstance(each, str) for each in options.values()):
+        for driver, options in setting.items():
+            if not isinstance(options, dict) or not all(isinstance(option, str) for option in options.values()):
                 raise InvalidArgument(f"{key}: {driver}: must be an object with string values")
-            found[driver] = options
-    if others := sorted(found.keys() - {"bridge", "macvlan"}):
+            by_driver[driver] = options
+    if others := sorted(by_driver.keys() - {"bridge", "macvlan"}):
         raise InvalidArgument(f"{key}: {', '.join(others)}: only bridge and macvlan networks take default options")
-    return found
+    return by_driver
 
 
 def _parse_gateways(text: Any) -> tuple[str, ...]:
-    key, found = "host-gateway-ip", tuple(filter(None, str(text).split(",")))
-    for address in found:
+    key, addresses = "host-gateway-ip", tuple(filter(None, str(text).split(",")))
+    for address in addresses:
         _validate_with(key, ipaddress.ip_address, address)
-    if len(found) > len({":" in address for address in found}):
+    if len(addresses) > len({":" in address for address in addresses}):
         raise InvalidArgument(f"{key}: one IPv4 and one IPv6 address at most")
-    return found
+    return addresses
 
 
-def _log_options(given: dict[str, str] | list[str]) -> dict[str, str]:
-    return dict(item.partition("=")[::2] for item in given) if isinstance(given, list) else given
+def _log_options(setting: dict[str, str] | list[str]) -> dict[str, str]:
+    return dict(item.partition("=")[::2] for item in setting) if isinstance(setting, list) else setting
 
 
-def _host_reserve(given: Any) -> int:
-    found = parse_byte_size(str(given))
-    if found is None:
-        raise InvalidArgument(f"host-reserve: {given!r} is not a size such as 256MB")
-    return found
+def _host_reserve(setting: Any) -> int:
+    size = parse_byte_size(str(setting))
+    if size is None:
+        raise InvalidArgument(f"host-reserve: {setting!r} is not a size such as 256MB")
+    return size
 
 
 READERS: Mapping[str, Callable[[Any], Any]] = {

@@ -138,12 +138,12 @@ def load(argv: Sequence[str]) -> Config:
         SystemExit: for --help, --version and unknown flags.
     """
     parser = _parser()
-    given = {key: value for key, value in vars(parser.parse_args(argv)).items() if value is not None}
-    given.pop("validate", None)
-    path = Path(given.pop("config_file", None) or DEFAULT_CONFIG_FILE)
+    args = {key: value for key, value in vars(parser.parse_args(argv)).items() if value is not None}
+    args.pop("validate", None)
+    path = Path(args.pop("config_file", None) or DEFAULT_CONFIG_FILE)
     refusals = ConfigErrors()
     settings = configfile.read(path, required=path != DEFAULT_CONFIG_FILE, refusals=refusals)
-    flags = {key.replace("_", "-"): value for key, value in given.items()}
+    flags = {key.replace("_", "-"): value for key, value in args.items()}
     with refusals.collect():
         if both := sorted(set(settings) & set(flags)):
             raise InvalidArgument(f"given both as a flag and in {path}: {', '.join(both)}")
@@ -321,11 +321,11 @@ def _read_exec_opts(settings: dict[str, Any]) -> list[str]:
 def _read_runtimes(settings: dict[str, Any], refusals: ConfigErrors) -> None:
     """The runtime of --runtime, or the default runtime by its name, serves containers without a runtime of their
     own."""
-    given = settings.pop("runtimes", {})
-    if isinstance(given, list):  # flags
-        given = {name: {"path": path} for name, _, path in (item.partition("=") for item in given)}
+    configured = settings.pop("runtimes", {})
+    if isinstance(configured, list):  # flags
+        configured = {name: {"path": path} for name, _, path in (item.partition("=") for item in configured)}
     known: dict[str, tuple[str, ...]] = {}
-    for name, value in given.items():
+    for name, value in configured.items():
         if name in ("crun", "runc") and value == {"path": name}:
             continue  # what these names mean without a setting
         with refusals.collect():
@@ -337,7 +337,7 @@ def _read_runtimes(settings: dict[str, Any], refusals: ConfigErrors) -> None:
     with refusals.collect():
         if "runtime" in settings:
             raise InvalidArgument("default-runtime: conflicts with runtime; set only one")
-        if name not in (*given, "runc", "crun"):
+        if name not in (*configured, "runc", "crun"):
             raise InvalidArgument(f"default-runtime: {name!r} is not among the runtimes")
         program, *arguments = known.get(name, (name,))
         if arguments:

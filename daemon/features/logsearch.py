@@ -36,8 +36,8 @@ class SwarmLogSearch:
         """A `daemon.swarm.node.MemberService`."""
 
         async def handle(stream: PeerStream) -> None:
-            async with aclosing(self._searcher.search(await stream.receive(LogSearch))) as found:
-                async for matches in found:
+            async with aclosing(self._searcher.search(await stream.receive(LogSearch))) as batches:
+                async for matches in batches:
                     await stream.send(matches)
             await stream.send(LogMatches(done=True))
 
@@ -75,8 +75,8 @@ class SwarmLogSearch:
         empty = LogSearchMessage(node_id=node.id, node=node.shown_name)
         source = self._searcher.search(search) if node.id == nodes.own_id else _search_remote(nodes, node, search)
         try:
-            async with aclosing(source) as found:
-                async for matches in found:
+            async with aclosing(source) as batches:
+                async for matches in batches:
                     if (task := matches.task) is not None:
                         message = replace(empty, service_id=task.service_id, task_id=task.task_id, task=task.name)
                         await queue.put(replace(message, lines=matches.lines, missing=matches.error))

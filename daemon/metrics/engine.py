@@ -178,7 +178,7 @@ def _background_tasks() -> Iterator[Metric]:
         "shoal_background_task_problems", "Background tasks that are failing or stalled", labels=["task", "state"]
     )
     for labels, count in Counter(
-        (taskhealth.kind_of(each.task), each.state.value) for each in taskhealth.list_problems()
+        (taskhealth.kind_of(problem.task), problem.state.value) for problem in taskhealth.list_problems()
     ).items():
         problems.add_metric(labels, count)
     failures = CounterMetricFamily("shoal_background_task_failures", "Failures of background tasks", labels=["task"])
@@ -235,10 +235,10 @@ def engine_metrics(info: SystemInfo) -> Iterator[Metric]:
 def event_metrics(events: Counter[tuple[str, str]]) -> Iterator[Metric]:
     """Pure."""
     yield CounterMetricFamily("engine_daemon_events", "The number of events logged", value=events.total())
-    each = CounterMetricFamily("shoal_events", "The number of events by type and action", labels=["type", "action"])
+    family = CounterMetricFamily("shoal_events", "The number of events by type and action", labels=["type", "action"])
     for (kind, action), count in sorted(events.items()):
-        each.add_metric([kind, action], count)
-    yield each
+        family.add_metric([kind, action], count)
+    yield family
 
 
 def container_metrics(readings: Iterable[dict[str, Any]]) -> Iterator[Metric]:

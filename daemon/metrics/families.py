@@ -13,17 +13,19 @@ from base.histogram import DurationHistogram
 
 def make_histogram(name: str, help_: str, durations: DurationHistogram) -> HistogramMetricFamily:
     """For a single kind of work."""
-    found = HistogramMetricFamily(name, help_)
-    found.add_metric([], _cumulative_buckets(durations), durations.total_s)
-    return found
+    family = HistogramMetricFamily(name, help_)
+    family.add_metric([], _cumulative_buckets(durations), durations.total_s)
+    return family
 
 
-def make_histograms(name: str, help_: str, label: str, each: Mapping[str, DurationHistogram]) -> HistogramMetricFamily:
+def make_histograms(
+    name: str, help_: str, label: str, by_label: Mapping[str, DurationHistogram]
+) -> HistogramMetricFamily:
     """Of several, by the label's value."""
-    found = HistogramMetricFamily(name, help_, labels=[label])
-    for value, durations in each.items():
-        found.add_metric([value], _cumulative_buckets(durations), durations.total_s)
-    return found
+    family = HistogramMetricFamily(name, help_, labels=[label])
+    for value, durations in by_label.items():
+        family.add_metric([value], _cumulative_buckets(durations), durations.total_s)
+    return family
 
 
 def _cumulative_buckets(durations: DurationHistogram) -> list[tuple[str, float]]:

@@ -18,8 +18,8 @@ from base.ipc.socketpairs import dial
 TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
-def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
-    """See `base/unprivileged_main.py`. `given` has the `names` of this machine."""
+def prepare(options: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
+    """See `base/unprivileged_main.py`. `options` has the `names` of this machine."""
 
     async def run(daemon: socket.socket, listening: Sequence[socket.socket]) -> None:
         async def respond(request: web.Request) -> web.StreamResponse:
@@ -34,7 +34,7 @@ def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.s
                 raise Unavailable(f"the daemon does not respond: {error}") from None
             return web.Response(body=text, headers={"Content-Type": TYPE})
 
-        app = App([Route("GET", "/metrics", respond)], server_name="Shoal", names=given["names"])
+        app = App([Route("GET", "/metrics", respond)], server_name="Shoal", names=options["names"])
         await serve(app, daemon, listening)
 
     return run

@@ -121,13 +121,13 @@ def _usage_metrics(manager: Manager) -> Iterator[Metric]:
 
 
 def _problem_metric(manager: Manager) -> Metric:
-    found = GaugeMetricFamily(
+    family = GaugeMetricFamily(
         "shoal_trouble", "The number of current problems, by area and object", labels=["about", "kind", "name"]
     )
     problems = flatten_problems(manager.problems())
-    for labels, count in Counter((each.about, each.kind, each.name) for each in problems).items():
-        found.add_metric(labels, count)
-    return found
+    for labels, count in Counter((problem.about, problem.kind, problem.name) for problem in problems).items():
+        family.add_metric(labels, count)
+    return family
 
 
 def _object_count_metrics(manager: Manager) -> Iterator[Metric]:

@@ -31,9 +31,9 @@ def volume_metrics(view: View) -> Iterator[Metric]:
                 backed_up.add_metric(labels, slot.backup.taken_at / NS)
                 failed.add_metric(labels, bool(slot.backup.error))
                 backup_freeze.add_metric(labels, slot.backup.freeze_ns / NS)
-    for each in view.all(VolumeSet):
-        for member in each.members:
-            if each.standby is not None:
-                copied.add_metric([member.service, str(member.slot)], each.standby.taken_at / NS)
-                standby_freeze.add_metric([member.service, str(member.slot)], each.standby.freeze_ns / NS)
+    for volume_set in view.all(VolumeSet):
+        for member in volume_set.members:
+            if volume_set.standby is not None:
+                copied.add_metric([member.service, str(member.slot)], volume_set.standby.taken_at / NS)
+                standby_freeze.add_metric([member.service, str(member.slot)], volume_set.standby.freeze_ns / NS)
     yield from (family for family in (backed_up, failed, backup_freeze, copied, standby_freeze) if family.samples)

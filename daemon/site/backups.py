@@ -223,10 +223,10 @@ class SiteBackups:
                 await asyncio.to_thread(check_blob, blobs, digest)
 
 
-def check_identity(location: str, expected: str, found: str | None) -> None:
+def check_identity(location: str, expected: str, repository_id: str | None) -> None:
     """Raises Conflict. An empty mount point must not pass for a new repository."""
-    if found != expected:
-        problem = "is missing" if found is None else "is not the repository of the earlier backups"
+    if repository_id != expected:
+        problem = "is missing" if repository_id is None else "is not the repository of the earlier backups"
         raise Conflict(
             f"the site's repository {problem}: {location}. Check that its storage is mounted on all managers. If the "
             "change is intended, run shoal site set --new-repository"

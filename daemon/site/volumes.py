@@ -94,12 +94,12 @@ class SiteVolumes:
                 successor = self._successors.get(piece.place.node_id, next(iter(self._successors.values())))
                 self._items.append(Item(piece.place, list(dict.fromkeys(members)), successor))
                 pieces[piece.place] = piece
-        found = await self._on_nodes()
+        existing = await self._on_nodes()
         new = await self._manager.current_view()
         for item in self._items:
             piece, current = pieces[item.place], data.current_set(new, item.place, item.members)
             failures = [errors[member.service] for member in item.members if member.service in errors]
-            is_there = (item.node_id, item.place.name) in found
+            is_there = (item.node_id, item.place.name) in existing
             if current is not None:
                 item.state, item.node_id = PRESENT, current.node_id
             elif item.place.is_directory and is_there:
@@ -215,12 +215,12 @@ class SiteVolumes:
         if not self._items:
             return set()
         volumes = (await self._api.list_volumes("", sizes=False)).volumes
-        found = {(row.node_id, row.name) for row in volumes if not row.empty and not row.current}
+        existing = {(row.node_id, row.name) for row in volumes if not row.empty and not row.current}
         paths = sorted({item.place.name for item in self._items if item.place.is_directory})
         for start in range(0, len(paths), PATHS_MAX):
             rows = (await self._api.list_directories(PathsBody(paths=paths[start : start + PATHS_MAX]))).volumes
-            found |= {(row.node_id, row.name) for row in rows}
-        return found
+            existing |= {(row.node_id, row.name) for row in rows}
+        return existing
 
     # --- the restores ---------------------------------------------------------------------------------------------
 
@@ -292,11 +292,11 @@ class SiteVolumes:
         deadline = self._manager.store.clock.monotonic() + TRANSFER_S
         view = await self._manager.current_view()
         while True:
-            found = next((volume_set for volume_set in view.all(VolumeSet) if member in volume_set.members), None)
-            if found is None or found.transfer is None:
-                return found
+            current_set = next((volume_set for volume_set in view.all(VolumeSet) if member in volume_set.members), None)
+            if current_set is None or current_set.transfer is None:
+                return current_set
             if self._manager.store.clock.monotonic() > deadline:
-                raise Conflict(f"the restore has not ended: {found.transfer.waiting or 'see shoal volume ls'}")
+                raise Conflict(f"the restore has not ended: {current_set.transfer.waiting or 'see shoal volume ls'}")
             await asyncio.sleep(POLL_S)
             view = self._manager.store.view()
 
@@ -307,11 +307,11 @@ class SiteVolumes:
 
     def restored_for(self, service: Service) -> dict[str, list[str]]:
         """As `SiteRestore.restored`. It lacks what an earlier attempt has restored, whose snapshot is unknown."""
-        found: dict[str, list[str]] = {}
+        restored: dict[str, list[str]] = {}
         for item in self._items_of(service):
             if item.state == PRESENT and item.source is not None:
-                found.setdefault(item.source.snapshot.id, []).append(item.place.name)
-        return found
+                restored.setdefault(item.source.snapshot.id, []).append(item.place.name)
+        return restored
 
     def why_blocked(self, service: Service, *, allow_empty: bool) -> str:
         """Why the service must not start. Nothing lets it start empty while its data may be in a repository."""

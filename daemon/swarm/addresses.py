@@ -51,10 +51,10 @@ class Interfaces(dict[str, str]):
 
     def with_route_to(self, remotes: Sequence[str]) -> Interfaces:
         """For a node that joins through these managers."""
-        made = Interfaces(self)
-        made.bridges, made.ipv6 = self.bridges, self.ipv6
-        made.prefers_ipv6 = bool(remotes) and all(":" in host_of(remote) for remote in remotes)
-        return made
+        interfaces = Interfaces(self)
+        interfaces.bridges, interfaces.ipv6 = self.bridges, self.ipv6
+        interfaces.prefers_ipv6 = bool(remotes) and all(":" in host_of(remote) for remote in remotes)
+        return interfaces
 
     def has(self, address: str) -> bool:
         return address in self.values() or any(address in mine for mine in self.ipv6.values())
@@ -66,7 +66,7 @@ class Interfaces(dict[str, str]):
         IPv4."""
         ipv4, ipv6 = (
             self._without_own_interfaces(self),
-            self._without_own_interfaces({name: found[0] for name, found in self.ipv6.items()}),
+            self._without_own_interfaces({name: addresses[0] for name, addresses in self.ipv6.items()}),
         )
         real = (ipv6 or ipv4) if self.prefers_ipv6 else (ipv4 or ipv6)
         return {name: address for name, address in real.items() if name not in self.bridges} or real
@@ -81,24 +81,24 @@ class Interfaces(dict[str, str]):
 
 def interface_addresses() -> Interfaces:
     """This host's interfaces that have an address."""
-    found = Interfaces()
+    interfaces = Interfaces()
     for _, name in socket.if_nameindex():
         if (own := address_of(name)) is not None:
-            found[name] = str(own.ip)
-    found.ipv6 = _parse_ipv6_addresses(IF_INET6.read_text() if IF_INET6.exists() else "")
-    names = (*found, *found.ipv6)
-    found.bridges = frozenset(name for name in names if Path(f"/sys/class/net/{name}/bridge").exists())
-    return found
+            interfaces[name] = str(own.ip)
+    interfaces.ipv6 = _parse_ipv6_addresses(IF_INET6.read_text() if IF_INET6.exists() else "")
+    names = (*interfaces, *interfaces.ipv6)
+    interfaces.bridges = frozenset(name for name in names if Path(f"/sys/class/net/{name}/bridge").exists())
+    return interfaces
 
 
 def _parse_ipv6_addresses(text: str) -> dict[str, tuple[str, ...]]:
     """From the lines of /proc/net/if_inet6, without addresses for a link, temporary and unusable ones."""
-    found: dict[str, tuple[str, ...]] = {}
+    addresses: dict[str, tuple[str, ...]] = {}
     for line in text.splitlines():
         digits, _, _, scope, flags, name = line.split()
         if int(scope, 16) == 0 and not int(flags, 16) & _UNUSABLE_FLAGS:
-            found[name] = (*found.get(name, ()), str(ipaddress.IPv6Address(bytes.fromhex(digits))))
-    return found
+            addresses[name] = (*addresses.get(name, ()), str(ipaddress.IPv6Address(bytes.fromhex(digits))))
+    return addresses
 
 
 def resolve_listen(text: str, interfaces: Interfaces) -> str:
@@ -114,9 +114,9 @@ def resolve_advertise(text: str, default: str, listen: str, interfaces: Interfac
     Raises InvalidArgument when the host has several addresses, or none.
     """
     listen_host, listen_port = _split(listen, "ListenAddr")
-    for given in (text, default):
-        if given:
-            host, port = _split(given, "AdvertiseAddr", listen_port)
+    for setting in (text, default):
+        if setting:
+            host, port = _split(setting, "AdvertiseAddr", listen_port)
             address = _to_address(host, interfaces, "AdvertiseAddr")
             if ipaddress.ip_address(address).is_unspecified:
                 raise _invalid_address_error("AdvertiseAddr", _ADVERTISED)
@@ -270,8 +270,8 @@ def _to_address(host: str, interfaces: Interfaces, field: str) -> str:
         if address.is_link_local and address.version == 6:
             raise _invalid_address_error(field, f"{host!r} is a link-local address")
         return str(address)
-    if found := interfaces.address(host):
-        return found
+    if interface_address := interfaces.address(host):
+        return interface_address
     raise _invalid_address_error(field, f"{host!r} is neither an IP address nor an interface with one")
 
 

@@ -157,10 +157,10 @@ class ImagePins:
         if pin is None or manager is None:
             return
         own_id = self._member.identity.node_id
-        for each in pin.images:
-            record = self._store.index.images.get(each)
+        for image in pin.images:
+            record = self._store.index.images.get(image)
             if record is not None and not record.for_tasks:
-                await self._store.amend(each, pinned_as=tuple(dict.fromkeys([*record.pinned_as, pin.name])))
+                await self._store.amend(image, pinned_as=tuple(dict.fromkeys([*record.pinned_as, pin.name])))
         nodes = placement.available_nodes(manager.store.view())
         keepers = placement.choose_keepers(pin, nodes)
         for node in nodes:

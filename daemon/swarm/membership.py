@@ -397,10 +397,10 @@ def _other_managers(member: SwarmMember) -> list[str]:
     return [addr for _, addr in member.remote_managers() if addr != member.state.advertise_addr]
 
 
-def _availability_or_default(given: str) -> str:
-    if given not in ("", "active", "pause", "drain"):
-        raise InvalidArgument(f'invalid Availability: "{given}"')
-    return given or "active"
+def _availability_or_default(requested: str) -> str:
+    if requested not in ("", "active", "pause", "drain"):
+        raise InvalidArgument(f'invalid Availability: "{requested}"')
+    return requested or "active"
 
 
 async def _resign_leadership(manager: Manager) -> None:

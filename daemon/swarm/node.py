@@ -213,11 +213,11 @@ class SwarmMember:
         self._owner.supervise(self._yield_to_original, name="clones", on_failure=OnFailure.RESTART)
 
     async def _is_clone(self) -> bool:
-        found = await original_manager(self.state, self.identity, self.agent.identity_holder)
-        if found and not self._original:
-            log.error(CLONED.format(found))
-        self._original = found
-        return bool(found)
+        original = await original_manager(self.state, self.identity, self.agent.identity_holder)
+        if original and not self._original:
+            log.error(CLONED.format(original))
+        self._original = original
+        return bool(original)
 
     async def _yield_to_original(self) -> None:
         """Two managers with one Raft id could vote twice in a term: the later one stays off while the other runs."""

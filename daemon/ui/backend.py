@@ -65,8 +65,8 @@ class UiBackend:
     async def dial(self) -> socket.socket:
         """A connection for a server in the same process."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
-        for each in (ours, theirs):
-            each.setblocking(False)
+        for sock in (ours, theirs):
+            sock.setblocking(False)
         self.answering.take(theirs)
         return ours
 

@@ -28,9 +28,9 @@ class Options(msgspec.Struct):
     """If clients need a certificate."""
 
 
-def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
+def prepare(startup: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
     """See `base/unprivileged_main.py`."""
-    options = msgspec.convert(given, Options)
+    options = msgspec.convert(startup, Options)
     files, security = read_files(), None
     if options.certificate:
         authorities = Path(options.authorities) if options.authorities else None

@@ -73,7 +73,9 @@ class Sessions:
         now = self._now()
         if now - created_at >= KEY_S:
             raise Forbidden(USED_UP)
-        self._sessions = {each: session for each, session in self._sessions.items() if now - session.seen < IDLE_S}
+        self._sessions = {
+            session_secret: session for session_secret, session in self._sessions.items() if now - session.seen < IDLE_S
+        }
         while len(self._sessions) >= SESSIONS_MAX:
             del self._sessions[next(iter(self._sessions))]
         secret = secrets.token_urlsafe(32)

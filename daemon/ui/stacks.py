@@ -112,7 +112,7 @@ class Stacks:
     async def changes(self, name: str, number: str) -> list[revisiondiff.Change]:
         """What `shoal history NAME NUMBER` prints. Raises NotFound."""
         revisions = (await self._fetch_history(name, specs=True)).revisions
-        revision = next((each for each in revisions if str(each.number) == number), None)
+        revision = next((revision for revision in revisions if str(revision.number) == number), None)
         if revision is None:
             raise NotFound(f"{name} has no revision {number}")
         earlier = revisiondiff.good_before(revisions, revision.number)

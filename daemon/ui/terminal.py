@@ -27,8 +27,8 @@ async def run_shell(api: AsyncClient, path: str, line: Channel, size: str) -> No
     command = {"Env": ["TERM=linux"], "Cmd": ["sh", "-c", SHELL]}
     kind, _, name = path.partition("/")
     task = f"task/{name}/" if kind == "tasks" else ""
-    made = await api.call("POST", f"containers/{task or name + '/'}exec", ExecResponse, body | command)
-    running = f"exec/{task}{made.id}"
+    created = await api.call("POST", f"containers/{task or name + '/'}exec", ExecResponse, body | command)
+    running = f"exec/{task}{created.id}"
     reader, writer = await api.take_over(f"{running}/start", {"Tty": True} | screen)
 
     async def show() -> None:
@@ -48,9 +48,9 @@ async def run_shell(api: AsyncClient, path: str, line: Channel, size: str) -> No
     try:
         async with run_alongside(show()) as showing, run_alongside(hear()) as hearing:
             await asyncio.wait([showing, hearing], return_when=asyncio.FIRST_COMPLETED)
-        for each in (showing, hearing):
+        for pump in (showing, hearing):
             with contextlib.suppress(OSError):  # the browser is gone, or the container's shell
-                if not each.cancelled():
-                    each.result()
+                if not pump.cancelled():
+                    pump.result()
     finally:
         writer.close()

@@ -42,10 +42,14 @@ def format_title(message: Message) -> str:
     damage = [problem for problem in flatten_problems(message.problems) if check_of(problem) in DAMAGE]
     # A service without a route has no such check: the problem of its tasks says that it is down.
     named = {problem.id for problem in damage}
-    consequences = (each for problem in message.problems for each in problem.consequences)
-    damage += [each for each in consequences if each.level == DOWN and each.kind == "service" and each.id not in named]
+    consequences = (consequence for problem in message.problems for consequence in problem.consequences)
+    damage += [
+        consequence
+        for consequence in consequences
+        if consequence.level == DOWN and consequence.kind == "service" and consequence.id not in named
+    ]
     first, *others = dict.fromkeys(
-        _format_summary(message, each) for each in damage_first([*damage, *message.problems])
+        _format_summary(message, entry) for entry in damage_first([*damage, *message.problems])
     )
     heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
     while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:

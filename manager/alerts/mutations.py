@@ -35,9 +35,9 @@ def handlers(store: Store) -> ops.Handlers:
 
 
 def find_receiver(view: View, name: str) -> AlertReceiver:
-    if (found := view.get(AlertReceiver, name)) is None:
+    if (receiver := view.get(AlertReceiver, name)) is None:
         raise NotFound("no receiver has this name: shoal alerts lists them")
-    return found
+    return receiver
 
 
 def _add(operation: ops.AddAlertReceiver, batch: Batch) -> None:

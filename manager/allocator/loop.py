@@ -123,8 +123,8 @@ class Allocator:
         pools = address_pools(cluster.wire) if cluster is not None else nets.DEFAULT_POOLS
         missing = not any(network.spec.ingress for network in known.values())
         if missing and cluster is not None and not cluster.ingress_removed:
-            made = SwarmNetwork(id=swarm_id(), spec=nets.make_ingress_spec(cluster.wire))
-            known[made.id] = made
+            ingress = SwarmNetwork(id=swarm_id(), spec=nets.make_ingress_spec(cluster.wire))
+            known[ingress.id] = ingress
         removed_ingress = cluster.ingress_removed if cluster is not None else 0
         self._last_vni = max(self._last_vni, removed_ingress, batch.view.highest_vni)
         for network in list(known.values()):
@@ -237,8 +237,12 @@ class Allocator:
             task.status, state=TaskState.PENDING, timestamp=batch.now, message=PENDING, err=""
         )
         requested = dict.fromkeys(attachment.target for attachment in service.spec.task_template.networks)
-        made = [NodeNetwork(id=each, spec=self._of_nodes[each].spec) for each in requested if each in self._of_nodes]
-        task = msgspec.structs.replace(task, networks=attachments, node_networks=made)
+        node_networks = [
+            NodeNetwork(id=network_id, spec=self._of_nodes[network_id].spec)
+            for network_id in requested
+            if network_id in self._of_nodes
+        ]
+        task = msgspec.structs.replace(task, networks=attachments, node_networks=node_networks)
         batch.put(msgspec.structs.replace(task, status=status, endpoint=service.endpoint))
 
 

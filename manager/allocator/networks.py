@@ -156,7 +156,10 @@ class HeldAddresses:
             self._put(f"service {service_id}", ((vip.network_id, vip.addr) for vip in vips))
         for task_id, task in self._tasks.changes(tasks).items():
             attachments = task.networks if task is not None and holds_addresses(task) else ()
-            self._put(f"task {task_id}", ((each.network_id, one) for each in attachments for one in each.addresses))
+            self._put(
+                f"task {task_id}",
+                ((attachment.network_id, one) for attachment in attachments for one in attachment.addresses),
+            )
         self._held.take_changed()
         return list(changed)
 
@@ -313,7 +316,9 @@ def with_virtual_ips(endpoint: Endpoint, network_ids: Iterable[str], addresses: 
         return msgspec.structs.replace(endpoint, virtual_ips=[])
     had = {vip.network_id: vip for vip in endpoint.virtual_ips}
     vips: list[VirtualIP] = []
-    for network_id in sorted(network_ids, key=lambda each: list(had).index(each) if each in had else len(had)):
+    for network_id in sorted(
+        network_ids, key=lambda virtual_ip: list(had).index(virtual_ip) if virtual_ip in had else len(had)
+    ):
         known = had.get(network_id)
         if known is None:
             address = addresses.take(network_id)

@@ -84,13 +84,13 @@ class Reuse:
         use = self._uses.get((network_id, address))
         if use is None:
             return []
-        found = []
+        lagging = []
         for index, stalled_s, node in self._nodes:
             if use.freed_index and index >= use.freed_index:  # 0: the holder's end is not committed yet
                 break
             if use.may_be_known_to(node) and network_id in self._networks_of(node):
-                found.append((node, node.status.state is NodeState.READY and stalled_s < PATIENCE_S))
-        return found
+                lagging.append((node, node.status.state is NodeState.READY and stalled_s < PATIENCE_S))
+        return lagging
 
     def _networks_of(self, node: Node) -> set[str]:
         """The networks on which the node has an address to send from."""

@@ -50,8 +50,8 @@ def parse_scale_policy(labels: Mapping[str, str]) -> Scale | None:
     if text is None:
         return None
     first, *rest = text.split() or [""]
-    found = _RANGE.fullmatch(first)
-    least, most = (int(found[1]), int(found[2])) if found is not None else (0, 0)
+    match = _RANGE.fullmatch(first)
+    least, most = (int(match[1]), int(match[2])) if match is not None else (0, 0)
     if not 0 < least < most:
         raise InvalidArgument(f"label {SCALE}: {first!r} is not a range of replicas that starts at 1 or more: {_RIGHT}")
     wanted = dict[str, int]()
@@ -145,14 +145,16 @@ def look(
         and now - task.meta.updated_at >= WARM_UP_S * NS
     ]
     unknown = max(count - len(ripe), 0)
-    full, found = _whole_of(service.spec.task_template), list[Sample]()
+    full, estimates = _whole_of(service.spec.task_template), list[Sample]()
     for name, percent in policy.wanted.items():
         used = [usage.nano_cpus if name == "cpu" else usage.memory_bytes for usage in ripe]
         needed = sum(used) * 100 / (full[name] * percent) if full[name] else 0.0
         mean = round(100 * sum(used) / (full[name] * len(used))) if used and full[name] else 0
         least = math.ceil(needed) if needed > count * TOLERANCE else min(math.ceil(needed), count)
-        found.append(Sample(at, least, math.ceil(needed) + unknown, f"{name} at {mean}%, {percent}% wanted"))
-    return max(found, key=lambda each: (each.least, each.most))._replace(most=max(each.most for each in found))
+        estimates.append(Sample(at, least, math.ceil(needed) + unknown, f"{name} at {mean}%, {percent}% wanted"))
+    return max(estimates, key=lambda estimate: (estimate.least, estimate.most))._replace(
+        most=max(estimate.most for estimate in estimates)
+    )
 
 
 def count_of(service: Service) -> int:
@@ -178,11 +180,11 @@ def next_step(policy: Scale, count: int, looks: Sequence[Sample]) -> tuple[int, 
         return None
     now = looks[-1].at
     if looks[0].at <= now - GROW_S:
-        needed = min((each for each in looks if each.at >= now - GROW_S), key=lambda each: each.least)
+        needed = min((sample for sample in looks if sample.at >= now - GROW_S), key=lambda sample: sample.least)
         if (more := min(needed.least, 2 * count, policy.most)) > count:
             return more, needed.why
     if looks[0].at <= now - SHRINK_S:
-        needed = max((each for each in looks if each.at >= now - SHRINK_S), key=lambda each: each.most)
+        needed = max((sample for sample in looks if sample.at >= now - SHRINK_S), key=lambda sample: sample.most)
         if (fewer := max(needed.most, -(-count // 2), policy.least)) < count:
             return fewer, needed.why
     return None

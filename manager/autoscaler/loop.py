@@ -67,11 +67,11 @@ class Scaler:
         """Look at all services with the label, and scale those whose use says so."""
         view, now, at = self._store.view(), self._store.clock.now_ns(), self._store.clock.monotonic()
         policies = {}
-        for each in view.all(Service):
-            if SCALE in each.spec.labels:
-                with isolate_errors(each.id):
-                    if (policy := autoscaling.of_labels(each.spec.labels)) is not None:
-                        policies[each.id] = policy
+        for candidate in view.all(Service):
+            if SCALE in candidate.spec.labels:
+                with isolate_errors(candidate.id):
+                    if (policy := autoscaling.of_labels(candidate.spec.labels)) is not None:
+                        policies[candidate.id] = policy
         self._meter.measure(policies.keys())
         self._watched = {service_id: seen for service_id, seen in self._watched.items() if service_id in policies}
         usages = self._meter.task_usage() if policies else {}
@@ -83,12 +83,12 @@ class Scaler:
             seen = self._watched.get(service_id)
             if seen is None or seen.spec != service.spec:
                 seen = self._watched[service_id] = _Watched(service.spec)
-            found = None
+            scaling_step = None
             with isolate_errors(service_id):
                 seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
-                found = autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)
-            if found is not None:
-                await self._scale_service(service, *found)
+                scaling_step = autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)
+            if scaling_step is not None:
+                await self._scale_service(service, *scaling_step)
 
     async def _scale_service(self, service: Service, count: int, why: str) -> None:
         def change(batch: Batch) -> None:

@@ -89,20 +89,20 @@ class RaftKeys:
     def _read(self) -> list[_Key]:
         """The keys of both copies: an older first copy lacks the newest key. If both have a key, the first copy
         counts."""
-        found: dict[int, _Key] = {}
+        keys: dict[int, _Key] = {}
         damage: Exception | None = None
         for stored in self._file.contents():
             try:
-                found = {key.number: key for key in self._unwrap_keys(stored)} | found
+                keys = {key.number: key for key in self._unwrap_keys(stored)} | keys
             except msgspec.MsgspecError as error:
                 damage = error
             except Unauthorized as error:
                 if self._sealer.locked:
                     raise
                 damage = error
-        if damage is not None and not found:
+        if damage is not None and not keys:
             raise Internal(f"{self._file.first}: {damage}")
-        return sorted(found.values(), key=lambda key: key.number)
+        return sorted(keys.values(), key=lambda key: key.number)
 
     def _unwrap_keys(self, stored: bytes) -> list[_Key]:
         content = msgspec.json.decode(stored, type=_File)

@@ -237,20 +237,22 @@ class Control:
 
     async def program_warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels that this manager's lego cannot serve. No error, because lego can be installed later."""
-        found = []
+        warnings = []
         for secret in sorted({httplabels.dns_secret(route.tls) for route in httplabels.routes(spec.labels)} - {""}):
             try:
                 settings = dnssettings.load_settings(self._store.view(), secret)
             except ValueError:  # the checks of the spec report that
                 continue
             if obstacle := await legoprogram.why_unusable(settings):
-                found.append(f"label {httplabels.TLS}=dns:{secret}: {obstacle}")
-        return found
+                warnings.append(f"label {httplabels.TLS}=dns:{secret}: {obstacle}")
+        return warnings
 
     async def service_reports(self, ref: str = "") -> list[ServiceReport]:
         """Of one service, or of all by name."""
         view = await self._store_view()
-        services = [find_service(view, ref)] if ref else sorted(view.all(Service), key=lambda each: each.spec.name)
+        services = (
+            [find_service(view, ref)] if ref else sorted(view.all(Service), key=lambda service: service.spec.name)
+        )
         return await self._overview_watch.report_services(services)
 
     async def dry_run(self) -> Control:
@@ -285,13 +287,23 @@ class Control:
     def addresses_on(self, network_id: str) -> list[str]:
         """The assigned addresses of a network from the last `get_network`."""
         view = self._store.view()
-        attached = [each for task in view.all(Task) if not task.status.state.terminal for each in task.networks]
-        attached += [each for node in view.all(Node) for each in node.attachments]
-        virtual = [each for service in view.all(Service) if service.endpoint for each in service.endpoint.virtual_ips]
+        attached = [network for task in view.all(Task) if not task.status.state.terminal for network in task.networks]
+        attached += [attachment for node in view.all(Node) for attachment in node.attachments]
+        virtual = [
+            virtual_ip
+            for service in view.all(Service)
+            if service.endpoint
+            for virtual_ip in service.endpoint.virtual_ips
+        ]
         return [
-            *(address for each in attached if each.network_id == network_id for address in each.addresses),
-            *(each.addr for each in virtual if each.network_id == network_id),
-            *(each.address for each in view.all(Attachment) if each.network_id == network_id),
+            *(
+                address
+                for attachment in attached
+                if attachment.network_id == network_id
+                for address in attachment.addresses
+            ),
+            *(virtual_ip.addr for virtual_ip in virtual if virtual_ip.network_id == network_id),
+            *(attachment.address for attachment in view.all(Attachment) if attachment.network_id == network_id),
         ]
 
     def attachments_on(self, network_id: str) -> set[str]:

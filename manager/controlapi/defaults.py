@@ -54,5 +54,5 @@ def with_defaults(spec: SwarmSpec) -> SwarmSpec:
 def _external_cas(config: CAConfig) -> list[ExternalCA]:
     """Under the clients' name for the field; without a protocol, the only existing protocol."""
     other = config.external_ca
-    given = [*config.external_cas, *(other if isinstance(other, list) else [other] if other is not None else [])]
-    return [msgspec.structs.replace(each, protocol=each.protocol or "cfssl") for each in given]
+    authorities = [*config.external_cas, *(other if isinstance(other, list) else [other] if other is not None else [])]
+    return [msgspec.structs.replace(authority, protocol=authority.protocol or "cfssl") for authority in authorities]

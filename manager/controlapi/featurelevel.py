@@ -33,12 +33,12 @@ def check_joiner(view: View, level: int) -> None:
 
 def highest_need(view: View) -> Need:
     """The highest need in the whole store."""
-    found = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.is_empty(table)]
+    needs = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.is_empty(table)]
     cluster = view.cluster()
     if cluster is not None:
-        found.append(level_needed_by(cluster.spec))
-    found += [
+        needs.append(level_needed_by(cluster.spec))
+    needs += [
         max(level_needed_by(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)
     ]
-    found += [level_needed_by(network.spec) for network in view.all(SwarmNetwork)]
-    return max(found, default=Need(), key=lambda each: each.level)
+    needs += [level_needed_by(network.spec) for network in view.all(SwarmNetwork)]
+    return max(needs, default=Need(), key=lambda need: need.level)

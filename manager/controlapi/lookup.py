@@ -61,12 +61,12 @@ def hostname_of(node: Node) -> str:
 def find_by_prefix(noun: str, items: Iterable[T], ref: str, how: str = "") -> T:
     """The only item with this prefix of its id. Raises NotFound, InvalidArgument; `how` ends the latter's words."""
     by_id = {item.id: item for item in items}
-    found = with_prefix(ref, by_id)
-    if not found:
+    matches = with_prefix(ref, by_id)
+    if not matches:
         raise NotFound(f"{noun} {ref} not found")
-    if len(found) > 1:
-        raise InvalidArgument(f"{noun} {ref} is ambiguous ({len(found)} matches found{how})")
-    return by_id[found[0]]
+    if len(matches) > 1:
+        raise InvalidArgument(f"{noun} {ref} is ambiguous ({len(matches)} matches found{how})")
+    return by_id[matches[0]]
 
 
 def list_services(view: View, filters: Filters) -> list[Service]:

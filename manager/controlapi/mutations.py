@@ -83,15 +83,15 @@ class Mutations:
         def change(batch: Batch) -> str:
             if batch.view.service_named(spec.name) is not None:
                 raise Conflict(f"name conflicts with an existing object: service {spec.name} already exists")
-            found = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
-            networks.check_ingress(batch.view, found)
-            secrets.check_references(batch.view, found)
-            ports.check_free(batch.view.all(Service), found, "")
-            ports.check_not_reserved(batch.view, found, None)
-            check_routes(batch.view, found, "", batch.now)
-            check_hosts(batch.view, found, None)
-            volumelabels.check_repository(batch.view, found.labels)
-            service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
+            resolved_spec = secrets.with_variables(batch.view, networks.with_networks(batch.view, spec))
+            networks.check_ingress(batch.view, resolved_spec)
+            secrets.check_references(batch.view, resolved_spec)
+            ports.check_free(batch.view.all(Service), resolved_spec, "")
+            ports.check_not_reserved(batch.view, resolved_spec, None)
+            check_routes(batch.view, resolved_spec, "", batch.now)
+            check_hosts(batch.view, resolved_spec, None)
+            volumelabels.check_repository(batch.view, resolved_spec.labels)
+            service = Service(id=swarm_id(), spec=resolved_spec, registry_auth=operation.auth)
             service = revisions.prepare_new_service(batch.view, service, batch.now)
             service = records.admitted(batch.view, None, service, operation.command)
             batch.put(hostnames.made_distinct(batch.view, service))
@@ -262,17 +262,17 @@ class Mutations:
         )
 
 
-def _check_user_token(role: str, given: str, present: str) -> str:
+def _check_user_token(role: str, requested: str, present: str) -> str:
     """A user's token must name this swarm's root, as the present token does. No error repeats the token."""
-    if not given or given == present:
+    if not requested or requested == present:
         return present
     try:
-        token = parse_token(given)
+        token = parse_token(requested)
     except InvalidArgument:
         raise InvalidArgument(f"JoinTokens.{role}: not a join token") from None
     if token.digest != parse_token(present).digest:
         raise InvalidArgument(f"JoinTokens.{role}: the token belongs to another swarm")
-    return given
+    return requested
 
 
 def _get_cluster(view: View) -> Cluster:
@@ -281,9 +281,9 @@ def _get_cluster(view: View) -> Cluster:
     return cluster
 
 
-def _service_spec(given: ServiceSpec, name: str, before: ServiceSpec | None = None) -> ServiceSpec:
+def _service_spec(requested: ServiceSpec, name: str, before: ServiceSpec | None = None) -> ServiceSpec:
     """In canonical form, under this name. Raises InvalidArgument."""
-    spec = validate.service_spec(msgspec.structs.replace(given, name=name), before)
+    spec = validate.service_spec(msgspec.structs.replace(requested, name=name), before)
     if (size := len(encode(spec))) > SPEC_BYTES_MAX:
         raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX})")
     return spec

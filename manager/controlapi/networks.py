@@ -105,7 +105,9 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
         return
     for service in view.all(Service):
         if any(
-            each.target == network.id for spec in needed_specs(view, service) for each in spec.task_template.networks
+            attachment.target == network.id
+            for spec in needed_specs(view, service)
+            for attachment in spec.task_template.networks
         ):
             raise Forbidden(f"network {network.id} is in use by service {service.id}")
     for task in view.all(Task):
@@ -134,14 +136,14 @@ def with_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
     """The spec with its networks by id, all of them in the task template. The older field beside the template means the
     same, but everything about tasks should be in a single place. Raises NotFound, Forbidden, InvalidArgument,
     NotSupported."""
-    found: dict[str, NetworkAttachmentConfig] = {}
+    by_network: dict[str, NetworkAttachmentConfig] = {}
     for attachment in network_attachments_of(spec):
         if attachment.target in NODE_NETWORKS:
-            found.setdefault(attachment.target, attachment)
+            by_network.setdefault(attachment.target, attachment)
             continue
         network = find_network(view, attachment.target)
         if network.spec.ingress:
             raise InvalidArgument(f'Service cannot be explicitly attached to the ingress network "{network.spec.name}"')
-        found.setdefault(network.id, msgspec.structs.replace(attachment, target=network.id))
-    template = msgspec.structs.replace(spec.task_template, networks=list(found.values()))
+        by_network.setdefault(network.id, msgspec.structs.replace(attachment, target=network.id))
+    template = msgspec.structs.replace(spec.task_template, networks=list(by_network.values()))
     return msgspec.structs.replace(spec, task_template=template, networks=[])

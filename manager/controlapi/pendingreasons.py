@@ -29,8 +29,8 @@ def list_waiting_tasks(tasks: Collection[Task]) -> list[Waiting]:
     others = [task for task in tasks if (task.slot or task.node_id) not in serving]
     for task in sorted(others, key=lambda task: task.meta.created_at):
         by_slot.setdefault(task.slot or task.node_id, []).append(task)
-    found = [entry for slot in by_slot.values() if (entry := _explain_slot(slot)) is not None]
-    return sorted(found, key=lambda entry: (entry.slot, entry.node_id))
+    waiting = [entry for slot in by_slot.values() if (entry := _explain_slot(slot)) is not None]
+    return sorted(waiting, key=lambda entry: (entry.slot, entry.node_id))
 
 
 def format_duration(time_ns: int) -> str:

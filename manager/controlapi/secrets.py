@@ -58,9 +58,11 @@ class DependencyMutations:
         return await self._store.update(Component.CONTROL_API, change)
 
     async def create(self, operation: ops.CreateDependency) -> str:
-        kind, given = operation.kind, operation.spec
-        check(kind, given)
-        spec = DependencySpec(name=given.name, labels=given.labels, data=given.data, templating=given.templating)
+        kind, requested = operation.kind, operation.spec
+        check(kind, requested)
+        spec = DependencySpec(
+            name=requested.name, labels=requested.labels, data=requested.data, templating=requested.templating
+        )
 
         def change(batch: Batch) -> str:
             if batch.view.dependency_named(kind, spec.name) is not None:
@@ -72,18 +74,20 @@ class DependencyMutations:
         return await self._update(change)
 
     async def update(self, operation: ops.UpdateDependency) -> None:
-        given = operation.spec
-        check_labels(given)
+        requested = operation.spec
+        check_labels(requested)
 
         def change(batch: Batch) -> None:
             dependency = find(batch.view, operation.kind, operation.ref)
-            same = not given.data or hmac.compare_digest(given.data, dependency.spec.data)
-            if given.name != dependency.spec.name or not same:
+            same = not requested.data or hmac.compare_digest(requested.data, dependency.spec.data)
+            if requested.name != dependency.spec.name or not same:
                 raise InvalidArgument("only updates to Labels are allowed")
             if operation.version != dependency.meta.version:
                 raise OutOfSequence("update out of sequence")
             batch.put(
-                msgspec.structs.replace(dependency, spec=msgspec.structs.replace(dependency.spec, labels=given.labels))
+                msgspec.structs.replace(
+                    dependency, spec=msgspec.structs.replace(dependency.spec, labels=requested.labels)
+                )
             )
 
         await self._update(change)
@@ -190,21 +194,21 @@ def _uses_dependency(spec: ServiceSpec, dependency: Secret | Config) -> bool:
 def dependency_ids_of(spec: ServiceSpec) -> set[str]:
     """The ids of the secrets and configs of a service's containers."""
     container = spec.task_template.container_spec
-    return {each.secret_id for each in container.secrets} | {each.config_id for each in container.configs}
+    return {secret.secret_id for secret in container.secrets} | {config.config_id for config in container.configs}
 
 
 def with_variables(view: View, spec: ServiceSpec) -> ServiceSpec:
     """With the secrets that its labels name, whatever the client has sent for them. Raises InvalidArgument."""
     container = spec.task_template.container_spec
-    found = {}
+    variables = {}
     for name, secret in secrets_of(view, spec).items():
         if secret is None:  # the text may be a password, given by mistake
             raise InvalidArgument(f"label {secretenv.PREFIX}{name}: there is no secret with this name")
         secretenv.value_of(name, secret.spec.data)
-        found[name] = secret.spec.name
-    if found == container.secret_env:
+        variables[name] = secret.spec.name
+    if variables == container.secret_env:
         return spec
-    return with_container(spec, msgspec.structs.replace(container, secret_env=found))
+    return with_container(spec, msgspec.structs.replace(container, secret_env=variables))
 
 
 def check_references(view: View, spec: ServiceSpec) -> None:
@@ -219,8 +223,8 @@ def check_references(view: View, spec: ServiceSpec) -> None:
             raise InvalidArgument("invalid Config: either File or Runtime should be set")
     _check_files("secret", container)
     _check_files("config", container)
-    _check_there(view, "secret", [(each.secret_id, each.secret_name) for each in container.secrets])
-    _check_there(view, "config", [(each.config_id, each.config_name) for each in container.configs])
+    _check_there(view, "secret", [(secret.secret_id, secret.secret_name) for secret in container.secrets])
+    _check_there(view, "config", [(config.config_id, config.config_name) for config in container.configs])
     if missing := [name for name in container.secret_env.values() if view.dependency_named("secret", name) is None]:
         raise InvalidArgument(f"secret not found: {', '.join(missing)}")
 

@@ -117,7 +117,7 @@ def _endpoint_words(endpoint: EndpointSpec) -> EndpointSpec:
 def _normalize_task(task: TaskSpec) -> TaskSpec:
     resources, policy, placement = task.resources, task.restart_policy, task.placement
     if placement is not None:  # a leader of the last release fails on preferences that change nothing
-        useful = [each for each in placement.preferences if constraints.spread_key(each)]
+        useful = [preference for preference in placement.preferences if constraints.spread_key(preference)]
         placement = msgspec.structs.replace(placement, preferences=useful)
     if resources is not None:
         resources = msgspec.structs.replace(
@@ -184,7 +184,10 @@ def _check_not_negative(field: str, value: int | None) -> None:
 
 
 def _normalize_mode(mode: ServiceMode) -> ServiceMode:
-    if sum(each is not None for each in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)) > 1:
+    if (
+        sum(variant is not None for variant in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job))
+        > 1
+    ):
         raise InvalidArgument("must specify only one service mode")
     if mode.replicated_job is not None:
         return ServiceMode(replicated_job=_normalize_job(mode.replicated_job))
@@ -321,8 +324,8 @@ def _check_resources(resources: Resources | None) -> None:
         raise InvalidArgument(f"invalid cpu value {resources.nano_cpus / 1e9:g}: Must be at least 0.001")
     if resources.memory_bytes and resources.memory_bytes < MEMORY_BYTES_MIN:
         raise InvalidArgument(f"invalid memory value {resources.memory_bytes}: Must be at least 4MiB")
-    for each in resources.generic_resources:
-        wanted, name = each.discrete_resource_spec, each.named_resource_spec
+    for resource in resources.generic_resources:
+        wanted, name = resource.discrete_resource_spec, resource.named_resource_spec
         if name is not None and name.kind and name.value:
             continue
         if wanted is None or not wanted.kind or wanted.value < 1:
@@ -340,7 +343,9 @@ def _check_networks(spec: ServiceSpec) -> None:
 
 def network_attachments_of(spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
     """The networks in a spec. Those beside the task template count only if it has none."""
-    older = [NetworkAttachmentConfig(target=each) if isinstance(each, str) else each for each in spec.networks]
+    older = [
+        NetworkAttachmentConfig(target=network) if isinstance(network, str) else network for network in spec.networks
+    ]
     return spec.task_template.networks or older
 
 

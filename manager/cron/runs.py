@@ -48,10 +48,10 @@ def with_force_update(spec: ServiceSpec, number: int) -> ServiceSpec:
 
 def with_run_number(service: Service, spec: ServiceSpec) -> ServiceSpec:
     """A user's spec with a `ForceUpdate` that only grows. A client that leaves the field out starts no run."""
-    given, current = spec.task_template.force_update, service.spec.task_template.force_update
-    if service.schedule is None or given >= current:
+    requested, current = spec.task_template.force_update, service.spec.task_template.force_update
+    if service.schedule is None or requested >= current:
         return spec
-    return with_force_update(spec, current + 1 if given else current)
+    return with_force_update(spec, current + 1 if requested else current)
 
 
 def _replica_count_of(spec: ServiceSpec) -> int:

@@ -529,13 +529,13 @@ class Dispatcher:
 
 def find_affected_nodes(changes: Iterable[Change]) -> set[str]:
     """The nodes with possible news: changed nodes, and the old and new nodes of changed tasks and attachments."""
-    found = {change.id for change in changes if change.table == "nodes"}
+    node_ids = {change.id for change in changes if change.table == "nodes"}
     for change in changes:
         if change.table == "tasks":
-            found |= {task.node_id for task in (change.old, change.new) if task is not None and task.node_id}
+            node_ids |= {task.node_id for task in (change.old, change.new) if task is not None and task.node_id}
         if change.table == "guests":
-            found |= {attachment.node_id for attachment in (change.old, change.new) if attachment is not None}
-    return found
+            node_ids |= {attachment.node_id for attachment in (change.old, change.new) if attachment is not None}
+    return node_ids
 
 
 def managers_of(view: View) -> list[ManagerPeer]:

@@ -117,7 +117,9 @@ class Draining:
             return False
         since = self._since.setdefault(new.id, now_s)
         if behind := self._find_lagging_nodes(new.meta.version, nodes):
-            advanced_s = max([since, *(self._progress[each].advanced_s for each in behind & self._progress.keys())])
+            advanced_s = max(
+                [since, *(self._progress[node_id].advanced_s for node_id in behind & self._progress.keys())]
+            )
             if now_s < max(min(advanced_s + HOLD_S, since + HOLD_MAX_S), self._settled_s):
                 return True
             log.warning(

@@ -51,7 +51,7 @@ class Subscription:
         """Why something is missing, in order."""
         self._unreadable = False
         """A wanted task keeps no readable log."""
-        self._given: deque[tuple[list[LogPiece], asyncio.Future[None]]] = deque()
+        self._pending: deque[tuple[list[LogPiece], asyncio.Future[None]]] = deque()
         self._news = asyncio.Event()
         self._ended: errors.ShoalError | None = None
 
@@ -113,7 +113,7 @@ class Subscription:
         if pieces:
             advance(self.seen, pieces)
             taken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._given.append((pieces, taken))
+            self._pending.append((pieces, taken))
             self._news.set()
             await taken
         if message.done:
@@ -125,8 +125,8 @@ class Subscription:
         try:
             while True:
                 self._news.clear()
-                while self._given:
-                    pieces, taken = self._given.popleft()
+                while self._pending:
+                    pieces, taken = self._pending.popleft()
                     try:
                         yield LogsMessage(pieces=[piece for piece in pieces if not piece.error])
                     finally:
@@ -141,7 +141,7 @@ class Subscription:
             if self._reasons:
                 yield LogsMessage(incomplete=INCOMPLETE + ", ".join(self._reasons))
         finally:
-            for _, taken in self._given:
+            for _, taken in self._pending:
                 _set(taken)
 
     def end(self, error: errors.ShoalError) -> None:
@@ -225,8 +225,8 @@ class LogBroker:
 
     def pending_requests(self, session: Session) -> list[LogsOrder]:
         """The node's current log requests."""
-        found = (subscription.make_order(session, self._store.view()) for subscription in self._subscriptions.values())
-        return [order for order in found if order is not None]
+        orders = (subscription.make_order(session, self._store.view()) for subscription in self._subscriptions.values())
+        return [order for order in orders if order is not None]
 
     def on_session_end(self, session: Session) -> None:
         for subscription in self._subscriptions.values():
@@ -234,11 +234,13 @@ class LogBroker:
 
     def follow(self, changes: Changes) -> None:
         """Tasks have changed: nodes with their first task of a followed service are asked, too."""
-        followed = [each for each in self._subscriptions.values() if each.wanted.follow]
+        followed = [subscription for subscription in self._subscriptions.values() if subscription.wanted.follow]
         if not followed:
             return
         view = self._store.view()
-        tasks = view.all(Task) if changes.rescan else [each.new for each in changes.changes if each.table == "tasks"]
+        tasks = (
+            view.all(Task) if changes.rescan else [change.new for change in changes.changes if change.table == "tasks"]
+        )
         for task in tasks:
             if task is None or not task.node_id:
                 continue

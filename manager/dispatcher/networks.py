@@ -190,7 +190,7 @@ class NetworkState:
         """The sources of the result of `wanted`: equal needs mean an equal result. `task_networks`: `networks_of` the
         node's tasks, if the caller knows them."""
         if task_networks is None:
-            task_networks = (each for task in view.tasks_on_node(node_id) for each in networks_of(task))
+            task_networks = (network_id for task in view.tasks_on_node(node_id) for network_id in networks_of(task))
         networks = set(task_networks)
         return NodeInputs(
             version=self.version,
@@ -218,7 +218,9 @@ class NetworkState:
             if listeners is not None:
                 overlay_state = msgspec.structs.replace(overlay_state, http_listeners=listeners)
             elif routed:
-                services = services | {key: each for key, each in self._routed.items() if key in services}
+                services = services | {
+                    key: routed_service for key, routed_service in self._routed.items() if key in services
+                }
             if network.spec.ingress and self._named:
                 named = set[str]().union(*self._named.values())
                 labels = {name: value for name, value in node.spec.labels.items() if name in named}
@@ -420,8 +422,10 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
 
 
 def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) -> list[OverlayTask]:
-    found: list[OverlayTask] = []
-    nodes = {each: node for each in {task.node_id for task in tasks} if (node := view.get(Node, each)) is not None}
+    overlay_tasks: list[OverlayTask] = []
+    nodes = {
+        node_id: node for node_id in {task.node_id for task in tasks} if (node := view.get(Node, node_id)) is not None
+    }
     addresses = {node_id: underlay_address_of(node) for node_id, node in nodes.items()}
     up = {node_id for node_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
     serving = _choose_serving(view, [task for task in tasks if task.node_id in up], network_id)
@@ -434,7 +438,7 @@ def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, g
         starting = task.id not in serving and task.node_id in up and task.desired_state <= TaskState.RUNNING
         for attachment in task.networks:
             if attachment.network_id == network_id and attachment.addresses:
-                found.append(
+                overlay_tasks.append(
                     OverlayTask(
                         id=task.id,
                         name=task.name,
@@ -449,7 +453,7 @@ def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, g
                         hostname=_container_hostname(task, node),
                     )
                 )
-    return sorted(found, key=lambda task: task.address)
+    return sorted(overlay_tasks, key=lambda task: task.address)
 
 
 def _runs_on_lost_node(task: Task, node: Node) -> bool:

@@ -15,7 +15,7 @@ from manager.store.view import View
 
 def find_needed_dependencies(tasks: Iterable[Task], view: View) -> dict[str, Dependency]:
     """By id, without secrets and configs removed from the swarm: a task with such a dependency fails."""
-    found: dict[str, Dependency] = {}
+    needed: dict[str, Dependency] = {}
     for task in tasks:
         container = task.spec.container_spec
         if not container.has_dependencies:
@@ -23,27 +23,30 @@ def find_needed_dependencies(tasks: Iterable[Task], view: View) -> dict[str, Dep
         if task.desired_state > TaskState.RUNNING or task.status.state.terminal:
             continue
         for secret in container.secrets:
-            _add(found, view.get_dependency("secret", secret.secret_id))
+            _add(needed, view.get_dependency("secret", secret.secret_id))
         for config in container.configs:
-            _add(found, view.get_dependency("config", config.config_id))
+            _add(needed, view.get_dependency("config", config.config_id))
         for name in container.secret_env.values():
             if (named := view.dependency_named("secret", name)) is not None:
-                found[secretenv.ID_PREFIX + named.id] = named
-    return found
+                needed[secretenv.ID_PREFIX + named.id] = named
+    return needed
 
 
-def _add(found: dict[str, Dependency], dependency: Dependency | None) -> None:
+def _add(needed: dict[str, Dependency], dependency: Dependency | None) -> None:
     if dependency is not None:
-        found[dependency.id] = dependency
+        needed[dependency.id] = dependency
 
 
 def diff_dependencies(sent: Iterable[str], now: Mapping[str, Dependency]) -> tuple[list[Dependency], list[str]]:
     """(secrets and configs to send, ids to remove). Nodes have no use for labels."""
     update = [
         Dependency(
-            id=key, spec=DependencySpec(name=each.spec.name, data=each.spec.data, templating=each.spec.templating)
+            id=key,
+            spec=DependencySpec(
+                name=dependency.spec.name, data=dependency.spec.data, templating=dependency.spec.templating
+            ),
         )
-        for key, each in now.items()
+        for key, dependency in now.items()
         if key not in sent
     ]
     return update, [key for key in sent if key not in now]

@@ -28,7 +28,7 @@ class TunnelRequests:
         if not self._sessions.has(operation.node_id):
             raise Unavailable(f"node {operation.node_id} is not connected")
         since = self._now() - KEPT_S
-        self._requests = [each for each in self._requests if each[0] > since]
+        self._requests = [entry for entry in self._requests if entry[0] > since]
         self._requests.append((self._now(), operation))
         self._wake([operation.node_id])
 

@@ -118,7 +118,7 @@ class AcmeClient:
             if order.status == messages.STATUS_VALID:
                 return Progress(self._post(order.certificate).content, 0)
             if order.status == messages.STATUS_READY:
-                request_pem = x509.signing_request((each.value for each in order.identifiers), key_pem)
+                request_pem = x509.signing_request((identifier.value for identifier in order.identifiers), key_pem)
                 self._client.begin_finalization(messages.OrderResource(body=order, uri=url, csr_pem=request_pem))
             elif order.status != messages.STATUS_PROCESSING:
                 poll_s = self._retry_after_s
@@ -151,7 +151,11 @@ class AcmeClient:
             host, status = authorization["identifier"]["value"], authorization["status"]
             if status == "valid":
                 continue
-            offered = [each for each in authorization.get("challenges", ()) if each["type"] == challenges.HTTP01.typ]
+            offered = [
+                challenge
+                for challenge in authorization.get("challenges", ())
+                if challenge["type"] == challenges.HTTP01.typ
+            ]
             if status != "pending":
                 error = offered[0].get("error") if offered else None
                 rejected[host] = _describe(messages.Error.from_json(error)) if error else f"authorization {status}"
@@ -196,7 +200,7 @@ class AcmeClient:
         except messages.Error as error:
             refused = error.code not in _PASSING_ERRORS and self._status < 500
             parts = (error, *(error.subproblems or ()))
-            hosts = {each.identifier.value: _describe(each) for each in parts if each.identifier and refused}
+            hosts = {part.identifier.value: _describe(part) for part in parts if part.identifier and refused}
             raise AcmeError(_describe(error), refused=refused, retry_after_s=self._retry_after_s, hosts=hosts) from None
         except (requests.RequestException, OSError) as error:
             if isinstance(error, ValueError) and self._status:
@@ -226,7 +230,7 @@ def _to_one_line(message: str) -> str:
 
 
 def _describe(error: Any) -> str:
-    details = [error.detail or error.title or "", *(each.detail or "" for each in error.subproblems or ())]
+    details = [error.detail or error.title or "", *(subproblem.detail or "" for subproblem in error.subproblems or ())]
     return f"{error.code or error.typ}: {'; '.join(filter(None, details))}"
 
 

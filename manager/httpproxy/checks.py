@@ -93,10 +93,10 @@ def _ineffective_protections(spec: ServiceSpec) -> list[str]:
 
 def _resembles_protection(label: str) -> bool:
     """With `http` left out or mistyped. Other labels, such as `shoal.env.ALLOW`, have a meaning of their own."""
-    found = _PROTECTION.fullmatch(label.lower())
-    if found is None:
+    match = _PROTECTION.fullmatch(label.lower())
+    if match is None:
         return False
-    family = found["family"] or "http"
+    family = match["family"] or "http"
     return family.startswith("http") or SequenceMatcher(None, family, "http").ratio() >= 0.75
 
 

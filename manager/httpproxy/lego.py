@@ -80,11 +80,11 @@ async def _order_certificate(program: str, config: HttpConfig, settings: DnsSett
 
 def retry_after_s(output: str, now_s: float) -> float:
     """lego does not print the header Retry-After, but Let's Encrypt repeats the time in its error. 0 without one."""
-    found = _RETRY_AFTER.search(output)
-    if found is None:
+    match = _RETRY_AFTER.search(output)
+    if match is None:
         return 0.0
     try:
-        end = datetime.fromisoformat(f"{found[1]}+00:00")
+        end = datetime.fromisoformat(f"{match[1]}+00:00")
     except ValueError:
         return 0.0
     return max(end.timestamp() - now_s, 0.0)
@@ -126,8 +126,8 @@ def _write_files(directory: Path, config: HttpConfig, request_pem: bytes, *, is_
 
 
 def _read_chain(directory: Path) -> bytes:
-    found = (path for path in directory.glob("certificates/*.crt") if not path.name.endswith(".issuer.crt"))
-    return next((path.read_bytes() for path in found if not path.is_symlink()), b"")
+    paths = (path for path in directory.glob("certificates/*.crt") if not path.name.endswith(".issuer.crt"))
+    return next((path.read_bytes() for path in paths if not path.is_symlink()), b"")
 
 
 def _extract_failure_reason(output: str, settings: DnsSettings) -> str:

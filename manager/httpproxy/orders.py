@@ -63,7 +63,7 @@ class Order:
             await change_certificates(self._store, self._hosts, partial(self._record_failure, error))
         else:
             await change_certificates(
-                self._store, self._hosts, lambda each, _: renewal.with_issued_bundle(each, self._directory, bundle)
+                self._store, self._hosts, lambda stored, _: renewal.with_issued_bundle(stored, self._directory, bundle)
             )
             log.info("certificate issued hosts=%s", ",".join(self._hosts))
         finally:
@@ -147,7 +147,7 @@ async def order_by_dns(store: Store, config: HttpConfig, hosts: Sequence[str], s
         log.warning("certificate order failed hosts=%s error=%r", ",".join(hosts), str(error))
         await change_certificates(store, hosts, partial(record_failure, error))
     else:
-        await change_certificates(store, hosts, lambda each, _: renewal.with_issued_bundle(each, directory, bundle))
+        await change_certificates(store, hosts, lambda stored, _: renewal.with_issued_bundle(stored, directory, bundle))
         log.info("certificate issued hosts=%s", ",".join(hosts))
 
 
@@ -161,4 +161,4 @@ async def check_window(store: Store, config: HttpConfig, hosts: Sequence[str], p
         log.warning("cannot get the renewal window hosts=%s error=%r", ",".join(hosts), str(error))
     finally:
         client.close()
-    await change_certificates(store, hosts, lambda each, now: renewal.with_window(each, window, retry_after_s, now))
+    await change_certificates(store, hosts, lambda stored, now: renewal.with_window(stored, window, retry_after_s, now))

@@ -43,8 +43,8 @@ def tls_sources_by_host(view: View) -> dict[str, str]:
         for host in labels.hosts:
             values.setdefault(host, set()).add(labels.tls)
     return {
-        host: next(iter(found)) if len(found) == 1 else max(found, key=partial(_rank_tls_source, view))
-        for host, found in values.items()
+        host: next(iter(sources)) if len(sources) == 1 else max(sources, key=partial(_rank_tls_source, view))
+        for host, sources in values.items()
     }
 
 

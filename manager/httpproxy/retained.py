@@ -71,8 +71,8 @@ def _apply_policy_to_route(
     route: HttpLabels, wanted: Mapping[tuple[str, str], tuple[HttpLabels, HttpPolicy]]
 ) -> HttpLabels:
     """With the policy of its first host and path. Its others usually need the same, and so no added route."""
-    found, policy = wanted[route.hosts[0], route.paths[0]]
-    return route._replace(policy=policy) if found is route else route
+    first_route, policy = wanted[route.hosts[0], route.paths[0]]
+    return route._replace(policy=policy) if first_route is route else route
 
 
 def _protection_of(policy: HttpPolicy) -> object:
@@ -112,20 +112,20 @@ def _earlier_routes(
     # A host name that was added to a route is an alias of those that the route had.
     known = [alias for alias in (host, *route.hosts) if any(_serves_host(old, alias) for old in earlier)]
     direct = httplabels.match(earlier, known[0], path) if known else None
-    found = [direct] if direct is not None else []
+    matches = [direct] if direct is not None else []
     if direct is not None and direct in same_port and _task_path(direct, path) == seen:
         if not direct.policy.strip_prefix:
-            return found
+            return matches
         # The proxy has refused what led through a stripped prefix to a part with a route of its own.
-        return found + [
+        return matches + [
             old for old in same_port if _longest_match_length(old, seen) > _longest_match_length(direct, seen)
         ]
     on_host = [old for old in same_port if known and _has_sent(earlier, old, known[0], seen)]
     anywhere = [old for old in same_port if any(_has_sent(earlier, old, own, seen) for own in old.hosts)]
     if on_host or anywhere:
-        return found + (on_host or anywhere)
+        return matches + (on_host or anywhere)
     # No client could reach this path of the tasks.
-    return found + ([old for old in earlier if old.name == name] or same_port or [earlier[0]])
+    return matches + ([old for old in earlier if old.name == name] or same_port or [earlier[0]])
 
 
 def _serves_host(route: HttpLabels, host: str) -> bool:
@@ -164,16 +164,16 @@ def _intersect_allow_lists(present: Sequence[str], earlier: Sequence[str]) -> tu
     new, old = [ip_network(text) for text in present], [ip_network(text) for text in earlier]
     dropped = [subnet for subnet in old if not any(subnet.overlaps(other) for other in new)]
     dropped.sort(key=lambda subnet: subnet.num_addresses)
-    found: list[str] = []
+    allowed: list[str] = []
     for text, subnet in zip(present, new, strict=True):
         overlapping = [other for other in old if other.overlaps(subnet)]
         replaced = [other for other in dropped if other.version == subnet.version]
         replaced = [other for other in replaced if other.prefixlen <= subnet.prefixlen]
         if any(other.prefixlen <= subnet.prefixlen for other in overlapping):
-            found.append(text)
+            allowed.append(text)
         elif overlapping:
-            found += map(str, overlapping)
+            allowed += map(str, overlapping)
         elif replaced:
             dropped.remove(replaced[0])
-            found.append(text)
-    return tuple(dict.fromkeys(found)) or _NOBODY
+            allowed.append(text)
+    return tuple(dict.fromkeys(allowed)) or _NOBODY

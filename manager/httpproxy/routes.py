@@ -48,23 +48,23 @@ def listeners_of(view: View, node: Node) -> HttpListeners | None:
 
 
 def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute | None:
-    found = routes_in_force(service, tasks)
-    if not found:
+    in_force = routes_in_force(service, tasks)
+    if not in_force:
         return None
-    main = next(labels for labels in found if not labels.name)
+    main = next(labels for labels in in_force if not labels.name)
     own = {task.id: httplabels.routes(task.labels) for task in tasks}
-    hosts = dict.fromkeys(host for labels in found if labels.tls != httplabels.OFF for host in labels.hosts)
+    hosts = dict.fromkeys(host for labels in in_force if labels.tls != httplabels.OFF for host in labels.hosts)
     stored = (view.get(HttpCertificate, host) for host in hosts)
     certificates = [
         _to_host_certificate(certificate) for certificate in stored if certificate is not None and certificate.pem
     ]
     # Beside tasks with long connections, such as WebSockets, a canary would get every new request.
     round_robin = service.canary is not None
-    routes = [replace(_build_route(view, labels, main, own), round_robin=round_robin) for labels in found]
-    if not httplabels.needs_options(found):
+    routes = [replace(_build_route(view, labels, main, own), round_robin=round_robin) for labels in in_force]
+    if not httplabels.needs_options(in_force):
         return replace(routes[0], certificates=certificates)
     return HttpRoute(
-        hosts=list(dict.fromkeys(host for labels in found for host in labels.hosts)),
+        hosts=list(dict.fromkeys(host for labels in in_force for host in labels.hosts)),
         paths=[],
         backend=main.backend,
         certificates=certificates,

@@ -151,8 +151,8 @@ def apply_change(config: HttpConfig, change: HttpSettingsChange) -> HttpConfig:
     )
 
 
-def _new_or_present(given: T | None, present: T) -> T:
-    return present if given is None else given
+def _new_or_present(new: T | None, present: T) -> T:
+    return present if new is None else new
 
 
 def _update_listeners(present: HttpListeners, change: HttpSettingsChange) -> HttpListeners:

@@ -51,7 +51,7 @@ def read_bundle(data: bytes) -> Bundle:
     """The result is re-encoded, so it has nothing but the PEM blocks. Raises ValueError, without any of the data."""
     try:
         chain = x509.load_pem_x509_certificates(data)
-        public_keys = [each.public_key() for each in chain]
+        public_keys = [certificate.public_key() for certificate in chain]
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         raise ValueError("it has no readable certificate in PEM format") from None
     try:
@@ -65,7 +65,7 @@ def read_bundle(data: bytes) -> Bundle:
         raise ValueError("its key must be RSA with at least 2048 bits, or ECDSA with P-256, P-384 or P-521")
     if public_keys[0] != key.public_key():
         raise ValueError("the private key does not belong to the first certificate")
-    pem = b"".join(each.public_bytes(_PEM) for each in chain) + _key_pem(key)
+    pem = b"".join(certificate.public_bytes(_PEM) for certificate in chain) + _key_pem(key)
     if len(pem) > BUNDLE_BYTES_MAX:
         raise ValueError(f"the chain and the key have {len(pem)} bytes, and the limit is {BUNDLE_BYTES_MAX}")
     return Bundle(
@@ -81,7 +81,7 @@ def to_ns(time: datetime.datetime) -> int:
 def read_roots(data: bytes) -> bytes:
     """The certificates in `data`, re-encoded. Raises ValueError."""
     try:
-        return b"".join(each.public_bytes(_PEM) for each in x509.load_pem_x509_certificates(data))
+        return b"".join(certificate.public_bytes(_PEM) for certificate in x509.load_pem_x509_certificates(data))
     except x509.InvalidVersion as error:
         raise ValueError(error) from None
 
@@ -111,7 +111,7 @@ def renewal_id(pem: bytes) -> str:
     except x509.ExtensionNotFound:
         return ""
     serial = certificate.serial_number.to_bytes(certificate.serial_number.bit_length() // 8 + 1, signed=True)
-    return ".".join(base64.urlsafe_b64encode(each).decode().rstrip("=") for each in (key_id, serial)) if key_id else ""
+    return ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in (key_id, serial)) if key_id else ""
 
 
 def new_ca(cluster_id: str, now_ns: int) -> tuple[bytes, bytes]:

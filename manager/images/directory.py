@@ -72,8 +72,14 @@ class ImageDirectory:
         since = self._ticket - REMEMBERED_NS
         # A node chooses the ID, so it is not part of the key for a reference: that bounds this table by the specs.
         key = WantedImage(reference=image.reference) if image.reference else image
-        self._downloads = {each: nodes for each, nodes in self._downloads.items() if max(nodes.values()) > since}
-        earlier = {each: at for each, at in self._downloads.get(key, {}).items() if each != node_id and at > since}
+        self._downloads = {
+            download_key: nodes for download_key, nodes in self._downloads.items() if max(nodes.values()) > since
+        }
+        earlier = {
+            downloader: at
+            for downloader, at in self._downloads.get(key, {}).items()
+            if downloader != node_id and at > since
+        }
         self._downloads[key] = earlier | {node_id: self._ticket}
         return list(earlier)
 

@@ -19,12 +19,12 @@ def with_pin(spec: ServiceSpec, pin: PinnedImage | None) -> ServiceSpec:
     return replace(spec, task_template=replace(spec.task_template, pinned_image=pin))
 
 
-def leaves_tasks_alone(before: ServiceSpec, given: ServiceSpec, *, scaling: bool = False) -> bool:
+def leaves_tasks_alone(before: ServiceSpec, requested: ServiceSpec, *, scaling: bool = False) -> bool:
     """Whether an update changes the service, but nothing of its tasks: scaling, labels, ports or update settings. Such
     an update must not roll out a new build. One that changes nothing at all asks for the new build, as
     `docker service update --image NAME` does, unless it is known to be `scaling` to the present count."""
     try:
-        pinned = with_pin(given, before.task_template.pinned_image)
+        pinned = with_pin(requested, before.task_template.pinned_image)
         after = validate.service_spec(replace(pinned, name=before.name), before)
     except ShoalError:
         return False  # the leader reports it
@@ -63,13 +63,13 @@ def is_deployed(spec: ServiceSpec) -> bool:
 
 def deployed_builds(services: Iterable[Service]) -> set[str]:
     """The images that `shoal deploy` has pinned for a `build` key, in present and previous specs."""
-    found = set()
+    builds = set()
     for service in services:
         for spec in filter(None, [service.spec, service.previous_spec]):
             pin, labels = spec.task_template.pinned_image, spec.task_template.container_spec.labels
             if pin is not None and pin.exact and labels.get(IMAGE_ID_LABEL) == pin.id:
-                found.add(pin.id)
-    return found
+                builds.add(pin.id)
+    return builds
 
 
 def was_rolled_back_from(service: Service, build: PinnedImage) -> bool:

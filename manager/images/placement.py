@@ -31,7 +31,9 @@ def iter_usable_templates(view: View) -> Iterator[TaskSpec]:
 
 def known_pin(view: View, image: str) -> PinnedImage | None:
     """For an image that nodes keep for a service or a revision."""
-    return next((pin for each in iter_usable_templates(view) if (pin := each.pinned_image) and pin.id == image), None)
+    return next(
+        (pin for template in iter_usable_templates(view) if (pin := template.pinned_image) and pin.id == image), None
+    )
 
 
 def available_nodes(view: View) -> list[Node]:
@@ -69,11 +71,11 @@ def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     if (
         _backs_up(view, node_id)
         and not image.reference
-        and any(uses_image(each, image) for each in iter_usable_templates(view))
+        and any(uses_image(template, image) for template in iter_usable_templates(view))
     ):
         return True
     return node_id in keepers_of(view, image) or any(
-        uses_image(each, image) for each in _iter_arriving_templates(view, node_id)
+        uses_image(template, image) for template in _iter_arriving_templates(view, node_id)
     )
 
 
@@ -85,17 +87,17 @@ def _backs_up(view: View, node_id: str) -> bool:
 
 def _iter_arriving_templates(view: View, node_id: str) -> Iterator[TaskSpec]:
     """Of the services whose volumes are moving to the node, which gets their images before their tasks stop."""
-    for each in view.all(VolumeSet):
-        if each.transfer is not None and each.transfer.target == node_id:
-            yield from (service.spec.task_template for service, _ in services_of(view, each))
+    for volume_set in view.all(VolumeSet):
+        if volume_set.transfer is not None and volume_set.transfer.target == node_id:
+            yield from (service.spec.task_template for service, _ in services_of(view, volume_set))
 
 
 def keepers_of(view: View, image: WantedImage) -> list[str]:
     nodes = available_nodes(view)
     pins = [
-        each.pinned_image
-        for each in iter_usable_templates(view)
-        if each.pinned_image is not None and uses_image(each, image)
+        template.pinned_image
+        for template in iter_usable_templates(view)
+        if template.pinned_image is not None and uses_image(template, image)
     ]
     return [node_id for pin in pins for node_id in choose_keepers(pin, nodes)]
 
@@ -122,14 +124,19 @@ def _had(task: Task, image: WantedImage) -> bool:
 def find_needed_images(view: View, node_id: str, request: NeededImagesRequest) -> NeededImages:
     """A node learns only about images that it has, and those that it has to keep."""
     specs, nodes = list(iter_usable_templates(view)), available_nodes(view)
-    builds = {(pin.id, pin.name, pin.node_id): pin for each in specs if (pin := each.pinned_image)}
+    builds = {(pin.id, pin.name, pin.node_id): pin for template in specs if (pin := template.pinned_image)}
     pins = {tuple(pin.images): pin for pin in builds.values() if node_id in choose_keepers(pin, nodes)}
     specs += [task.spec for task in view.tasks_on_node(node_id) if not task.status.state.terminal]
-    pinned = {image for each in specs if each.pinned_image is not None for image in each.pinned_image.images}
-    references, names = {each.container_spec.image for each in specs if each.pinned_image is None}, set(request.names)
+    pinned = {
+        image for template in specs if template.pinned_image is not None for image in template.pinned_image.images
+    }
+    references, names = (
+        {template.container_spec.image for template in specs if template.pinned_image is None},
+        set(request.names),
+    )
     return NeededImages(
         ids=sorted(pinned.union(references).intersection(request.ids)),
-        references=sorted(each for each in references if _last_component(each) in names),
+        references=sorted(reference for reference in references if _last_component(reference) in names),
         keep=list(pins.values()),
     )
 

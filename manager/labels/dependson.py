@@ -39,10 +39,10 @@ def check_order(own_name: str, labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an empty list, an unknown condition, and a service that would wait for itself."""
     if AFTER not in labels:
         return
-    stack, found = labels.get(STACK_LABEL, ""), parse_dependencies(labels)
-    if not found or not all(each.name for each in found):
+    stack, dependencies = labels.get(STACK_LABEL, ""), parse_dependencies(labels)
+    if not dependencies or not all(dependency.name for dependency in dependencies):
         raise InvalidArgument(f"label {AFTER} names no service (example: db,cache)")
-    for name, condition in found:
+    for name, condition in dependencies:
         if condition not in ("", COMPLETED):
             raise InvalidArgument(f"label {AFTER}: unknown condition {condition!r}. Example: db,migrate:{COMPLETED}")
         if own_name in (name, f"{stack}_{name}"):

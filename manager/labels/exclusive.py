@@ -16,5 +16,7 @@ def check(spec: ServiceSpec) -> None:
         return
     if spec.mode.on_each_node or spec.mode.is_job:
         raise InvalidArgument(f"label {EXCLUSIVE} works only for replicated services, not in mode {spec.mode.name}")
-    if any(each is not None and each.order == "start-first" for each in (spec.update_config, spec.rollback_config)):
+    if any(
+        config is not None and config.order == "start-first" for config in (spec.update_config, spec.rollback_config)
+    ):
         raise InvalidArgument(f"label {EXCLUSIVE}: the order start-first runs two tasks at once. Use stop-first")

@@ -38,15 +38,15 @@ def find_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
     """About secrets and configs that have been rotated. A stack file that still names one undoes the rotation."""
     container = spec.task_template.container_spec
     used: dict[Kind, set[str]] = {
-        "secret": {each.secret_id for each in container.secrets}
-        | {each.id for each in secrets_of(view, spec).values() if each is not None},
-        "config": {each.config_id for each in container.configs},
+        "secret": {secret.secret_id for secret in container.secrets}
+        | {secret.id for secret in secrets_of(view, spec).values() if secret is not None},
+        "config": {config.config_id for config in container.configs},
     }
     for kind, ids in used.items():
         stored = list(view.list_dependencies(kind)) if ids else []
-        for old in (each for each in stored if each.id in ids):
-            if newer := [each for each in stored if is_successor_of(each, old)]:
-                name = max(newer, key=lambda each: each.meta.created_at).spec.name
+        for old in (candidate for candidate in stored if candidate.id in ids):
+            if newer := [candidate for candidate in stored if is_successor_of(candidate, old)]:
+                name = max(newer, key=lambda candidate: candidate.meta.created_at).spec.name
                 yield (
                     f"service {spec.name} now uses {kind} {old.spec.name}, although {name} has replaced it. "
                     f"To use the new version, write name: {name} for this {kind} in the stack file"

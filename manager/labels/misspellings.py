@@ -47,9 +47,9 @@ def _intended_name(name: str) -> str:
         if rest and len(words) == family.count("."):
             comparisons.append((name.removesuffix(rest), family, rest))
     for edits in (0, 1, 2):
-        for given, known, rest in comparisons:
+        for actual, known, rest in comparisons:
             if (edits < 2 or len(known) > SHORT_NAME) and _is_within(
-                _normalize_name(given), _normalize_name(known), edits
+                _normalize_name(actual), _normalize_name(known), edits
             ):
                 return known + rest
     return ""

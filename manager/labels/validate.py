@@ -73,29 +73,29 @@ def check_labels(spec: ServiceSpec) -> None:
 
 def required_level(labels: Mapping[str, str]) -> Need:
     """The level of managers that the labels of a service need."""
-    found = [
+    needs = [
         Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
     ]
     if is_replicated(labels):
-        found.append(Need(REPLICATED_LEVEL, f"label {VOLUMES}={labels[VOLUMES]}"))
-    return max(found, default=Need())
+        needs.append(Need(REPLICATED_LEVEL, f"label {VOLUMES}={labels[VOLUMES]}"))
+    return max(needs, default=Need())
 
 
 def find_warnings(spec: ServiceSpec, *, is_spread: bool = False) -> list[str]:
     """About labels that are accepted, but do not do what the user may expect. `is_spread`: the spec's location
     binds only its first replica."""
-    found = []
+    warnings = []
     if httplabels.is_misplaced(spec):
-        found.append(f"label {httplabels.HOST} has no effect on containers: {httplabels.WHERE_LABELS_BELONG}")
-    found += volumelabels.find_warnings(spec, is_spread=is_spread)
+        warnings.append(f"label {httplabels.HOST} has no effect on containers: {httplabels.WHERE_LABELS_BELONG}")
+    warnings += volumelabels.find_warnings(spec, is_spread=is_spread)
     if error := cron.error_of(spec.labels):
-        found.append(f"the swarm starts no scheduled runs of this service: {error}")
+        warnings.append(f"the swarm starts no scheduled runs of this service: {error}")
     if CANARY in spec.labels and not canary.can_have_canary(spec):
-        found.append(f"label {CANARY} has no effect on jobs and scheduled services: each run uses the new spec")
+        warnings.append(f"label {CANARY} has no effect on jobs and scheduled services: each run uses the new spec")
     replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
     if replicas and replicas <= canary.count_of(spec):
-        found.append(
+        warnings.append(
             f"label {CANARY} covers all replicas, so an update replaces them all, and a later failure does not "
             "roll it back. Add a replica"
         )
-    return found
+    return warnings

@@ -155,7 +155,7 @@ def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) 
 def describe_uncovered_mounts(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]:
     """A sentence for each writable mount that a move or a backup leaves out. `mounts`: as `VolumeSet.other_mounts`."""
     nouns = {"bind": "bind mount", "anonymous": "anonymous volume", "external": "volume with a driver or options"}
-    found = []
+    warnings = []
     for path, kind in sorted(mounts.items()):
         backed_up = BACKUP not in labels or (kind == "bind" and posixpath.normpath(path) in included_binds(labels))
         omitting = []
@@ -164,8 +164,8 @@ def describe_uncovered_mounts(labels: Mapping[str, str], mounts: Mapping[str, st
         if not backed_up:
             omitting.append("backups")
         if omitting:
-            found.append(f"{' and '.join(omitting)} leave out the {nouns.get(kind, 'mount')} at {path}")
-    return found
+            warnings.append(f"{' and '.join(omitting)} leave out the {nouns.get(kind, 'mount')} at {path}")
+    return warnings
 
 
 UNCOVERED_HINT: Final = f"mount a named volume there or make it read-only; {BINDS}=PATH backs up a bind mount"
@@ -173,7 +173,7 @@ UNCOVERED_HINT: Final = f"mount a named volume there or make it read-only; {BIND
 
 def find_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
     mounts = {}
-    for mount in (each for each in spec.task_template.container_spec.mounts if not each.read_only):
+    for mount in (mount for mount in spec.task_template.container_spec.mounts if not mount.read_only):
         if mount.type == "bind" and not is_system_path(mount.source):
             mounts[mount.target] = "bind"
         elif mount.type == "volume" and not is_local_volume(mount):

@@ -40,12 +40,12 @@ class Migration:
                     self._writers.setdefault(name, []).append((service, place))
 
     def _writers_of(self, service: Service, place: Place) -> list[tuple[Service, Place]]:
-        found = {
+        writers = {
             (other.id, theirs.name): (other, theirs)
             for name in sorted(_place_names(service, place))
             for other, theirs in self._writers[name]
         }
-        return list(found.values())
+        return list(writers.values())
 
     def record(self, service: Service) -> DataRecord | None:
         """The stored one, if there is one. None for a service without data."""
@@ -68,7 +68,11 @@ class Migration:
 
     def _with_earlier_places(self, service: Service, mount: RecordedMount) -> RecordedMount:
         stack = records.stack_of(service.spec)
-        revisions = [found for found in self._view.all(StackRevision) if found.stack == stack and found.result.is_good]
+        revisions = [
+            stack_revision
+            for stack_revision in self._view.all(StackRevision)
+            if stack_revision.stack == stack and stack_revision.result.is_good
+        ]
         revisions.sort(key=lambda revision: revision.number, reverse=True)
         specs = [spec for revision in revisions for spec in revision.services if spec.name == service.spec.name]
         earlier = [other.place for spec in specs for other in records.mounts_of(spec) if other.target == mount.target]
@@ -89,7 +93,7 @@ class Migration:
             return False
         if any(httplabels.HOST in writer.spec.labels for writer, _ in self._writers_of(service, place)):
             return False
-        own, others = ({found.name for found in written_places(spec)} for spec in (one, two))
+        own, others = ({written.name for written in written_places(spec)} for spec in (one, two))
         if own - others and others - own:
             return False  # each also has data of its own
         if service.meta.created_at - other.meta.created_at < TOGETHER_NS:

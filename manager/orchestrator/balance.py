@@ -59,8 +59,8 @@ class Cell(msgspec.Struct, frozen=True):
 def moves_per_minute(service: Service, cluster: Cluster | None) -> int:
     """Allowed moves a minute for the service; 0 is off. The service's own label wins over the swarm's."""
     for labels in (service.spec.labels, cluster.spec.labels if cluster is not None else {}):
-        if (said := moves_a_minute(labels)) is not None:
-            return said
+        if (limit := moves_a_minute(labels)) is not None:
+            return limit
     return 0
 
 
@@ -171,12 +171,12 @@ def plan_all_moves(
     service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node], now: int
 ) -> tuple[list[Move], Sequence[Task]]:
     """All moves to an even state, one after the other, without any other event; and the swarm's tasks afterwards."""
-    found: list[Move] = []
+    moves: list[Move] = []
     while (move := next_move(service, tasks, nodes, now)) is not None:
-        found.append(move)
+        moves.append(move)
         moved = msgspec.structs.replace(move.task, node_id=move.target)
         tasks = [moved if task.id == moved.id else task for task in tasks]
-    return found, tasks
+    return moves, tasks
 
 
 def _is_running(task: Task) -> bool:
@@ -194,13 +194,13 @@ def _build_cells(service: Service, tasks: Iterable[Task], nodes: Mapping[str, No
         held = reserved_resources(task)
         cpus[task.node_id] += held.nano_cpus
         memory[task.node_id] += held.memory_bytes
-    found = {}
+    cells = {}
     for node_id, node in nodes.items():
         has = node.description
         free_cpus = (has.nano_cpus if has is not None else 0) - cpus[node_id]
         free_memory = (has.offered_memory_bytes if has is not None else 0) - memory[node_id]
-        found[node_id] = Cell(node, own[node_id], total[node_id], free_cpus, free_memory)
-    return found
+        cells[node_id] = Cell(node, own[node_id], total[node_id], free_cpus, free_memory)
+    return cells
 
 
 def _open(cell: Cell, parsed: Sequence[constraints.Constraint], service: Service) -> bool:

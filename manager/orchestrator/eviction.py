@@ -134,7 +134,7 @@ def plan_with_evictions(
     leaving = [(task, cause) for task in running if (cause := _find_cause(context, task)) is not None]
     plan = None
     if leaving:
-        task, cause = max(reversed(leaving), key=lambda each: each[1] is not EvictionCause.NODE_DOWN)
+        task, cause = max(reversed(leaving), key=lambda candidate: candidate[1] is not EvictionCause.NODE_DOWN)
         case = _Case(
             task,
             _make_eviction(context, task, cause),
@@ -142,7 +142,7 @@ def plan_with_evictions(
             update=may_update and is_outdated(context, slot),
             movable=may_create and not slot.node_id and not runs_once(task),
         )
-        if any(_is_running(each) and _find_cause(context, each) is None for each in case.successors):
+        if any(_is_running(successor) and _find_cause(context, successor) is None for successor in case.successors):
             return SlotPlan([give_up_task(context, task)])
         if len(leaving) == len(running):  # else an older task still serves
             down = cause is EvictionCause.NODE_DOWN
@@ -155,7 +155,7 @@ def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
     service = context.service
     has_data = _data_mounts_of(case.task.spec) or _data_mounts_of(service.spec.task_template)
     beside = case.movable and _may_run_twice(service) and not has_data
-    placed = any(_has_node(context, each) for each in case.successors)
+    placed = any(_has_node(context, successor) for successor in case.successors)
     if (placed and not beside) or (case.update and not case.successors):
         return None
     return _keep(context, slot, case, may_create=case.movable, beside=beside)
@@ -220,11 +220,11 @@ def _cancel(context: Context, task: Task, successors: list[Task]) -> SlotPlan:
         return SlotPlan(puts)
     status = context.service.update_status
     update_is_over = status is not None and status.state in updatestatus.OVER
-    for each in successors:
-        updates = is_dirty(task, context.service) and not is_dirty(each, context.service)
-        counted_on = updates and (update_is_over or each.desired_state is TaskState.RUNNING)
-        if each.status.state < TaskState.RUNNING and not counted_on:
-            puts.append(end(each, TaskState.REMOVE))
+    for successor in successors:
+        updates = is_dirty(task, context.service) and not is_dirty(successor, context.service)
+        counted_on = updates and (update_is_over or successor.desired_state is TaskState.RUNNING)
+        if successor.status.state < TaskState.RUNNING and not counted_on:
+            puts.append(end(successor, TaskState.REMOVE))
     return SlotPlan(puts)
 
 
@@ -256,7 +256,7 @@ def _has_node(context: Context, task: Task) -> bool:
 
 def _blocks_successor(task: Task, successors: list[Task]) -> bool:
     """Whether a move's successor has got the task's own node, and cannot run beside it there."""
-    return any(each.moved_from and not _may_overlap(each, task) for each in successors)
+    return any(successor.moved_from and not _may_overlap(successor, task) for successor in successors)
 
 
 def _may_overlap(successor: Task, task: Task) -> bool:
@@ -277,19 +277,19 @@ def _make_eviction(context: Context, task: Task, cause: EvictionCause) -> Evicti
 
 def _slot_without_task(context: Context, slot: Slot, task: Task, since: int) -> Slot:
     """The slot without the task, and without the history before its eviction."""
-    later = {each.id for each in slot.tasks[slot.tasks.index(task) + 1 :] if each.meta.created_at >= since}
+    later = {other.id for other in slot.tasks[slot.tasks.index(task) + 1 :] if other.meta.created_at >= since}
     rest = [
-        each
-        for each in slot.tasks
-        if each is not task
-        and (each.id in later or each.desired_state <= TaskState.RUNNING or not has_stopped(each, context.nodes))
+        other
+        for other in slot.tasks
+        if other is not task
+        and (other.id in later or other.desired_state <= TaskState.RUNNING or not has_stopped(other, context.nodes))
     ]
     return Slot(slot.number, slot.node_id, rest)
 
 
 def _hold_back_successors(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside: bool) -> list[Task]:
     """The changes of the rest of the slot, with no successor released before it may run beside the task."""
-    known = {each.id: each for each in rest.tasks}
+    known = {task.id: task for task in rest.tasks}
     home = task.node_id if volume_policy(context.service.spec.labels) else ""
     is_reachable = _find_cause(context, task) is not EvictionCause.NODE_DOWN
     held = []
@@ -315,7 +315,7 @@ def _waiting_reason(context: Context, cause: EvictionCause, rest: Slot, *, besid
     successor = rest.wanted
     if successor is not None and successor.status.state < TaskState.ASSIGNED and successor.status.err:
         return f"its replacement has no node: {successor.status.err}"
-    failed = [each for each in rest.tasks if each.status.state in (TaskState.FAILED, TaskState.REJECTED)]
+    failed = [task for task in rest.tasks if task.status.state in (TaskState.FAILED, TaskState.REJECTED)]
     if failed:
         return f"its replacement failed: {failed[-1].status.err}"
     return "its replacement is not running and healthy yet"

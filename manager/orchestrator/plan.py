@@ -137,8 +137,8 @@ def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]
 
 def _plan_run(context: Context, tasks: Sequence[Task], plan: ServicePlan) -> None:
     slots, finished_at = plan_run(context, tasks)
-    for each in slots:
-        plan.add(each)
+    for other_slot in slots:
+        plan.add(other_slot)
     status = context.service.schedule
     if status is not None and status.run is not None and status.run.finished_at != finished_at:
         run = replace(status.run, finished_at=finished_at)

@@ -56,7 +56,7 @@ def _first_failures(ordered: Sequence[Task]) -> list[Task]:
     for position, task in enumerate(ordered if newest.failures else ()):
         if task.status.state is TaskState.FAILED and task.status.timestamp == newest.failing_since:
             candidates = [task, *ordered[max(position - 1, 0) : position]]
-            return [each for each in candidates if each.status.state is TaskState.FAILED]
+            return [task for task in candidates if task.status.state is TaskState.FAILED]
     return []
 
 

@@ -108,7 +108,7 @@ def preview_moves(view: View, now: int) -> list[Preview]:
     out."""
     cluster, tasks = view.cluster(), list[Task](view.all(Task))
     nodes = {node.id: node for node in view.all(Node)}
-    found: list[Preview] = []
+    previews: list[Preview] = []
     for service in view.all(Service):
         hindrance = balance.why_blocked(service, tasks, nodes, now)
         moves, after = balance.plan_all_moves(service, tasks, nodes, now)
@@ -117,6 +117,6 @@ def preview_moves(view: View, now: int) -> list[Preview]:
             due = balance.next_allowed_time(view.tasks_of_service(service.id), budget, now)
             hindrance = f"the rate limit allows the next move in {(due - now) // NS + 1} s" if due > now else ""
         if moves or hindrance:
-            found.append(Preview(service, budget, moves, hindrance))
+            previews.append(Preview(service, budget, moves, hindrance))
             tasks = list(after)
-    return found
+    return previews

@@ -104,7 +104,9 @@ class Slot(msgspec.Struct, frozen=True):
 
     def without_task(self, task: Task | None) -> Slot:
         """The slot without this task."""
-        return self if task is None else Slot(self.number, self.node_id, [each for each in self.tasks if each != task])
+        return (
+            self if task is None else Slot(self.number, self.node_id, [other for other in self.tasks if other != task])
+        )
 
 
 def slots_of(tasks: Sequence[Task]) -> dict[str, Slot]:
@@ -432,7 +434,7 @@ def _find_serving_task(context: Context, slot: Slot, task: Task | None, plan: Sl
     some time. A broken version often runs for a moment before it fails."""
     if task is None or not starts_first(context.service):
         return None
-    running = [each for each in slot.tasks[: slot.tasks.index(task) + 1] if _runs_well(context, each)]
+    running = [other for other in slot.tasks[: slot.tasks.index(task) + 1] if _runs_well(context, other)]
     proof = proof_ns(context.service)
     while len(running) > 1 and (proven_at := running[-1].meta.updated_at + proof) > context.now:
         plan.wake_at = proven_at

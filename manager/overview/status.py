@@ -179,7 +179,7 @@ def _report_scaling(service: Service) -> ScalingReport | None:
 def _report_volumes(view: View, service: Service, now: int) -> VolumesReport | None:
     if not homes.is_tracked(service):
         return None
-    found = [
+    home_reports = [
         HomeReport(
             slot=number - service.spec.mode.is_job,
             node_id=slot.home,
@@ -190,7 +190,7 @@ def _report_volumes(view: View, service: Service, now: int) -> VolumesReport | N
         for number, slot in sorted(service.slots.items())
         if slot.home
     ]
-    report = VolumesReport(policy=service.spec.labels.get(VOLUMES, ""), homes=found)
+    report = VolumesReport(policy=service.spec.labels.get(VOLUMES, ""), homes=home_reports)
     if is_replicated(service.spec.labels):
         serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
         report.min_serving = members.min_serving(service.spec)
@@ -208,14 +208,14 @@ def _node_state(node: Node | None) -> str:
 def _report_waiting_tasks(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
     return [
         WaitReport(
-            task_id=each.task_id,
-            slot=each.slot,
-            node=view.node_name(each.node_id),
-            since=time_text(each.since),
-            reason=each.reason,
-            hint=each.hint,
+            task_id=waiting.task_id,
+            slot=waiting.slot,
+            node=view.node_name(waiting.node_id),
+            since=time_text(waiting.since),
+            reason=waiting.reason,
+            hint=waiting.hint,
         )
-        for each in list_waiting_tasks(tasks)
+        for waiting in list_waiting_tasks(tasks)
     ]
 
 

@@ -44,7 +44,7 @@ def summarize_changes(view: View, changes: Iterable[Change]) -> OverviewMessage:
 
 def summarize_updates(view: View, service_ids: Iterable[str]) -> OverviewMessage:
     """The progress of these services' updates, canaries and runs; nothing for other services."""
-    services = [service for each in service_ids if (service := view.get(Service, each)) is not None]
+    services = [service for service_id in service_ids if (service := view.get(Service, service_id)) is not None]
     summaries = [
         service_summary(view, service) for service in services if service.update_status or _runs_to_completion(service)
     ]

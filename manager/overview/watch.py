@@ -129,10 +129,10 @@ class OverviewWatch:
 
     async def _emit_problems(self) -> None:
         """All that is wrong, if that has changed."""
-        found = with_consequence_entries(await self._problem_list.look())
-        if found != self._problems:
-            self._problems = found
-            self._emit(OverviewMessage(problems=found))
+        problems = with_consequence_entries(await self._problem_list.look())
+        if problems != self._problems:
+            self._problems = problems
+            self._emit(OverviewMessage(problems=problems))
 
     async def judge(self) -> list[Problem]:
         """As `ProblemList.judge`."""
@@ -143,13 +143,18 @@ class OverviewWatch:
         routed = any(httplabels.HOST in service.spec.labels for service in services)
         usages = await self._node_health.usages() if routed else {}
         view, now = self._store.view(), self._store.clock.now_ns()
-        found = [replace(report(view, each, now), http=route_report(view, each, usages, now)) for each in services]
+        reports = [
+            replace(report(view, service, now), http=route_report(view, service, usages, now)) for service in services
+        ]
         listed: dict[str, dict[str, Problem]] = {}
         for problem in with_consequence_entries(await self._problem_list.look()):
             listed.setdefault(problem.id, {})[problem.key] = replace(problem, consequences=[])
         return [
-            replace(each, problems=[*({x.key: x for x in each.problems} | listed.get(each.id, {})).values()])
-            for each in found
+            replace(
+                service_report,
+                problems=[*({x.key: x for x in service_report.problems} | listed.get(service_report.id, {})).values()],
+            )
+            for service_report in reports
         ]
 
     async def http_report(self) -> HttpReport:
@@ -173,17 +178,17 @@ class OverviewWatch:
                 reader.forget()
         elif batch.changes:
             self._emit(summarize_changes(self._store.view(), batch.changes))
-            self._moved |= {task.service_id for each in batch.changes if isinstance(task := each.new, Task)}
+            self._moved |= {task.service_id for change in batch.changes if isinstance(task := change.new, Task)}
             await asyncio.sleep(PAUSE_S)
 
     async def _measure(self) -> None:
         """The resource usage of the nodes' hosts: requested only while somebody reads."""
         while True:
-            found = await self._node_health.usages()
+            usages = await self._node_health.usages()
             news = [
-                usage_summary(node_id, usage) for node_id, usage in found.items() if usage != self._usages.get(node_id)
+                usage_summary(node_id, usage) for node_id, usage in usages.items() if usage != self._usages.get(node_id)
             ]
-            self._usages = found
+            self._usages = usages
             self._emit(OverviewMessage(usages=news))
             await asyncio.sleep(USAGE_S)
 

@@ -49,15 +49,18 @@ _OF_SAME_OBJECT: Final = {
 def group_by_cause(view: View, problems: Sequence[Problem], now: int = 0) -> list[Problem]:
     """The problems without a known cause, faults first, each with all its consequences."""
     by_key = _merge_by_key(problems)
-    by_key = {name: as_down(each) if _has_become_outage(each, by_key) else each for name, each in by_key.items()}
+    by_key = {
+        name: as_down(candidate) if _has_become_outage(candidate, by_key) else candidate
+        for name, candidate in by_key.items()
+    }
     causes = {name: _find_cause(view, problem, by_key) for name, problem in by_key.items()}
     chains = {name: list(_iter_cause_chain(causes, name)) for name in by_key}
     groups: dict[str, list[Problem]] = {name: [] for name in by_key if not causes[name]}
     for name, chain in chains.items():
         if chain:
             groups[chain[-1]].append(by_key[name])
-    found = [_with_levels(_build_group(view, by_key[name], members, now), chains) for name, members in groups.items()]
-    return sorted(found, key=lambda problem: (problem.severity != FAULT, problem.level != DOWN))
+    roots = [_with_levels(_build_group(view, by_key[name], members, now), chains) for name, members in groups.items()]
+    return sorted(roots, key=lambda problem: (problem.severity != FAULT, problem.level != DOWN))
 
 
 def _has_become_outage(problem: Problem, by_key: Mapping[str, Problem]) -> bool:
@@ -74,20 +77,25 @@ def _iter_cause_chain(causes: Mapping[str, str], name: str) -> Iterator[str]:
 
 def _with_levels(root: Problem, chains: Mapping[str, Sequence[str]]) -> Problem:
     """A problem is as bad as the worst fault that it causes."""
-    outages = [each for each in root.consequences if each.level == DOWN and each.severity == FAULT]
+    outages = [
+        consequence for consequence in root.consequences if consequence.level == DOWN and consequence.severity == FAULT
+    ]
     raised = {name for outage in outages for name in chains[outage.key]}
-    consequences = [replace(each, level=DOWN) if each.key in raised else each for each in root.consequences]
+    consequences = [
+        replace(consequence, level=DOWN) if consequence.key in raised else consequence
+        for consequence in root.consequences
+    ]
     return replace(as_down(root) if outages else root, consequences=consequences)
 
 
 def _merge_by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     """Several findings with one key are one problem."""
-    found: dict[str, Problem] = {}
+    merged: dict[str, Problem] = {}
     for problem in problems:
-        first = found.setdefault(problem.key, problem)
+        first = merged.setdefault(problem.key, problem)
         if problem.why not in first.why:
-            found[problem.key] = replace(first, why="; ".join(filter(None, (first.why, problem.why))))
-    return found
+            merged[problem.key] = replace(first, why="; ".join(filter(None, (first.why, problem.why))))
+    return merged
 
 
 def _build_group(view: View, cause: Problem, consequences: list[Problem], now: int) -> Problem:

@@ -28,11 +28,11 @@ def label_problems(view: View) -> Iterator[Problem]:
 def _iter_warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
     for kind in TYPES:
         for dependency in view.list_dependencies(kind):
-            found = object_warnings(kind, dependency.spec.labels)
+            warnings = object_warnings(kind, dependency.spec.labels)
             if follow.names_nothing(view, kind, dependency):
                 value = dependency.spec.labels[FOLLOW][:80]
-                found.append(f"label {FOLLOW}: {value!r} is neither true nor the name of an older {kind}")
-            yield kind, dependency.spec.name, found
+                warnings.append(f"label {FOLLOW}: {value!r} is neither true nor the name of an older {kind}")
+            yield kind, dependency.spec.name, warnings
     for network in view.all(SwarmNetwork):
         yield "network", network.spec.name, object_warnings("network", network.spec.labels)
     for node in view.all(Node):

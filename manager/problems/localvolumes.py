@@ -39,14 +39,14 @@ def local_volumes(task: Task) -> list[str]:
 
 def services_with_data(view: View, node_id: str) -> list[str]:
     """The names of the replicated services whose local volumes are on this node."""
-    found = set()
+    with_data = set()
     for task in view.tasks_on_node(node_id):
         if _can_move(task) and local_volumes(task):
             slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
             newest = max(slot, key=lambda candidate: candidate.meta.created_at)
             if not _takes_volumes_along(newest) or newest.home in ("", node_id):
-                found.add(task.service_name)
-    return sorted(found)
+                with_data.add(task.service_name)
+    return sorted(with_data)
 
 
 def _takes_volumes_along(task: Task) -> bool:

@@ -63,18 +63,18 @@ class NodeHealth:
     async def usages(self) -> ops.Usages:
         """The resource usage of all reporting nodes. Empty without a leader."""
         try:
-            found: ops.Usages = await self._execute(ops.GetUsage())
+            usages: ops.Usages = await self._execute(ops.GetUsage())
         except ShoalError:
             return {}
-        return found
+        return usages
 
     async def problem_times(self) -> dict[str, int]:
         """The leader's start times of problems. Empty like `usages`."""
         try:
-            found: dict[str, int] = await self._execute(ops.GetProblemTimes())
+            times: dict[str, int] = await self._execute(ops.GetProblemTimes())
         except ShoalError:
             return {}
-        return found
+        return times
 
 
 def find_silent_managers(view: View, members: ops.Members) -> Silent:

@@ -118,28 +118,28 @@ class ProblemList:
 
     def _list_all(self) -> list[Problem]:
         view = self._store.view()
-        found = judge(view, view.all(Service), self._collect_observations(), self._store.clock.now_ns())
-        return self._finish_list(view, found)
+        problems = judge(view, view.all(Service), self._collect_observations(), self._store.clock.now_ns())
+        return self._finish_list(view, problems)
 
     async def look(self) -> list[Problem]:
         """As `problems`, but cheap enough for every second: services without a change are judged once."""
-        view, now, found = self._store.view(), self._store.clock.now_ns(), list[Problem]()
+        view, now, problems = self._store.view(), self._store.clock.now_ns(), list[Problem]()
         self._mark_for_recheck(self._watch.take() if self._watch is not None else Changes((), rescan=True))
         for number, service_id in enumerate(sorted(self._suspects), 1):
             service = view.get(Service, service_id)
             if service is None or is_sound(view, service):
                 self._suspects.discard(service_id)
             else:
-                found += of_service(view, service, now)
+                problems += of_service(view, service, now)
             # Judging many services must not block the event loop.
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        return self._finish_list(view, judge(view, [], self._collect_observations(), now) + found)
+        return self._finish_list(view, judge(view, [], self._collect_observations(), now) + problems)
 
-    def _finish_list(self, view: View, found: Iterable[Problem]) -> list[Problem]:
+    def _finish_list(self, view: View, findings: Iterable[Problem]) -> list[Problem]:
         now = self._store.clock.now_ns()
         self.start_times.follow_clock(now, self._monotonic_ns())
-        problems = group_by_cause(view, self.start_times.add_start_times(found, now), now)
+        problems = group_by_cause(view, self.start_times.add_start_times(findings, now), now)
         problems = self.start_times.backdate(problems, partial(self._find_first_failure, view, now), now)
         problems = with_deployments(view, problems)
         self.start_times.count(problems, now)

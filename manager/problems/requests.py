@@ -101,8 +101,8 @@ class _Tally(NamedTuple):
 
 
 def _tally_readings(readings: Sequence[_Reading], overdue: int = 0) -> _Tally:
-    answered, errors = sum(each.answered for each in readings), sum(each.errors for each in readings)
-    unanswered = overdue + sum(each.abandoned for each in readings)
+    answered, errors = sum(reading.answered for reading in readings), sum(reading.errors for reading in readings)
+    unanswered = overdue + sum(reading.abandoned for reading in readings)
     return _Tally(answered + errors + unanswered, errors, unanswered)
 
 
@@ -157,9 +157,15 @@ class _Route:
 
     def add(self, increases: Sequence[RouteTraffic], now: int) -> None:
         """`increases`: one for each node."""
-        slow, gave_up = _sum_counts(each.slow for each in increases), _sum_counts(each.abandoned for each in increases)
-        answered, errors = sum(each.answered for each in increases), sum(each.errors for each in increases)
-        waited, self.waiting = self.waiting, _sum_counts(each.waiting for each in increases)
+        slow, gave_up = (
+            _sum_counts(increase.slow for increase in increases),
+            _sum_counts(increase.abandoned for increase in increases),
+        )
+        answered, errors = (
+            sum(increase.answered for increase in increases),
+            sum(increase.errors for increase in increases),
+        )
+        waited, self.waiting = self.waiting, _sum_counts(increase.waiting for increase in increases)
         if self.recovery is not None:
             # The requests of a past hang say nothing of the present, however they end. The proxy's timeout is a 504.
             old_s = self.recovery.shortest_wait_s(now)
@@ -171,7 +177,7 @@ class _Route:
             self.waiting = _counts_below_wait(old_s, self.waiting)
         self.answered += answered
         self._learn(slow, now)
-        self.readings = [each for each in self.readings if now - each.at < QUIET_WINDOW_NS]
+        self.readings = [reading for reading in self.readings if now - reading.at < QUIET_WINDOW_NS]
         if answered or errors or gave_up:
             self.readings.append(_Reading(now, answered, errors, 0, gave_up))
             self._count_abandoned(now)
@@ -214,14 +220,14 @@ class _Route:
         if self.waiting or slow:
             self.waited_at = now
         # The responses at the end of a hang are slow too. Unlike long polls, no further waits follow them.
-        self.slow = [each for each in self.slow if now < each.until and now - self.waited_at <= WINDOW_NS]
+        self.slow = [entry for entry in self.slow if now < entry.until and now - self.waited_at <= WINDOW_NS]
         hour = now // HOUR_NS
         self.usual = {at: counts for at, counts in self.usual.items() if hour - at < USUAL_KEPT_HOURS}
-        if usual := _sum_counts({each.wait_s: each.responses} for each in self.slow if each.is_usual):
+        if usual := _sum_counts({entry.wait_s: entry.responses} for entry in self.slow if entry.is_usual):
             self.usual[hour] = self.usual.get(hour, Counter()) | usual
 
     def _recent_slow_responses(self) -> Counter[int]:
-        return _sum_counts({each.wait_s: each.responses} for each in self.slow)
+        return _sum_counts({entry.wait_s: entry.responses} for entry in self.slow)
 
     def _allowed_long_polls(self) -> dict[int, int]:
         """By wait, how many long polls the route may have."""
@@ -232,9 +238,12 @@ class _Route:
 
     def _count_abandoned(self, now: int) -> None:
         """The last minute's clients that gave up count if they outnumber the responses that took as long."""
-        minute = [each for each in self.readings if now - each.at < WINDOW_NS]
-        gave_up, slow = _sum_counts(each.gave_up for each in minute), self._recent_slow_responses()
-        left, responses = _count_waiting_at_least(1, gave_up), sum(each.answered + each.errors for each in minute)
+        minute = [reading for reading in self.readings if now - reading.at < WINDOW_NS]
+        gave_up, slow = _sum_counts(reading.gave_up for reading in minute), self._recent_slow_responses()
+        left, responses = (
+            _count_waiting_at_least(1, gave_up),
+            sum(reading.answered + reading.errors for reading in minute),
+        )
         excused_s = max(self._allowed_long_polls(), default=0) if left < LEAVING_SHARE * (left + responses) else 0
         if steps := [
             step
@@ -242,8 +251,8 @@ class _Route:
             if step > excused_s and _count_waiting_at_least(step, gave_up) > _count_waiting_at_least(step, slow)
         ]:
             self.readings[-len(minute) :] = [
-                each._replace(abandoned=max(each.abandoned, _count_waiting_at_least(min(steps), each.gave_up)))
-                for each in minute
+                reading._replace(abandoned=max(reading.abandoned, _count_waiting_at_least(min(steps), reading.gave_up)))
+                for reading in minute
             ]
 
     def _count_overdue(self) -> int:
@@ -264,11 +273,11 @@ class _Route:
     def recent_readings(self, now: int) -> Sequence[_Reading]:
         """The readings of the last minute, and on a quiet route as many more as it takes."""
         if self.overdue:
-            return [each for each in self.readings if now - each.at < WINDOW_NS]
+            return [reading for reading in self.readings if now - reading.at < WINDOW_NS]
         # The good requests before an outage would make it look mild at first, so they are left out.
-        in_a_row = list(takewhile(lambda each: not each.answered, reversed(self.readings)))[::-1]
+        in_a_row = list(takewhile(lambda reading: not reading.answered, reversed(self.readings)))[::-1]
         if in_a_row and now - in_a_row[0].at >= SILENT_NS:
-            in_a_row = [each._replace(abandoned=each.gave_up.total()) for each in in_a_row]
+            in_a_row = [reading._replace(abandoned=reading.gave_up.total()) for reading in in_a_row]
         if _tally_readings(in_a_row).failures >= FAILURES_IN_A_ROW_MIN and now - in_a_row[0].at >= LASTING_NS:
             return in_a_row
         start, failures = len(self.readings), 0
@@ -291,7 +300,7 @@ class _Route:
 
     def latest(self, window: Sequence[_Reading], now: int) -> _Tally:
         """The end of the window, with enough requests that one ping of a monitor does not decide."""
-        start = sum(now - each.at >= LASTING_NS for each in window)
+        start = sum(now - reading.at >= LASTING_NS for reading in window)
         while start and _tally_readings(window[start:], self.overdue).requests < FAILURES_IN_A_ROW_MIN:
             start -= 1
         return _tally_readings(window[start:], self.overdue)
@@ -346,10 +355,10 @@ class FailingRequests:
                 route.readings, route.overdue, route.lost = [], 0, 0
                 refusals.setdefault(key[0], self._refusals[key[0]])
                 refusals[key[0]] += sum(increase.errors for increase in of_nodes)
-            found = list(_judge(service, key[1], route, now))
-            route.is_failing = bool(found)
-            self.first_failures |= {problem.key: route.find_first_failure(now) for problem in found}
-            self.problems += found or _persistent_errors(service, key[1], route, now)
+            problems = list(_judge(service, key[1], route, now))
+            route.is_failing = bool(problems)
+            self.first_failures |= {problem.key: route.find_first_failure(now) for problem in problems}
+            self.problems += problems or _persistent_errors(service, key[1], route, now)
         self._refusals = refusals
 
 
@@ -358,7 +367,7 @@ def _site_names_of(service: Service) -> dict[str, str]:
 
 
 def _traffic_by_route(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
-    found = {(each.service_id, each.route): each for each in proxy.routes or ()}
+    by_route = {(route.service_id, route.route): route for route in proxy.routes or ()}
     if proxy.routes is None:  # release 0.4.0 sums up a service's routes
         for service_id, counts in proxy.services.items():
             service = view.get(Service, service_id)
@@ -367,13 +376,13 @@ def _traffic_by_route(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraf
                 errors = counts.errors if len(sites) == len(httplabels.routes(service.spec.labels)) else 0
                 requests, responses = proxy.forwarded.get(service_id, ForwardedCounts(0, 0))
                 # It tells no waits, so its requests fail only while there is no response at all.
-                found[service_id, min(sites)] = RouteTraffic(
+                by_route[service_id, min(sites)] = RouteTraffic(
                     service_id=service_id,
                     answered=responses - errors,
                     errors=errors,
                     abandoned={0: requests - responses},
                 )
-    return found
+    return by_route
 
 
 def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:
@@ -391,7 +400,7 @@ def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraff
 
 def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
     overdue = route.overdue
-    if not overdue and not any(each.errors or each.gave_up for each in route.readings):
+    if not overdue and not any(reading.errors or reading.gave_up for reading in route.readings):
         return
     window = route.recent_readings(now)
     tally, lasted_ns = _tally_readings(window, overdue), WINDOW_NS if overdue else now - window[0].at if window else 0
@@ -422,8 +431,8 @@ def _errors_hint(name: str) -> str:
 
 
 def _persistent_errors(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
-    readings = [each for each in route.readings if now - each.at < PERSISTENT_MINUTES * WINDOW_NS]
-    if len({(now - each.at) // WINDOW_NS for each in readings if each.errors}) == PERSISTENT_MINUTES:
+    readings = [reading for reading in route.readings if now - reading.at < PERSISTENT_MINUTES * WINDOW_NS]
+    if len({(now - reading.at) // WINDOW_NS for reading in readings if reading.errors}) == PERSISTENT_MINUTES:
         name, tally = service.spec.name, _tally_readings(readings)
         what = f"{name} keeps failing some requests" + (
             f" for {_site_names_of(service)[route_name]}" if route_name else ""

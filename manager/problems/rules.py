@@ -115,27 +115,27 @@ class Observations(msgspec.Struct, frozen=True):
 
 def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The problems of the swarm, of all its nodes, and of `services`; not yet grouped by cause."""
-    found: list[Problem] = []
+    problems: list[Problem] = []
     if not observations.leader:
-        found += leaderless_problems(view, observations.contacts, observations.usages.get(observations.contacts.own))
-    found += [*_split(view, observations.split), *_check_nodes(view, observations, now)]
-    found += _check_background_tasks(view, observations)
-    found += proxy_problems(view, observations.usages)
-    found += observations.http_errors
-    found += outages.find_new_sites_down(view, observations.turned_away, now)
-    found += host_problems(view, observations.usages)
+        problems += leaderless_problems(view, observations.contacts, observations.usages.get(observations.contacts.own))
+    problems += [*_split(view, observations.split), *_check_nodes(view, observations, now)]
+    problems += _check_background_tasks(view, observations)
+    problems += proxy_problems(view, observations.usages)
+    problems += observations.http_errors
+    problems += outages.find_new_sites_down(view, observations.turned_away, now)
+    problems += host_problems(view, observations.usages)
     # Without a leader nobody marks lost hosts as down, so this node's probes would blame a firewall.
     reports = {node_id: usage for node_id, usage in observations.usages.items() if node_id != observations.contacts.own}
-    found += path_problems(view, reports, now)
-    found += port_problems(view, observations.usages)
-    found += label_problems(view)
-    found += data_problems(view)
-    found += deployment_problems(view, now)
-    found += alert_problems(view)
-    found += expiry_problems(view, now)
-    found += site_problems(view, now)
-    found = [as_warning(problem) if _is_away(view, problem, now) else problem for problem in found]
-    return found + [problem for service in services for problem in of_service(view, service, now)]
+    problems += path_problems(view, reports, now)
+    problems += port_problems(view, observations.usages)
+    problems += label_problems(view)
+    problems += data_problems(view)
+    problems += deployment_problems(view, now)
+    problems += alert_problems(view)
+    problems += expiry_problems(view, now)
+    problems += site_problems(view, now)
+    problems = [as_warning(problem) if _is_away(view, problem, now) else problem for problem in problems]
+    return problems + [problem for service in services for problem in of_service(view, service, now)]
 
 
 def _is_away(view: View, problem: Problem, now: int) -> bool:
@@ -397,12 +397,12 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             f"{advice}. Fix the cause and update again; any change of the service ends this report",
         )
     if failures.runs_to_end(service):
-        found = [*failures.run_problems(service, tasks, now), *_check_missing_tasks(view, service, tasks, now)]
-        found += stalls.schedule_problems(view, service, tasks, now)
+        problems = [*failures.run_problems(service, tasks, now), *_check_missing_tasks(view, service, tasks, now)]
+        problems += stalls.schedule_problems(view, service, tasks, now)
     else:
-        found = [*failures.crash_loop(view, service, tasks, now), *_check_missing_tasks(view, service, tasks, now)]
-        found = outages.add_outage(view, service, tasks, found, now)
-    yield from found
+        problems = [*failures.crash_loop(view, service, tasks, now), *_check_missing_tasks(view, service, tasks, now)]
+        problems = outages.add_outage(view, service, tasks, problems, now)
+    yield from problems
     yield from stalls.update_problems(service, tasks, now)
     yield from stalls.backup_problems(service, now)
     for (node_id, cause), held in _held_evictions(tasks, now).items():
@@ -471,14 +471,14 @@ def _is_leaving(task: Task) -> bool:
 def _held_evictions(tasks: Sequence[Task], now: int) -> dict[tuple[str, EvictionCause], list[Eviction]]:
     """By node and cause: those that take longer than the start of a replacement should."""
     starting = any(task.wanted and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING for task in tasks)
-    found: dict[tuple[str, EvictionCause], list[Eviction]] = {}
+    held: dict[tuple[str, EvictionCause], list[Eviction]] = {}
     for task in filter(_is_leaving, tasks):
         assert task.eviction is not None
         if not task.eviction.deadline:  # it waits for its volumes, which have their own problems
             continue
         if now - task.eviction.since > (EVICTION_START_NS if starting else EVICTION_NS):
-            found.setdefault((task.node_id, task.eviction.cause), []).append(task.eviction)
-    return found
+            held.setdefault((task.node_id, task.eviction.cause), []).append(task.eviction)
+    return held
 
 
 def with_reason(view: View, task: Task, now: int) -> Task:

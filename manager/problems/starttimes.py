@@ -76,7 +76,7 @@ class StartTimes:
             was_expected = key in self._expected and key not in self._fault_seen
             if now - seen > RETURN_NS or (was_expected and self._looked - seen > GAP_NS):
                 self._forget(key)
-        found = []
+        stamped = []
         for problem in problems:
             grace_ns = CHECKS[check_of(problem)].grace_s * NS
             since = self.times.setdefault(problem.key, now - now % NS)
@@ -86,8 +86,8 @@ class StartTimes:
             self._seen[problem.key], self._grace_began[problem.key] = now, began
             (self._expected.add if problem.severity == WARNING else self._expected.discard)(problem.key)
             severity = WARNING if grace_ns and now - began < grace_ns else problem.severity
-            found.append(replace(problem, since=rfc3339nano(since), severity=severity))
-        return found
+            stamped.append(replace(problem, since=rfc3339nano(since), severity=severity))
+        return stamped
 
     def backdate(
         self, problems: Iterable[Problem], find_first_failure: Callable[[ProblemEntry], int | None], now: int

@@ -96,12 +96,12 @@ def decide(
     limits = limits or {}
     for group in _group_tasks(pending, limits):
         limit = limits.get(group[0].id) or NodeLimit()
-        found = {decision.task.id: decision for decision in _schedule_group(group, infos, failures, limit)}
+        by_task = {decision.task.id: decision for decision in _schedule_group(group, infos, failures, limit)}
         # A restart or an update must not leave a service down on a node that has a little space left.
-        if unplaced := [task for task in group if task.id in successors and not found[task.id].node_id]:
+        if unplaced := [task for task in group if task.id in successors and not by_task[task.id].node_id]:
             second = _schedule_group(unplaced, infos, failures, limit, on_full_disks=True)
-            found |= {decision.task.id: decision for decision in second}
-        decisions.extend(found.values())
+            by_task |= {decision.task.id: decision for decision in second}
+        decisions.extend(by_task.values())
     return decisions
 
 
@@ -242,7 +242,7 @@ class _Checks:
 
     def reason(self) -> str:
         """For a task that can't run. A global service's task has a node: only what that node lacks is reported."""
-        most_first = sorted(zip(self._stages, self._refused, strict=True), key=lambda each: -each[1])
+        most_first = sorted(zip(self._stages, self._refused, strict=True), key=lambda entry: -entry[1])
         parts = "; ".join(stage.explain(count) for stage, count in most_first if count)
         if self._chosen:
             return parts or NO_SUITABLE_NODE
@@ -306,7 +306,7 @@ class _Sites:
 
     def _site_rank(self, site: Site) -> tuple[int, list[int], Rank]:
         best = self._heaps[site][0][0]
-        return best[0], [self._held[each] for each in _enclosing_sites(site)], best
+        return best[0], [self._held[enclosing] for enclosing in _enclosing_sites(site)], best
 
 
 def _enclosing_sites(site: Site) -> list[Site]:

@@ -171,7 +171,7 @@ def _ports_filter(task: Task) -> Callable[[NodeInfo], bool]:
 def _platforms_filter(task: Task) -> Callable[[NodeInfo], bool]:
     """Accepts the image's platforms, as found by the client in its registry."""
     platforms = task.spec.placement.platforms if task.spec.placement is not None else []
-    wanted = [(each.os, architecture_of(each.architecture)) for each in platforms]
+    wanted = [(platform.os, architecture_of(platform.architecture)) for platform in platforms]
 
     def check(info: NodeInfo) -> bool:
         here = info.node.description

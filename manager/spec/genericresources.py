@@ -15,11 +15,11 @@ class GenericResourcePool:
     def __init__(self, offered: Iterable[GenericResource] = ()) -> None:
         self._counts: Counter[str] = Counter()
         self._names: dict[str, list[str]] = {}
-        for each in offered:
-            if each.named_resource_spec is not None:
-                self._names.setdefault(each.named_resource_spec.kind, []).append(each.named_resource_spec.value)
-            elif each.discrete_resource_spec is not None:
-                self._counts[each.discrete_resource_spec.kind] += each.discrete_resource_spec.value
+        for resource in offered:
+            if resource.named_resource_spec is not None:
+                self._names.setdefault(resource.named_resource_spec.kind, []).append(resource.named_resource_spec.value)
+            elif resource.discrete_resource_spec is not None:
+                self._counts[resource.discrete_resource_spec.kind] += resource.discrete_resource_spec.value
 
     def has(self, wanted: Iterable[GenericResource]) -> bool:
         wanted = list(wanted)
@@ -31,8 +31,8 @@ class GenericResourcePool:
     def _names_left_after(self, wanted: Iterable[GenericResource]) -> dict[str, list[str]] | None:
         """The names that are left beside those asked for; None if the node lacks one of these."""
         left = {kind: list(names) for kind, names in self._names.items()}
-        for each in wanted:
-            if (requested := each.named_resource_spec) is not None:
+        for resource in wanted:
+            if (requested := resource.named_resource_spec) is not None:
                 if requested.value not in left.get(requested.kind, ()):
                     return None
                 left[requested.kind].remove(requested.value)
@@ -41,29 +41,29 @@ class GenericResourcePool:
     def choose(self, wanted: Iterable[GenericResource]) -> list[GenericResource]:
         """Resources for a task's reservations, which must be available; `take` still has to follow."""
         wanted = list(wanted)
-        found = [each for each in wanted if each.named_resource_spec is not None]
+        chosen = [resource for resource in wanted if resource.named_resource_spec is not None]
         free = self._names_left_after(wanted) or {}
         for kind, count in _count_by_kind(wanted).items():
             if kind in free:
-                found += [named_resource(kind, name) for name in free[kind][:count]]
+                chosen += [named_resource(kind, name) for name in free[kind][:count]]
             else:
-                found.append(counted_resource(kind, count))
-        return found
+                chosen.append(counted_resource(kind, count))
+        return chosen
 
-    def take(self, given: Iterable[GenericResource]) -> None:
+    def take(self, assigned: Iterable[GenericResource]) -> None:
         """Give the resources to a task. Resources no longer offered by the node are passed over."""
-        for each in given:
-            if each.named_resource_spec is not None:
-                names = self._names.get(each.named_resource_spec.kind, [])
-                if each.named_resource_spec.value in names:
-                    names.remove(each.named_resource_spec.value)
-            elif each.discrete_resource_spec is not None:
-                self._counts[each.discrete_resource_spec.kind] -= each.discrete_resource_spec.value
+        for resource in assigned:
+            if resource.named_resource_spec is not None:
+                names = self._names.get(resource.named_resource_spec.kind, [])
+                if resource.named_resource_spec.value in names:
+                    names.remove(resource.named_resource_spec.value)
+            elif resource.discrete_resource_spec is not None:
+                self._counts[resource.discrete_resource_spec.kind] -= resource.discrete_resource_spec.value
 
 
 def _count_by_kind(wanted: Iterable[GenericResource]) -> Counter[str]:
-    found: Counter[str] = Counter()
-    for each in wanted:
-        if each.discrete_resource_spec is not None:
-            found[each.discrete_resource_spec.kind] += each.discrete_resource_spec.value
-    return found
+    counts: Counter[str] = Counter()
+    for resource in wanted:
+        if resource.discrete_resource_spec is not None:
+            counts[resource.discrete_resource_spec.kind] += resource.discrete_resource_spec.value
+    return counts

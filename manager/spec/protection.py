@@ -20,15 +20,15 @@ from manager.spec.specequal import specs_equal
 
 def earlier_labels(service: Service, tasks: Iterable[Task]) -> list[dict[str, str]]:
     """The last labels of each other template that still has tasks, or gets new ones while a canary waits."""
-    found = []
+    earlier = []
     if service.canary is not None and service.canary.promoted_spec is not None:
-        found.append(_protection_labels(service.canary.promoted_spec.labels))
+        earlier.append(_protection_labels(service.canary.promoted_spec.labels))
     recorded = _recorded_labels_by_task(service)
     for task in filter(_may_serve, tasks):
         labels = recorded.get(task.id, _protection_labels(task.labels))
-        if labels and labels not in found and not _is_current(task, service):
-            found.append(labels)
-    return found
+        if labels and labels not in earlier and not _is_current(task, service):
+            earlier.append(labels)
+    return earlier
 
 
 def record_relabelings(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
@@ -54,26 +54,26 @@ def record_relabelings(before: Service, after: Service, tasks: Sequence[Task]) -
 
 def published_addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
     """As `publishing.values_by_port`, with the addresses that earlier tasks still need."""
-    found = publishing.values_by_port(service.spec.labels)
+    addresses = publishing.values_by_port(service.spec.labels)
     for labels in earlier_labels(service, tasks):
         for number, value in publishing.values_by_port(labels).items():
-            opened = number not in found or publishing.is_everywhere(found[number])
+            opened = number not in addresses or publishing.is_everywhere(addresses[number])
             # The more private address wins: any address over all interfaces, and loopback over any other.
-            if opened or (publishing.is_loopback(value) and not publishing.is_loopback(found[number])):
-                found[number] = value
+            if opened or (publishing.is_loopback(value) and not publishing.is_loopback(addresses[number])):
+                addresses[number] = value
     # An update can also publish a private port of the tasks under another number.
     private = _private_targets(service, tasks)
     if not private or service.endpoint is None:
-        return found
+        return addresses
     for port in service.endpoint.ports:
         if (port.protocol, port.target_port) in private:
-            found.setdefault(port.published_port, private[port.protocol, port.target_port])
-    return found
+            addresses.setdefault(port.published_port, private[port.protocol, port.target_port])
+    return addresses
 
 
 def _private_targets(service: Service, tasks: Iterable[Task]) -> dict[tuple[str, int], str]:
     """By protocol and port in the container, the addresses of ports that earlier tasks had only on such addresses."""
-    recorded, found = _recorded_labels_by_task(service), {}
+    recorded, targets = _recorded_labels_by_task(service), {}
     for task in filter(_may_serve, tasks):
         private = publishing.values_by_port(recorded.get(task.id, task.labels))
         if not private or task.endpoint is None or _is_current(task, service):
@@ -83,8 +83,8 @@ def _private_targets(service: Service, tasks: Iterable[Task]) -> dict[tuple[str,
         }
         for port in task.endpoint.ports:
             if (port.protocol, port.target_port) not in public:
-                found[port.protocol, port.target_port] = private[port.published_port]
-    return found
+                targets[port.protocol, port.target_port] = private[port.published_port]
+    return targets
 
 
 def _recorded_labels_by_task(service: Service) -> dict[str, dict[str, str]]:

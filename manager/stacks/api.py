@@ -99,11 +99,14 @@ class StackApi:
 
     async def history(self, stack: str, *, specs: bool) -> StackHistory:
         await self._leader.read_barrier()
-        view, found = self._store.view(), StackHistory()
+        view, stack_history = self._store.view(), StackHistory()
         if specs:
-            found.present, found.promoted = history.present_specs(view, stack), history.promoted_specs(view, stack)
+            stack_history.present, stack_history.promoted = (
+                history.present_specs(view, stack),
+                history.promoted_specs(view, stack),
+            )
         if (lock := locks.find_live_lock(view, stack, self._store.clock.now_ns())) is not None:
-            found.lock = LockView(
+            stack_history.lock = LockView(
                 holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)
             )
         before: list[ServiceSpec] = []
@@ -112,7 +115,7 @@ class StackApi:
             # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
             not_deployed = revision.failure.not_deployed if revision.failure is not None else []
-            found.revisions.append(
+            stack_history.revisions.append(
                 RevisionView(
                     number=revision.number,
                     time=rfc3339nano(revision.time),
@@ -134,14 +137,14 @@ class StackApi:
                 )
             )
             if revision.warnings is not None:
-                found.warnings = revision.warnings
+                stack_history.warnings = revision.warnings
             # A file that an earlier client has deployed may have had other variables than the last record says.
             if revision.variables is not None or revision.warnings is not None:
-                found.variables = revision.variables
+                stack_history.variables = revision.variables
             # Changes are shown against the last good revision.
             if revision.result.is_good:
                 before = revision.services
-        return found
+        return stack_history
 
 
 def _check_text(field: str, text: str) -> str:

@@ -68,7 +68,7 @@ def unpromoted_by_revision(view: View, stack: str) -> dict[int, list[str]]:
     for service in services_of(view, stack):
         for number in _unmarked_canaries(view, service, revisions):
             names[number].add(service.spec.name)
-    return {number: sorted(found) for number, found in names.items()}
+    return {number: sorted(service_names) for number, service_names in names.items()}
 
 
 def _unmarked_canaries(view: View, service: Service, revisions: Sequence[StackRevision]) -> list[int]:

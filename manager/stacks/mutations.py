@@ -77,8 +77,8 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     number = revisions[-1].number + 1 if revisions else 1
     added = []
     if history.is_unrecorded(present, revisions):
-        found = history.with_services(history.new_revision(stack, number, now, Result.FOUND), present)
-        added.append(replace(found, unpromoted=history.waiting_canaries(batch.view, stack)))
+        new_revision = history.with_services(history.new_revision(stack, number, now, Result.FOUND), present)
+        added.append(replace(new_revision, unpromoted=history.waiting_canaries(batch.view, stack)))
         number += 1
     planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
     revision = history.with_services(history.new_revision(stack, number, now, Result.RUNNING), list(planned.values()))

@@ -160,7 +160,7 @@ class View:
         """The services with a host name for the HTTP proxy."""
         rows = self._tables.rows["services"]
         routed = rows.find_by_id("label", HOST)
-        return [routed[each] for each in filter(routed.__contains__, rows.all_by_id())] if routed else []
+        return [routed[service_id] for service_id in filter(routed.__contains__, rows.all_by_id())] if routed else []
 
     def attachments_on_node(self, node_id: str) -> list[Attachment]:
         return list(self._tables.rows["guests"].find("node", node_id))

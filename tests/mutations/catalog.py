@@ -84,8 +84,8 @@ MUTATIONS = (
     Mutation(
         name="pass-skips-changed-attributes",
         file="worker/volumes/checksums/changes.py",
-        old="wanted.record() != found.record()",
-        new="not wanted.has_content_of(found)",
+        old="wanted.record() != existing.record()",
+        new="not wanted.has_content_of(existing)",
         loses="ACLs and extended attributes that changed after the first pass",
         test=(
             "tests/integration/volumes/test_copies.py::"

@@ -223,8 +223,8 @@ class Agent:
                 changed = group.create_task(self._wait_for_new_description(description))
                 talk = group.create_task(_run_until_ended(session, description, previous))
                 await asyncio.wait((restart, changed, talk), return_when=asyncio.FIRST_COMPLETED)
-                for each in (restart, changed, talk):
-                    each.cancel()
+                for task in (restart, changed, talk):
+                    task.cancel()
             return (None if talk.cancelled() else talk.result()), session.session_id
         finally:
             if session.session_id:

@@ -56,7 +56,9 @@ class HostStats:
             network=self._network(),
             findings=self._findings(),
             background=[
-                BackgroundProblem(message=each.message) for each in taskhealth.list_problems() if not each.object_id
+                BackgroundProblem(message=problem.message)
+                for problem in taskhealth.list_problems()
+                if not problem.object_id
             ][:BACKGROUND_PROBLEMS_MAX],
         )
         self._ticks = now
@@ -66,16 +68,16 @@ class HostStats:
 def read_disk_usage(directory: Path) -> tuple[int, int]:
     """Bytes (in use, in all) of the directory's file system, without root's reserve, as `df` counts; 0 if unknown."""
     try:
-        found = os.statvfs(directory)
+        stats = os.statvfs(directory)
     except OSError:
         return 0, 0
-    used = found.f_blocks - found.f_bfree
-    return used * found.f_frsize, (used + found.f_bavail) * found.f_frsize
+    used = stats.f_blocks - stats.f_bfree
+    return used * stats.f_frsize, (used + stats.f_bavail) * stats.f_frsize
 
 
 def parse_cpu_ticks(stat: str) -> tuple[int, int]:
     """(ticks with work, all ticks) since the host's start, of all CPUs together."""
-    counted = [int(each) for each in stat.partition("\n")[0].split()[1 : COUNTED + 1]]
+    counted = [int(field) for field in stat.partition("\n")[0].split()[1 : COUNTED + 1]]
     return sum(counted) - sum(counted[at] for at in IDLE), sum(counted)
 
 

@@ -67,11 +67,11 @@ class LogPublisher:
             await calls.call(message, timeout=None)
             done = False
             while not done:
-                found = [await outbox.get()]
-                while not outbox.empty() and len(found) < LOG_PIECES_MAX:
-                    found.append(outbox.get_nowait())
-                done = found[-1] is None
-                pieces = [piece for piece in found if piece is not None]
+                batch = [await outbox.get()]
+                while not outbox.empty() and len(batch) < LOG_PIECES_MAX:
+                    batch.append(outbox.get_nowait())
+                done = batch[-1] is None
+                pieces = [piece for piece in batch if piece is not None]
                 following = LogsPublish(
                     session_id=message.session_id, order_id=message.order_id, pieces=pieces, done=done
                 )

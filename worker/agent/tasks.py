@@ -67,7 +67,9 @@ class TaskManager:
         """Whether a task may have ended without the managers' knowledge."""
         if any(status.state.terminal for status in self.reporter.pending.values()):
             return True
-        running = (found for found in self._controllers.values() if found.status.state is TaskState.RUNNING)
+        running = (
+            controller for controller in self._controllers.values() if controller.status.state is TaskState.RUNNING
+        )
         return not all(controller.has_observed for controller in running)
 
     def needs_lease(self) -> bool:

@@ -52,10 +52,10 @@ class TaskStats:
         return self._last
 
     def _read(self, pids: Mapping[str, int]) -> dict[str, _Reading]:
-        found = {task_id: (pid, self._clock.monotonic(), self._counters(pid)) for task_id, pid in pids.items()}
+        readings = {task_id: (pid, self._clock.monotonic(), self._counters(pid)) for task_id, pid in pids.items()}
         return {
             task_id: _Reading(pid, at, counters)
-            for task_id, (pid, at, counters) in found.items()
+            for task_id, (pid, at, counters) in readings.items()
             if counters is not None
         }
 

@@ -62,11 +62,11 @@ class PeerFetch:
 
         Raises NoCopy, or NotFound with the nodes' errors; OSError for a fault of this node's disk.
         """
-        given = self._download.description
-        while (found := await self._search(search_s, check)) is not None:
-            source, description = found
+        known_description = self._download.description
+        while (search_result := await self._search(search_s, check)) is not None:
+            source, description = search_result
             # A registry's manifest names the blobs to store: a later push has to give the same digest.
-            self._download.description = description = given or description
+            self._download.description = description = known_description or description
             ingestion.layers.clear()
             try:
                 await self._fetch(source, description, ingestion)

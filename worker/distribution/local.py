@@ -46,7 +46,7 @@ def build_with_id(index: Index, text: str, image: str, node_id: str) -> PinnedIm
     if not has_image(index, image):
         raise InvalidArgument(f"cannot pin {text} to {image}: this manager has no such image. Build it again")
     name, record = parse_name(text), index.images[image]
-    names = [each for each in (str(name), *index.platforms) if index.references.get(each) == image]
+    names = [reference for reference in (str(name), *index.platforms) if index.references.get(reference) == image]
     return PinnedImage(
         id=image,
         platforms=dict(index.platforms.get(names[0], {})) if names else {},

@@ -94,9 +94,9 @@ class Replication:
         ids = {record.id for record in index.visible_images() if record.is_managed}
         names = {local.parse_name(name) for name, image in index.references.items() if image in ids}
         last = sorted({name.path.rpartition("/")[2] for name in names if name is not None})
-        found = await self._ask(NeededImagesRequest(ids=sorted(ids), names=last))
-        named = (index.images_of(str(name)) for name in map(local.parse_name, found.references) if name is not None)
-        return {*found.ids, *(image for images in named for image in images)}
+        needed = await self._ask(NeededImagesRequest(ids=sorted(ids), names=last))
+        named = (index.images_of(str(name)) for name in map(local.parse_name, needed.references) if name is not None)
+        return {*needed.ids, *(image for images in named for image in images)}
 
     async def pinned_images(self) -> set[str]:
         """The images that services are pinned to, which a prune keeps: no registry can bring them back. Without a
@@ -104,7 +104,9 @@ class Replication:
         index = self._store.index
         pulled = {image for name, image in index.references.items() if "@" in name}
         ids = {
-            each.id for each in index.visible_images() if each.pinned_as or (each.for_tasks and each.id not in pulled)
+            record.id
+            for record in index.visible_images()
+            if record.pinned_as or (record.for_tasks and record.id not in pulled)
         }
         try:
             return set((await self._ask(NeededImagesRequest(ids=sorted(ids)))).ids) if ids else ids

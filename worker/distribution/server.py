@@ -64,7 +64,7 @@ class ImageServer:
 
     async def _authorize(self, access: ImageAccessRequest) -> None:
         now = asyncio.get_running_loop().time()
-        self._granted = {each: at for each, at in self._granted.items() if now - at < GRANT_S}
+        self._granted = {grant: at for grant, at in self._granted.items() if now - at < GRANT_S}
         if access not in self._granted:
             await self._leader.ask(IMAGES_ACCESS, access)
             self._granted[access] = now
@@ -85,12 +85,12 @@ class ImageServer:
     async def _describe_stored_image(self, wanted: WantedImage) -> ImageDescription | None:
         index, name = self._store.index, local.parse_name(wanted.reference)
         if wanted.reference:
-            found = local.from_registry(index, name, wanted.id) if name is not None else None
+            match = local.from_registry(index, name, wanted.id) if name is not None else None
         else:
-            found = (wanted.id, "") if wanted.id in index.images else None
-        if found is None:
+            match = (wanted.id, "") if wanted.id in index.images else None
+        if match is None:
             return None
-        image, digest = found
+        image, digest = match
         layers = [LayerBlob(digest=layer.blob, size=layer.blob_size) for layer in index.layers_of(image)]
         try:
             documents = await self._read_documents(name.with_digest(digest), image) if name and not wanted.id else []

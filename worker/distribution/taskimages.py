@@ -104,11 +104,11 @@ class TaskImageSource:
             raise Unavailable("this node is not in a swarm")
         try:
             async with asyncio.timeout(limit_s):
-                found = await link.leader.ask(IMAGES_LOCATE, download.image)
+                location = await link.leader.ask(IMAGES_LOCATE, download.image)
         except TimeoutError:
             raise Unavailable("no manager responds") from None
-        download.ticket = found.ticket
-        return PeerFetch(link.peers, self._registries.puller.fetcher, download, found.sources)
+        download.ticket = location.ticket
+        return PeerFetch(link.peers, self._registries.puller.fetcher, download, location.sources)
 
     # --- images of registries -----------------------------------------------------------------------------------
 
@@ -117,22 +117,22 @@ class TaskImageSource:
         return await self._registries.pull_for_task(reference, auth, progress or ignore_progress, prefetch)
 
     @asynccontextmanager
-    async def _layers_from_peers(self, reference: str, found: ResolvedImage) -> AsyncIterator[None]:
+    async def _layers_from_peers(self, reference: str, resolved: ResolvedImage) -> AsyncIterator[None]:
         """The registry provides what is still missing in the block, and other nodes wait for that."""
-        wanted = WantedImage(id=found.image_id, reference=reference)
+        wanted = WantedImage(id=resolved.image_id, reference=reference)
         async with self.downloads.begin(wanted) as download, self._store.ingest() as ingestion:
-            if found.image_id not in self._store.index.images:
-                layers = [LayerBlob(digest=layer.digest, size=layer.size) for layer in found.manifest.layers]
-                download.description = ImageDescription(config=found.config, layers=layers)
+            if resolved.image_id not in self._store.index.images:
+                layers = [LayerBlob(digest=layer.digest, size=layer.size) for layer in resolved.manifest.layers]
+                download.description = ImageDescription(config=resolved.config, layers=layers)
                 with suppress(ShoalError):
                     fetch = await self._locate(download, DETOUR_S)
-                    await fetch.run(ingestion, DETOUR_S, partial(self._require_blobs, found))
+                    await fetch.run(ingestion, DETOUR_S, partial(self._require_blobs, resolved))
             yield
 
-    def _require_blobs(self, found: ResolvedImage, source: ImageSource, description: ImageDescription) -> None:
+    def _require_blobs(self, resolved: ResolvedImage, source: ImageSource, description: ImageDescription) -> None:
         """The node that built and pushed an image has its layers uncompressed, under other digests."""
-        there, chains = {layer.digest for layer in description.layers}, chain_ids(found.image.rootfs.diff_ids)
-        for layer, chain in zip(found.manifest.layers, chains, strict=True):
+        there, chains = {layer.digest for layer in description.layers}, chain_ids(resolved.image.rootfs.diff_ids)
+        for layer, chain in zip(resolved.manifest.layers, chains, strict=True):
             if layer.digest not in there and chain not in self._store.index.layers:
                 raise NotFound(f"it does not have the blob {layer.digest}")
 
@@ -167,16 +167,16 @@ class TaskImageSource:
                     description = await (await self._locate(download, DETOUR_S)).run(ingestion, SEARCH_S, check)
                 except ShoalError:
                     return False
-                given = description.documents
+                documents = description.documents
                 image = await ingestion.register(
                     description.config,
                     dict.fromkeys([name, name.with_digest(description.digest)]),
                     brought=True,
-                    documents=[await ingestion.put(raw) for raw in given] if len(given) > 1 else (),
+                    documents=[await ingestion.put(raw) for raw in documents] if len(documents) > 1 else (),
                     for_tasks=True,
                 )
-            if len(given) == 1 and len(given[0]) <= KEPT_MANIFEST_MAX:
-                await self._store.amend(image, manifest=given[0])
+            if len(documents) == 1 and len(documents[0]) <= KEPT_MANIFEST_MAX:
+                await self._store.amend(image, manifest=documents[0])
         return True
 
 

@@ -68,24 +68,24 @@ SAME = IdMap()
 
 def join_ranges(ranges: Sequence[tuple[int, int]]) -> tuple[Range, ...]:
     """The host's ranges, from (first id, size). Containers see them as a single range from 0 on."""
-    found, inside = [], 0
+    joined, inside = [], 0
     for outside, size in ranges:
-        found.append(Range(inside, outside, size))
+        joined.append(Range(inside, outside, size))
         inside += size
-    return tuple(found)
+    return tuple(joined)
 
 
 def _to_host_id(ranges: Sequence[Range], number: int) -> int:
-    for each in ranges:
-        if each.inside <= number < each.inside + each.size:
-            return number - each.inside + each.outside
+    for id_range in ranges:
+        if id_range.inside <= number < id_range.inside + id_range.size:
+            return number - id_range.inside + id_range.outside
     if ranges:
         raise InvalidArgument(f"Container ID {number} cannot be mapped to a host ID")
     return number
 
 
 def _to_container_id(ranges: Sequence[Range], number: int) -> int:
-    for each in ranges:
-        if each.outside <= number < each.outside + each.size:
-            return number - each.outside + each.inside
+    for id_range in ranges:
+        if id_range.outside <= number < id_range.outside + id_range.size:
+            return number - id_range.outside + id_range.inside
     return NOBODY if ranges else number

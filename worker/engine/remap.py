@@ -34,7 +34,7 @@ class Remap(msgspec.Struct, frozen=True):
     @property
     def namespace(self) -> Path | None:
         """The user namespace's path. The file name contains the mapping."""
-        name = "+".join(f"{each.outside}-{each.size}" for each in (*self.ids.uids, *self.ids.gids))
+        name = "+".join(f"{id_range.outside}-{id_range.size}" for id_range in (*self.ids.uids, *self.ids.gids))
         return None if self.directory is None else self.directory / f"userns-{name}"
 
     def remapped_path(self, path: Path) -> Path:

@@ -76,12 +76,15 @@ class Usage:
 
     async def _reckon_containers(self) -> list[ContainerSummary]:
         index = self._images.store.index
-        found = await self._containers.list(all=True)
-        written = await self._measure_sizes([self._containers.upper(container.id) for container in found])
-        images = {id: index.size(index.images[id]) for id in {each.image_id for each in found} & index.images.keys()}
+        containers = await self._containers.list(all=True)
+        written = await self._measure_sizes([self._containers.upper(container.id) for container in containers])
+        images = {
+            id: index.size(index.images[id])
+            for id in {container.image_id for container in containers} & index.images.keys()
+        }
         return [
             msgspec.structs.replace(container, size_rw=size, size_root_fs=size + images.get(container.image_id, 0))
-            for container, size in zip(found, written, strict=True)
+            for container, size in zip(containers, written, strict=True)
         ]
 
     async def _measure_sizes(self, roots: Sequence[Root | Path]) -> list[int]:

@@ -387,8 +387,8 @@ async def _require_bind_sources(task: Task) -> None:
     """Raises InvalidArgument naming path and host for a missing bind source. A container's `-v` makes the missing
     directory; a service must not, on whatever node it lands."""
     for mount in task.spec.container_spec.mounts:
-        made = mount.bind_options is not None and mount.bind_options.create_mountpoint
-        if mount.type != "bind" or made or not mount.source.startswith("/") or is_dockerd_path(mount.source):
+        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        if mount.type != "bind" or is_created or not mount.source.startswith("/") or is_dockerd_path(mount.source):
             continue  # the engine refuses malformed paths, and knows what stands in for dockerd's own paths
         await pathcalls.probe(mount.source)  # a disconnected file system would look like a missing path
         if not await pathcalls.run(mount.source, partial(os.path.lexists, mount.source)):
@@ -436,7 +436,7 @@ def _anonymous_volumes(container: ContainerInspect) -> tuple[str, ...]:
 
 def _published_ports(container: ContainerInspect) -> tuple[PortConfig, ...]:
     """The published ports. A port on several addresses of the host counts once."""
-    found = [
+    ports = [
         PortConfig(
             protocol=key.partition("/")[2],
             target_port=int(key.partition("/")[0]),
@@ -446,4 +446,4 @@ def _published_ports(container: ContainerInspect) -> tuple[PortConfig, ...]:
         for key, bindings in (container.network_settings.ports or {}).items()
         for binding in bindings or []
     ]
-    return tuple(dict.fromkeys(found))
+    return tuple(dict.fromkeys(ports))

@@ -135,12 +135,12 @@ def _has_path(mount: Mount) -> bool:
 
 async def _real_mounts(mounts: list[Mount]) -> list[Mount]:
     """For each path that goes through a symbolic link, a mount of the path to which it leads."""
-    found = []
+    resolved = []
     for mount in filter(_has_path, mounts):
         path = place_of(mount)
         # A file system that hangs, or a path that is invalid, must not hold up the node's other tasks.
         with contextlib.suppress(Unavailable, OSError, ValueError):
             real = await pathcalls.run(path, partial(os.path.realpath, path))
             if real != path:
-                found.append(Mount(type="bind", source=real, target=mount.target, read_only=mount.read_only))
-    return found
+                resolved.append(Mount(type="bind", source=real, target=mount.target, read_only=mount.read_only))
+    return resolved

@@ -156,7 +156,7 @@ def _build_host_config(task: Task, cpus: int, of_interface: Callable[[str], Sequ
         sysctls=dict(spec.sysctls) or None,
         cap_add=list(spec.capability_add) or None,
         cap_drop=list(spec.capability_drop) or None,
-        ulimits=[Ulimit(name=each.name, soft=each.soft, hard=each.hard) for each in spec.ulimits],
+        ulimits=[Ulimit(name=ulimit.name, soft=ulimit.soft, hard=ulimit.hard) for ulimit in spec.ulimits],
         port_bindings=_port_bindings(task, of_interface) or None,
     )
     if any(attachment.target == HOST_NETWORK for attachment in task.spec.networks):
@@ -170,7 +170,7 @@ def _build_host_config(task: Task, cpus: int, of_interface: Callable[[str], Sequ
 
 def _port_bindings(task: Task, of_interface: Callable[[str], Sequence[str]]) -> dict[str, list[PortBinding] | None]:
     """Ports of mode host; the engine chooses unnamed host ports. All other ports are the mesh's."""
-    found: dict[str, list[PortBinding] | None] = {}
+    by_port: dict[str, list[PortBinding] | None] = {}
     addresses = publishing.values_by_port(task.labels)
     for port in task.host_ports:
         key = f"{port.target_port}/{port.protocol}"
@@ -178,15 +178,15 @@ def _port_bindings(task: Task, of_interface: Callable[[str], Sequence[str]]) -> 
         if (attachment := addresses.get(port.published_port)) is not None:
             # An interface stands for its IPv4 addresses: a node without userland-proxy has no ports at others.
             at = publishing.resolve_addresses(
-                attachment, lambda name: [each for each in of_interface(name) if ":" not in each]
+                attachment, lambda name: [address for address in of_interface(name) if ":" not in address]
             )
             if not at:
                 raise InvalidArgument(
                     f"label {publishing.PREFIX}{port.published_port}: no address here for {attachment!r}"
                 )
         bindings = [PortBinding(host_ip=address, host_port=str(port.published_port or "")) for address in at]
-        found[key] = [*(found.get(key) or []), *bindings]
-    return found
+        by_port[key] = [*(by_port.get(key) or []), *bindings]
+    return by_port
 
 
 def _extra_hosts(lines: list[str]) -> list[str]:

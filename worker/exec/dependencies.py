@@ -54,26 +54,30 @@ class DependencyStore:
 
     def variables(self, task: Task) -> list[str]:
         """`NAME=VALUE` for those from secrets. Raises NotFound, InvalidArgument, Unavailable."""
-        found = []
+        variables = []
         for name, secret in task.spec.container_spec.secret_env.items():
             if not self._changed.is_set():
                 raise Unavailable("no manager has sent the secrets of this task yet")
-            held = (each for each in reversed(self._held.values()) if each.id.startswith(secretenv.ID_PREFIX))
-            dependency = next((each for each in held if each.spec.name == secret), None)
+            held = (
+                dependency
+                for dependency in reversed(self._held.values())
+                if dependency.id.startswith(secretenv.ID_PREFIX)
+            )
+            dependency = next((dependency for dependency in held if dependency.spec.name == secret), None)
             if dependency is None:
                 raise NotFound(f"secret {secret} not found")
             data = dependency.spec.data
             if dependency.spec.templating is not None:
                 data = self._render_template(task, f"secret {secret}", data, hidden=True)
-            found.append(f"{name}={secretenv.value_of(name, data)}")
-        return found
+            variables.append(f"{name}={secretenv.value_of(name, data)}")
+        return variables
 
     def files_for(self, task: Task) -> Sequence[SecretFile]:
         """The files for the task's container. Raises NotFound, Unavailable."""
         wanted = list_references(task.spec.container_spec)
         if wanted and not self._changed.is_set():
             raise Unavailable("no manager has sent the secrets and configs of this task yet")
-        found = []
+        files = []
         for kind, dependency_id, name, target in wanted:
             dependency = self._held.get(dependency_id)
             if dependency is None:
@@ -82,10 +86,10 @@ class DependencyStore:
             if dependency.spec.templating is not None:
                 data = self._render_template(task, f"{kind} {name}", data, hidden=kind == "secret")
             uid, gid = int(target.uid or 0), int(target.gid or 0)
-            found.append(
+            files.append(
                 SecretFile(target_path(kind, target), data, uid, gid, target.mode & 0o777, target.mode == DIRECTORY)
             )
-        return found
+        return files
 
     def _render_template(self, task: Task, what: str, data: bytes, *, hidden: bool) -> bytes:
         """A template's data for a single task. The task's other secrets and configs go by the names of their files."""
@@ -132,10 +136,14 @@ def expand_templates(task: Task) -> Task:
 def list_references(spec: ContainerSpec) -> list[tuple[Kind, str, str, FileTarget]]:
     """(kind, id, name, file) of each. Pure."""
     secrets: list[tuple[Kind, str, str, FileTarget]] = [
-        ("secret", each.secret_id, each.secret_name, each.file) for each in spec.secrets if each.file is not None
+        ("secret", secret.secret_id, secret.secret_name, secret.file)
+        for secret in spec.secrets
+        if secret.file is not None
     ]
     return secrets + [
-        ("config", each.config_id, each.config_name, each.file) for each in spec.configs if each.file is not None
+        ("config", config.config_id, config.config_name, config.file)
+        for config in spec.configs
+        if config.file is not None
     ]
 
 

@@ -106,7 +106,9 @@ class TaskImages:
 
     async def _ask_again(self, reference: str, auth: AuthConfig | None) -> None:
         now = self._monotonic()
-        self._lookups = {name: each for name, each in self._lookups.items() if each.until > now or each.lock.locked()}
+        self._lookups = {
+            name: lookup for name, lookup in self._lookups.items() if lookup.until > now or lookup.lock.locked()
+        }
         lookup = self._lookups.setdefault(reference, _Lookup())
         async with lookup.lock:
             if lookup.until > self._monotonic():

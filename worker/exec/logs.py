@@ -61,14 +61,14 @@ class Unseen:
         self._time_ns, self._left = (cursor.time_ns, cursor.lines) if cursor is not None else (0, 0)
 
     def of(self, lines: Iterable[LogEntry]) -> list[LogEntry]:
-        found = []
+        logs = []
         for line in lines:
             if self._left and line.time_ns == self._time_ns:
                 self._left -= 1
             else:
                 self._left = 0
-                found.append(line)
-        return found
+                logs.append(line)
+        return logs
 
 
 class Pieces:

@@ -23,18 +23,18 @@ from ca.identity import Identity
 
 @lru_cache(maxsize=4)
 def make_context(identity: Identity, *, server: bool) -> ssl.SSLContext:
-    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
-    made.minimum_version = ssl.TLSVersion.TLSv1_3
-    made.check_hostname = False
-    made.verify_mode = ssl.CERT_REQUIRED if server else ssl.CERT_NONE
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_REQUIRED if server else ssl.CERT_NONE
     if server:
-        made.load_verify_locations(cadata=identity.root_pem.decode())
-        made.num_tickets = 0
+        context.load_verify_locations(cadata=identity.root_pem.decode())
+        context.num_tickets = 0
     # `ssl` reads keys only from files, and autolock keeps this key off the disk.
     with open(libc.memfd_create("node-key"), "wb", buffering=0) as file:
         file.write(identity.shown_pem + identity.key_pem)
-        made.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
-    return made
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+    return context
 
 
 def peer_certificate(writer: asyncio.StreamWriter) -> x509.Certificate:

@@ -81,9 +81,9 @@ class VolumeAgent:
         self._changed.set()
         self._changed = asyncio.Event()
         self._inventory.follow(orders)
-        self._sources = {each.id: self._sources.get(each.id) or Source(self._volumes.local) for each in orders.serve}
-        due = {each.id: each.phase is Phase.FINISHING for each in orders.transfers}
-        due |= {each.id: not each.wait for each in orders.backups}
+        self._sources = {order.id: self._sources.get(order.id) or Source(self._volumes.local) for order in orders.serve}
+        due = {order.id: order.phase is Phase.FINISHING for order in orders.transfers}
+        due |= {order.id: not order.wait for order in orders.backups}
         self._finishing = {order_id: self._finishing.get(order_id) or asyncio.Event() for order_id in due}
         for order_id in filter(due.get, due):
             self._finishing[order_id].set()
@@ -100,14 +100,17 @@ class VolumeAgent:
         for transfer in orders.transfers:
             wanted[transfer.id, *transfer.volumes] = partial(jobs.transfer, transfer, self._finishing[transfer.id])
         wanted |= {
-            key(each): partial(jobs.refresh_standby, each) for each in orders.standbys if each.source is not None
+            key(order): partial(jobs.refresh_standby, order) for order in orders.standbys if order.source is not None
         }
-        wanted |= {key(each): partial(jobs.set_aside, each) for each in orders.set_aside}
-        wanted |= {each.id: partial(jobs.back_up, each, self._finishing[each.id]) for each in orders.backups}
-        wanted |= {("unused", each): partial(jobs.watch_unused, each, names) for each, names in orders.unused.items()}
-        named = {each.id for each in orders.transfers}
-        named |= {f"{STANDBY}{each.set_id}" for each in orders.standbys}
-        named |= {f"{STANDBY}{each.standby_of}" for each in orders.set_aside}
+        wanted |= {key(order): partial(jobs.set_aside, order) for order in orders.set_aside}
+        wanted |= {order.id: partial(jobs.back_up, order, self._finishing[order.id]) for order in orders.backups}
+        wanted |= {
+            ("unused", order_id): partial(jobs.watch_unused, order_id, names)
+            for order_id, names in orders.unused.items()
+        }
+        named = {order.id for order in orders.transfers}
+        named |= {f"{STANDBY}{order.set_id}" for order in orders.standbys}
+        named |= {f"{STANDBY}{order.standby_of}" for order in orders.set_aside}
         for copy_id in self._volumes.copies.ids():
             if copy_id not in named and not copy_id.startswith(TEMPORARY):
                 wanted["unwanted", copy_id] = partial(self._volumes.give_up, copy_id)
@@ -165,6 +168,8 @@ class VolumeAgent:
 
     async def _serve_query(self, stream: PeerStream) -> None:
         """A demoted manager's certificate still says manager, so the leader's list counts too."""
-        if stream.peer.role != MANAGER or all(each.node_id != stream.peer.node_id for each in self._agent.managers):
+        if stream.peer.role != MANAGER or all(
+            manager.node_id != stream.peer.node_id for manager in self._agent.managers
+        ):
             raise Forbidden("only managers may query a node's volumes")
         await stream.send(await self._volumes.answer(await stream.receive(Query)))

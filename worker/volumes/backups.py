@@ -166,23 +166,23 @@ class Backups:
             owner=order.owner,
             node=socket.gethostname(),
             data=hashlib.sha256("\0".join(sorted(sources)).encode()).hexdigest()[:16],
-            files=sum(each.files for each in replica.summaries.values()),
-            size=sum(each.size for each in replica.summaries.values()),
-            digests={name: each.digest for name, each in replica.summaries.items()},
+            files=sum(summary.files for summary in replica.summaries.values()),
+            size=sum(summary.size for summary in replica.summaries.values()),
+            digests={name: summary.digest for name, summary in replica.summaries.items()},
             origins=_collect_origins(order, replica),
         )
         return replica, snapshot, freeze_ns
 
     async def _bind_directories(self, order: BackupOrder) -> dict[str, Path]:
-        found = {}
+        directories = {}
         for name, path in order.binds.items():
             check_name(name)
-            found[name] = await pathcalls.run(path, Path(path).resolve)
-            if not await pathcalls.run(path, found[name].is_dir):
+            directories[name] = await pathcalls.run(path, Path(path).resolve)
+            if not await pathcalls.run(path, directories[name].is_dir):
                 raise NotFound(f"the bind mount's source {path} is not a directory on node {socket.gethostname()}")
-            if self._local.store.root.resolve().is_relative_to(found[name]):
+            if self._local.store.root.resolve().is_relative_to(directories[name]):
                 raise InvalidArgument(f"the bind mount's source {path} contains Shoal's data root")
-        return found
+        return directories
 
     async def _run_command(self, order: BackupOrder) -> None:
         if not order.container_id:
@@ -207,7 +207,7 @@ def _collect_origins(order: BackupOrder, replica: Replica) -> dict[str, str]:
 
 def _collect_notices(replica: Replica) -> list[str]:
     notices = [f"{replica.repaired}, and was repaired"] if replica.repaired else []
-    links = [f"{name}/{path}" for name, each in replica.summaries.items() for path in each.binary_links]
+    links = [f"{name}/{path}" for name, summary in replica.summaries.items() for path in summary.binary_links]
     if links:
         notices.append(f"the target of the link {links[0]!r} is not UTF-8, which older releases of restic change")
     return notices

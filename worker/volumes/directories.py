@@ -22,11 +22,11 @@ DEPTH_MAX: Final = 4
 async def with_data(paths: Sequence[str]) -> dict[str, str]:
     """The paths that have data, each with its real name. Raises Unavailable for a file system that hangs, and
     OSError."""
-    found = {}
+    filled = {}
     for path in paths:
         if await pathcalls.run(path, partial(_has_data, path)):
-            found[path] = await pathcalls.run(path, partial(os.path.realpath, path))
-    return found
+            filled[path] = await pathcalls.run(path, partial(os.path.realpath, path))
+    return filled
 
 
 def has_files_at(volume: Path, path: str) -> bool:

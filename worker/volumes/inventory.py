@@ -78,7 +78,7 @@ class InventoryReporter:
             for record in store.all()
             if (record.name in named or record.claim or OLD_COPY_LABEL in record.labels) and store.identity(record.name)
         }
-        removed = {name: found for name in named if (found := store.removals.of(name))}
+        removed = {name: removal for name in named if (removal := store.removals.of(name))}
         seen = {order.claim.set_id: order.version for order in orders.claims}
         watched = await self._inspect_watched([*orders.watched, *orders.expected])
         absent = [name for name in orders.expected if store.find(name) is None]
@@ -100,15 +100,15 @@ class InventoryReporter:
 
     async def _other_mounts(self, names: set[str]) -> Mapping[str, dict[str, str]]:
         """Only the container shows the volumes that its image declares."""
-        found: dict[str, dict[str, str]] = {}
+        mounts: dict[str, dict[str, str]] = {}
         for user in await self._local.list_users(names):
             if TASK_ID_LABEL in user.labels:
                 others = {
                     mount.destination: kind for mount in user.mounts if mount.rw and (kind := self._kind_of(mount))
                 }
                 for mount in user.mounts:
-                    found.setdefault(mount.name, {}).update(others)
-        return found
+                    mounts.setdefault(mount.name, {}).update(others)
+        return mounts
 
     def _kind_of(self, mount: MountPoint) -> str:
         if mount.type == "bind":

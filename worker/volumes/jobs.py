@@ -126,7 +126,7 @@ class Jobs:
                     retrying = order.kind is not TransferKind.MOVE  # a move's source still has everything
                     await self._report(VolumeReport(id=order.id, error=message_of(error), retrying=retrying))
                     await asyncio.sleep(WATCH_S)
-        identities = {name: found for name in order.volumes if (found := self._local.store.identity(name))}
+        identities = {name: identity for name in order.volumes if (identity := self._local.store.identity(name))}
         notice = complete.repaired if complete is not None else ""
         await self._report(VolumeReport(id=order.id, done=True, identities=identities, notice=notice))
 
@@ -134,7 +134,8 @@ class Jobs:
         """Whether an earlier run of this job has installed or renamed a volume."""
         names = [*order.volumes, *(old_copy_name(name, order.generation) for name in order.restored)]
         return any(
-            each is not None and each.generation == order.generation for each in map(self._local.store.find, names)
+            record is not None and record.generation == order.generation
+            for record in map(self._local.store.find, names)
         )
 
     async def _copy(self, order: TransferOrder, finishing: asyncio.Event) -> None:
@@ -215,7 +216,9 @@ class Jobs:
         async with self._copies.locks.of(copy_id):
             replicas = {side: self._make_replica(copy_id, side, order.set_id, order.source) for side in "ab"}
             known = set(self._copies.ids())
-            self._standbys = {key: each for key, each in self._standbys.items() if key in known} | {copy_id: replicas}
+            self._standbys = {key: replica for key, replica in self._standbys.items() if key in known} | {
+                copy_id: replicas
+            }
             failures, refreshed = 0, False
             while True:
                 try:
@@ -260,7 +263,7 @@ class Jobs:
             freeze_ns=result.freeze_ns,
             generation=order.generation,
             checked=replica.checked,
-            digests={name: each.digest for name, each in replica.summaries.items()},
+            digests={name: summary.digest for name, summary in replica.summaries.items()},
             repaired=replica.repaired,
         )
         replica.repaired = ""
@@ -268,7 +271,7 @@ class Jobs:
 
     def _was_emptied(self, last: Complete, replica: Replica) -> bool:
         """Only one such copy is kept at a time: a queue's directory may be empty every now and then."""
-        kept = {each.labels.get(OLD_COPY_LABEL) for each in self._local.store.all() if ".standby-" in each.name}
+        kept = {record.labels.get(OLD_COPY_LABEL) for record in self._local.store.all() if ".standby-" in record.name}
         now = replica.summaries
         return any(
             name in now and not now[name].files and now[name].digest != digest and name not in kept

@@ -125,11 +125,11 @@ class LocalVolumes:
         loop, duration = asyncio.get_running_loop(), list[int]()
         async with self._freezing, AsyncExitStack() as thaw:
             mounts = self.store.mount_count(names)
-            found = [
+            containers = [
                 *await self.list_users(names),
                 *(await self._containers.list(filters={"id": [also]}) if also else ()),
             ]
-            users = [*{user.id for user in found if user.state == "running"}]
+            users = [*{user.id for user in containers if user.state == "running"}]
             began = loop.time()
             thaw.callback(lambda: duration.append(int((loop.time() - began) * NS) if users else 0))
             if users:
@@ -137,7 +137,7 @@ class LocalVolumes:
             try:
                 async with asyncio.timeout(limit_ns / NS if users else None):
                     for container_id in users:
-                        thaw.push_async_callback(lambda each: to_its_end(self._thaw(each)), container_id)
+                        thaw.push_async_callback(lambda container: to_its_end(self._thaw(container)), container_id)
                         await to_its_end(self._freeze(container_id))
                     faultpoint.reach("copy.frozen")
                     yield duration
@@ -154,7 +154,7 @@ class LocalVolumes:
 
     @asynccontextmanager
     async def _guarded(self, container_ids: Sequence[str], seconds: float) -> AsyncIterator[None]:
-        pids = (self._containers.get(each).record.pid for each in container_ids)
+        pids = (self._containers.get(container_id).record.pid for container_id in container_ids)
         files = [word for pid in pids for word in freezer.thaw_file(self._runtime.cgroup(pid))]
         # Not asyncio's subprocess, which is killed when the event loop ends.
         guard = subprocess.Popen(  # noqa: ASYNC220
@@ -204,9 +204,9 @@ def container_name(container: ContainerSummary) -> str:
 
 def empty_directories(data: dict[str, Path]) -> set[str]:
     """The names of the volumes that have no files. One that cannot be read may have some."""
-    found = set()
+    empty = set()
     for name, directory in data.items():
         with suppress(OSError):
             if Root(directory).is_empty():
-                found.add(name)
-    return found
+                empty.add(name)
+    return empty

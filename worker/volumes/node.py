@@ -55,19 +55,19 @@ class NodeVolumes:
                 report = await self.backups.run(query.backup)
                 if report.error:
                     raise Upstream(report.error)
-                made = Snapshot(
+                snapshot = Snapshot(
                     id=report.snapshot, name=query.backup.name, time=report.taken_at, volumes=query.backup.volumes
                 )
-                return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns, notice=report.notice)
+                return QueryResult(snapshots=[snapshot], freeze_ns=report.freeze_ns, notice=report.notice)
             if query.remove:
                 await self.local.remove(query.remove)
                 return QueryResult()
             if query.images:
                 return QueryResult(images=[image for image in query.images if self._has_image(image)])
             if query.paths:
-                found = await directories.with_data(query.paths)
+                filled = await directories.with_data(query.paths)
                 return QueryResult(
-                    volumes=[VolumeInfo(name=path, driver="bind", path=real) for path, real in found.items()]
+                    volumes=[VolumeInfo(name=path, driver="bind", path=real) for path, real in filled.items()]
                 )
             if query.subdirectories:
                 return QueryResult(volumes=await self._filled_subdirectories(query.subdirectories))
@@ -95,7 +95,7 @@ class NodeVolumes:
         with suppress(TimeoutError):
             async with asyncio.timeout(SIZES_S):
                 if sizes:
-                    for record in sorted(records, key=lambda each: each.anonymous):
+                    for record in sorted(records, key=lambda record: record.anonymous):
                         measured[record.name] = await self.local.size(record)
         data = {record.name: self.local.store.data(record.name) for record in records if is_plain_directory(record)}
         empty = await asyncio.to_thread(empty_directories, data)

@@ -78,9 +78,9 @@ class Replica:
                 manifest = self._check_manifest(await stream.receive(Manifest))
         except TimeoutError:
             raise Internal(f"the source did not measure its volumes in {watchdog.PREPARATION_S:g} s") from None
-        self._total = sum(each.size for each in manifest.volumes)
+        self._total = sum(volume.size for volume in manifest.volumes)
         self._copied = max(await filesystems.used_bytes(self.directory), 0)
-        shared = sum(each.size for each in manifest.volumes if each.name in self.originals)
+        shared = sum(volume.size for volume in manifest.volumes if volume.name in self.originals)
         filesystems.require_space(self.directory, self._total - shared - self._copied)
         return manifest.volumes
 
@@ -122,10 +122,10 @@ class Replica:
         """Of the files as they are now. Reads those that have changed since the last pass."""
         watch = watchdog.Watchdog(self.directory)
         await watch.run(self._check(watch))
-        return {name: each.digest for name, each in self.summaries.items()}
+        return {name: summary.digest for name, summary in self.summaries.items()}
 
     def _first_path(self, paths: Callable[[Summary], list[str]]) -> str:
-        return next((repr(f"{name}/{path}") for name, each in self.summaries.items() for path in paths(each)), "")
+        return next((repr(f"{name}/{path}") for name, summary in self.summaries.items() for path in paths(summary)), "")
 
     async def _run_pass(self, mode: Mode, watch: watchdog.Watchdog, *, flush: bool) -> PassResult:
         live = mode is Mode.LIVE
@@ -140,13 +140,15 @@ class Replica:
             manifest = self._check_manifest(await stream.receive(Manifest))
             if not manifest.indexed:  # a leader of an old release may order such a copy
                 raise Conflict(f"the source's release is too old: install Shoal {OLDEST_RELEASE} there first")
-            for stale in {each.name for each in self.directory.iterdir()} - {each.name for each in manifest.volumes}:
+            for stale in {entry.name for entry in self.directory.iterdir()} - {
+                volume.name for volume in manifest.volumes
+            }:
                 self._indexes.pop(stale, None)
                 await to_its_end(asyncio.to_thread(remove_tree, self.directory / stale))
             changes = [await self._receive(stream, volume.name, watch, live=live) for volume in manifest.volumes]
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
-        few_changes = all(each.file_list and each.size < SMALL_PASS_BYTES for each in changes)
+        few_changes = all(change.file_list and change.size < SMALL_PASS_BYTES for change in changes)
         self._small_pass = few_changes and not reread  # much may have been written while all files were read
         self.checked = not live
         if flush:  # the flush waits for the disk, and the check for the CPU
@@ -180,7 +182,7 @@ class Replica:
 
     async def _check(self, watch: watchdog.Watchdog, *, compare: bool = False, reread: bool = False) -> None:
         watch.allow(watchdog.STALL_S)
-        names = sorted(each.name for each in self.directory.iterdir())
+        names = sorted(entry.name for entry in self.directory.iterdir())
         self._indexes = {name: self._index_for(name) for name in names}
         self.summaries = {
             name: await self._index_for(name).check(watch.report_progress, compare=compare, reread=reread)
@@ -211,4 +213,6 @@ class Replica:
                 listed += data
                 if listed.count(b"\0") > FSYNCS_MAX:
                     return None
-            return None if await child.process.wait() else [os.fsdecode(each) for each in listed.split(b"\0")[:-1]]
+            return (
+                None if await child.process.wait() else [os.fsdecode(raw_path) for raw_path in listed.split(b"\0")[:-1]]
+            )

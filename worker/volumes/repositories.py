@@ -37,20 +37,23 @@ class KnownRepositories:
         """Whether an earlier backup has used a repository at the order's location."""
         return bool(order.repository_id or order.repository_exists or order.repository.location in self._read())
 
-    def check(self, order: BackupOrder, found: str | None) -> None:
-        """`found`: the ID of the repository at the order's location. Raises Conflict unless it is the expected one."""
+    def check(self, order: BackupOrder, repository_id: str | None) -> None:
+        """`repository_id`: the ID of the repository at the order's location. Raises Conflict unless it is the expected
+        one."""
         location = order.repository.location
         known = self._read()
         expected = order.repository_id or known.get(location)
         if (
-            found is not None
+            repository_id is not None
             and expected is not None
-            and {_key(location, found), _key(location, expected)} <= known.keys()
+            and {_key(location, repository_id), _key(location, expected)} <= known.keys()
         ):
             return
-        if order.new_repository or (found == expected if expected else found or not order.repository_exists):
+        if order.new_repository or (
+            repository_id == expected if expected else repository_id or not order.repository_exists
+        ):
             return
-        state = "is missing" if found is None else "is not the repository of the earlier backups"
+        state = "is missing" if repository_id is None else "is not the repository of the earlier backups"
         raise Conflict(
             f"backup repository {location} {state} on node {socket.gethostname()}. Check that its storage is mounted. "
             "If the change is intended, run shoal volume backup once with --new-repository"

@@ -136,9 +136,9 @@ class Restic:
     async def create(self) -> str:
         """Returns the ID of the new repository."""
         code, _, errors = await self._run_with_timeout(["init"])
-        if code or (found := await self.find()) is None:
+        if code or (repository_id := await self.find()) is None:
             raise self._open_error(errors)
-        return found
+        return repository_id
 
     async def _run_with_timeout(self, words: Sequence[str]) -> tuple[int, bytes, str]:
         try:
@@ -189,10 +189,10 @@ class Restic:
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
-        found = decoded_output(
+        snapshots = decoded_output(
             await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[ListedSnapshot]
         )
-        return sorted(map(_to_snapshot, found), key=lambda each: each.time)
+        return sorted(map(_to_snapshot, snapshots), key=lambda snapshot: snapshot.time)
 
     async def size(self, snapshot: str) -> int:
         return decoded_output(await self._run(["stats", "--json", "--no-lock", "--", snapshot]), Summary).total_size

@@ -97,7 +97,7 @@ async def receive(
             finally:
                 loop.remove_reader(control.fileno())
             descriptors = socket.recv_fds(control, 1, 2, socket.MSG_CMSG_CLOEXEC)[1]
-            if ends := [stack.enter_context(socket.socket(fileno=each)) for each in descriptors]:
+            if ends := [stack.enter_context(socket.socket(fileno=descriptor)) for descriptor in descriptors]:
                 async with run_alongside(relay.to_stream(ends[0], stream)) as sending:
                     await relay.from_stream(stream, ends[1], counted)
                     control.close()

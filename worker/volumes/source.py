@@ -62,12 +62,14 @@ class Source:
             raise NotFound(f"volume {order.volumes[0]} does not exist on node {socket.gethostname()}")
         if not order.max_freeze_ns and not order.final:
             await _require_only_tasks(names, local)
-        volumes = [VolumeInfo(name=each.name, labels=each.labels, created_ns=each.created_ns) for each in records]
+        volumes = [
+            VolumeInfo(name=record.name, labels=record.labels, created_ns=record.created_ns) for record in records
+        ]
         volumes += [VolumeInfo(name=name) for name in self._binds]
         freeze_ns = 0
         if request.mode is Mode.DESCRIBE:
-            sizes = [max(await filesystems.used_bytes(self.tree_path(each.name)), 0) for each in volumes]
-            volumes = [replace(each, size=size) for each, size in zip(volumes, sizes, strict=True)]
+            sizes = [max(await filesystems.used_bytes(self.tree_path(volume.name)), 0) for volume in volumes]
+            volumes = [replace(volume, size=size) for volume, size in zip(volumes, sizes, strict=True)]
             await stream.send(Manifest(volumes=volumes, owner=local.store.owner))
         elif request.mode is Mode.LIVE:
             await self._send(stream, request, volumes)
@@ -93,7 +95,7 @@ class Source:
                     await stream.fail(error if isinstance(error, ShoalError) else Conflict(str(error)))
                 await asyncio.Event().wait()
 
-        ours, theirs = [await asyncio.open_connection(sock=each, limit=CHUNK_BYTES) for each in socket.socketpair()]
+        ours, theirs = [await asyncio.open_connection(sock=sock, limit=CHUNK_BYTES) for sock in socket.socketpair()]
         here = Subject(socket.gethostname(), "", "")
         with closing(ours[1]), closing(theirs[1]):
             async with run_alongside(serve(PeerStream(*theirs, here), theirs[1])):
@@ -109,12 +111,12 @@ class Source:
         await asyncio.sleep(self._freezes_paid_at - FREEZES_IN_A_ROW * cost_s - now)
 
     async def _send(self, stream: PeerStream, request: PassRequest, volumes: list[VolumeInfo]) -> None:
-        live, trees = request.mode is Mode.LIVE, [self.tree_path(each.name) for each in volumes]
+        live, trees = request.mode is Mode.LIVE, [self.tree_path(volume.name) for volume in volumes]
         started_at = time.time_ns() - CLOCK_SLACK_NS if live else 0
         kinds = await asyncio.to_thread(
             lambda: {tree: (tree.stat().st_dev, filesystems.kind_of(tree)) for tree in trees}
         )
-        for (_, kind), tree in {each: tree for tree, each in kinds.items()}.items():
+        for (_, kind), tree in {tree_kind: tree for tree, tree_kind in kinds.items()}.items():
             if live or kind not in filesystems.TIMES_AT_WRITE:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
         owner = self._local.store.owner

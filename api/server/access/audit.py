@@ -83,8 +83,8 @@ class Recording:
             target = Target(summary.requested_name(request.query, body) or target.name, created, stack=target.stack)
         lines: Iterable[str] = summary.of_request(request.query, body, target.name)
         if notes.specs is not None:
-            found = logged_differences(*map(self._with_network_names, notes.specs))
-            changes = sorted(found, key=summary.rank_line)
+            differences = logged_differences(*map(self._with_network_names, notes.specs))
+            changes = sorted(differences, key=summary.rank_line)
             lines = [*summary.of_request(request.query, {}, target.name), *changes]
         elif self._action == "service.update":  # a refused rollback, which ignores the body
             lines = summary.of_request(request.query, {}, target.name)

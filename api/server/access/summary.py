@@ -37,10 +37,10 @@ _NAMING: Final = ("fromImage", "container", "name", "names", "remote", "repo", "
 def parse_json_object(body: bytes | None) -> dict[str, Any]:
     """A JSON object; empty for anything else."""
     try:
-        found = msgspec.json.decode(body or b"{}")
+        document = msgspec.json.decode(body or b"{}")
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return document if isinstance(document, dict) else {}
 
 
 def requested_name(query: Mapping[str, str], body: Mapping[str, Any]) -> str:
@@ -97,10 +97,10 @@ def rank_line(line: str) -> int:
 
 
 def limit_lines(lines: Iterable[str]) -> list[str]:
-    found = list(lines)
-    shown = [shorten(masks.own_text(line)) for line in found[:LINES_MAX]]
-    if len(found) > LINES_MAX:
-        shown.append(f"and {len(found) - LINES_MAX} more")
+    all_lines = list(lines)
+    shown = [shorten(masks.own_text(line)) for line in all_lines[:LINES_MAX]]
+    if len(all_lines) > LINES_MAX:
+        shown.append(f"and {len(all_lines) - LINES_MAX} more")
     return shown
 
 

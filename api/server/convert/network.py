@@ -29,13 +29,13 @@ def list_peers(
 ) -> list[NetworkPeer]:
     """The nodes with such tasks, the `others`, and nodes with an endpoint of their own (the mesh)."""
     taking_part = {*others, *(task.node_id for task, _ in on)}
-    found = [
+    peers = [
         NetworkPeer(name=f"{node.description.hostname}-{short_id(node.id)}", ip=node.status.addr)
         for node in nodes
         if node.description is not None
         and (node.id in taking_part or any(attachment.network_id == network_id for attachment in node.attachments))
     ]
-    return sorted(found, key=lambda peer: peer.name)
+    return sorted(peers, key=lambda peer: peer.name)
 
 
 def list_services(
@@ -44,7 +44,7 @@ def list_services(
     """The services on the network by name, with the tasks of the whole swarm. Only the routing mesh's own network shows
     ports."""
     hosts = {node.id: node.status.addr for node in nodes}
-    found = {}
+    by_name = {}
     for service in sorted(known, key=lambda one: one.spec.name):
         tasks = [(task, address) for task, address in on if task.service_id == service.id]
         virtual = service.endpoint.virtual_ips if service.endpoint is not None else []
@@ -52,7 +52,7 @@ def list_services(
         if not tasks and not address:
             continue
         ports = service.endpoint.ports if service.endpoint is not None and network.ingress else []
-        found[service.spec.name] = NetworkService(
+        by_name[service.spec.name] = NetworkService(
             vip=address,
             ports=[f"Target: {port.target_port}, Publish: {port.published_port}" for port in ports],
             tasks=[
@@ -65,4 +65,4 @@ def list_services(
                 for task, address in tasks
             ],
         )
-    return found
+    return by_name

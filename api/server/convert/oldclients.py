@@ -53,27 +53,27 @@ _KNOWN_SINCE: Final[Mapping[type, Mapping[str, Version]]] = {
 }
 
 
-def with_unknown_fields(given: TaskSpec, stored: TaskSpec, version: Version) -> TaskSpec:
-    """`given`, from a CLI of this API version, with the newer fields of `stored`."""
-    return _restore_newer_fields(given, stored, version)
+def with_unknown_fields(requested: TaskSpec, stored: TaskSpec, version: Version) -> TaskSpec:
+    """`requested`, from a CLI of this API version, with the newer fields of `stored`."""
+    return _restore_newer_fields(requested, stored, version)
 
 
-def _restore_newer_fields(given: Part, stored: Part, version: Version) -> Part:
+def _restore_newer_fields(requested: Part, stored: Part, version: Version) -> Part:
     """A part that the client has removed, such as the health check, stays removed."""
     changes: dict[str, Any] = {}
-    for name in given.__struct_fields__:
-        sent, stored_value = getattr(given, name), getattr(stored, name)
-        if version < _KNOWN_SINCE.get(type(given), {}).get(name, version):
+    for name in requested.__struct_fields__:
+        sent, stored_value = getattr(requested, name), getattr(stored, name)
+        if version < _KNOWN_SINCE.get(type(requested), {}).get(name, version):
             changes[name] = sent or stored_value
         elif isinstance(sent, msgspec.Struct) and isinstance(stored_value, msgspec.Struct):
             changes[name] = _restore_newer_fields(sent, stored_value, version)
         elif name == "mounts":
             changes[name] = [_restored_mount(mount, stored_value, version) for mount in sent]
-    return replace(given, **changes)
+    return replace(requested, **changes)
 
 
-def _restored_mount(given: Mount, stored: list[Mount], version: Version) -> Mount:
+def _restored_mount(requested: Mount, stored: list[Mount], version: Version) -> Mount:
     for mount in stored:
-        if (mount.type, mount.source, mount.target) == (given.type, given.source, given.target):
-            return _restore_newer_fields(given, mount, version)
-    return given
+        if (mount.type, mount.source, mount.target) == (requested.type, requested.source, requested.target):
+            return _restore_newer_fields(requested, mount, version)
+    return requested

@@ -63,7 +63,7 @@ def task_spec(spec: TaskSpec) -> SpecBody:
         container["Privileges"] = _PRIVILEGES | container["Privileges"]
     if spec.container_spec.ulimits:
         container["Ulimits"] = [
-            _explicit_fields(each, ("name", "hard", "soft")) for each in spec.container_spec.ulimits
+            _explicit_fields(ulimit, ("name", "hard", "soft")) for ulimit in spec.container_spec.ulimits
         ]
     if spec.container_spec.mounts:
         container["Mounts"] = [_mount(mount) for mount in spec.container_spec.mounts]

@@ -190,7 +190,7 @@ def service_view(
         update_status=UNSET if service.update_status is None else _update_status(service.update_status),
         service_status=UNSET if counts is None else ServiceStatusView(**counts._asdict()),
         job_status=UNSET if service.job is None else _job_status(service.job),
-        waiting=[_waiting_view(each) for each in waiting] or UNSET,
+        waiting=[_waiting_view(waiting_task) for waiting_task in waiting] or UNSET,
         next_run=UNSET if next_run is None else rfc3339nano(next_run),
         last_scaling=UNSET if service.last_scaling is None else _scaling_view(service.last_scaling),
         pinned_image=UNSET if pin is None else PinnedImageView(id=pin.id, node_id=pin.node_id),
@@ -201,15 +201,15 @@ def _scaling_view(step: ScalingStep) -> ScalingView:
     return ScalingView(at=rfc3339nano(step.at), before=step.before, after=step.after, reason=step.reason)
 
 
-def _waiting_view(each: Waiting) -> WaitingView:
+def _waiting_view(waiting_task: Waiting) -> WaitingView:
     return WaitingView(
-        task_id=each.task_id,
-        slot=each.slot or UNSET,
-        node_id=each.node_id or UNSET,
-        state=each.state.label,
-        since=rfc3339nano(each.since),
-        reason=each.reason,
-        hint=each.hint or UNSET,
+        task_id=waiting_task.task_id,
+        slot=waiting_task.slot or UNSET,
+        node_id=waiting_task.node_id or UNSET,
+        state=waiting_task.state.label,
+        since=rfc3339nano(waiting_task.since),
+        reason=waiting_task.reason,
+        hint=waiting_task.hint or UNSET,
     )
 
 
@@ -280,8 +280,10 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
     """`networks`: the swarm's, by id; an attachment to a removed network is left out. `first`: in the shape of API
     1.24."""
     status = _to_docker_status(task.status)
-    made = [NetworkAttachment(network_id=each.id) for each in task.node_networks]
-    pairs = [(attachment, (networks or {}).get(attachment.network_id)) for attachment in (*task.networks, *made)]
+    node_attachments = [NetworkAttachment(network_id=network.id) for network in task.node_networks]
+    pairs = [
+        (attachment, (networks or {}).get(attachment.network_id)) for attachment in (*task.networks, *node_attachments)
+    ]
     attachments = [
         attachment_view(attachment, network, first=first) for attachment, network in pairs if network is not None
     ]

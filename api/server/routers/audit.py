@@ -37,5 +37,5 @@ def routes(read: Callable[[AuditQuery], Awaitable[AuditReport]]) -> list[Route]:
 
 
 def _query_time(request: web.Request, name: str) -> str:
-    found = parse_timestamp(request, name)
-    return timestamp(min(max(found, 0), 2**63 - 1)) if found else ""
+    time_ns = parse_timestamp(request, name)
+    return timestamp(min(max(time_ns, 0), 2**63 - 1)) if time_ns else ""

@@ -102,14 +102,14 @@ def routes(backend: Containers) -> list[Route]:
         return reply(request, await backend.prune(query_filters(request)))
 
     async def inspect(request: web.Request) -> web.StreamResponse:
-        found = await backend.inspect(_name_in_path(request), query_flag(request, "size"))
-        if version_of(request) >= (1, 25) and not found.host_config.runtime:
-            found.host_config = msgspec.structs.replace(found.host_config, runtime=found.default_runtime)
+        details = await backend.inspect(_name_in_path(request), query_flag(request, "size"))
+        if version_of(request) >= (1, 25) and not details.host_config.runtime:
+            details.host_config = msgspec.structs.replace(details.host_config, runtime=details.default_runtime)
         if request[VERSION] is not None and version_of(request) >= (1, 45):
-            networks = found.network_settings.networks  # its endpoints are shared with other answers
+            networks = details.network_settings.networks  # its endpoints are shared with other answers
             for name, endpoint in networks.items():
                 networks[name] = msgspec.structs.replace(endpoint, aliases=endpoint.requested_aliases)
-        return reply(request, found)
+        return reply(request, details)
 
     async def top(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.top(_name_in_path(request), query_text(request, "ps_args")))
@@ -245,14 +245,14 @@ def routes(backend: Containers) -> list[Route]:
         return stream.response
 
     async def archive_stat(request: web.Request) -> web.StreamResponse:
-        found = await backend.archive_stat(_name_in_path(request), query_text(request, "path"))
+        path_stat = await backend.archive_stat(_name_in_path(request), query_text(request, "path"))
         response = empty_response(200)
-        response.headers[PATH_STAT] = _encode_header(found)
+        response.headers[PATH_STAT] = _encode_header(path_stat)
         return response
 
     async def archive_get(request: web.Request) -> web.StreamResponse:
-        found, pieces = await backend.archive_get(_name_in_path(request), query_text(request, "path"))
-        return await send_all(request, pieces, "application/x-tar", headers={PATH_STAT: _encode_header(found)})
+        path_stat, pieces = await backend.archive_get(_name_in_path(request), query_text(request, "path"))
+        return await send_all(request, pieces, "application/x-tar", headers={PATH_STAT: _encode_header(path_stat)})
 
     async def archive_put(request: web.Request) -> web.StreamResponse:
         await backend.archive_put(
@@ -312,7 +312,9 @@ def _with_requested_aliases(summary: ContainerSummary, version: Version | None) 
     if version is None or version < (1, 45):
         return summary
     replace, settings = msgspec.structs.replace, summary.network_settings
-    networks = {name: replace(each, aliases=each.requested_aliases) for name, each in settings.networks.items()}
+    networks = {
+        name: replace(endpoint, aliases=endpoint.requested_aliases) for name, endpoint in settings.networks.items()
+    }
     return replace(summary, network_settings=replace(settings, networks=networks))
 
 
@@ -329,8 +331,8 @@ def _json_log_type(request: web.Request) -> str:
     return accepted if request[VERSION] is not None else ""  # older clients without a version expect the raw stream
 
 
-def _encode_header(found: PathStat) -> str:
-    return base64.b64encode(msgspec.json.encode(found)).decode()
+def _encode_header(path_stat: PathStat) -> str:
+    return base64.b64encode(msgspec.json.encode(path_stat)).decode()
 
 
 def _query_signal(request: web.Request) -> str:

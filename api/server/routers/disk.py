@@ -35,11 +35,13 @@ def routes(backend: DiskBackend) -> list[Route]:
         for kind in kinds:
             if kind not in KINDS:
                 raise InvalidArgument(f"unknown object type: {kind}")
-        found = await backend.of(kinds or KINDS)
-        found = replace(found, images=found.images and summaries_for_version(found.images, version, counted=True))
+        disk_usage = await backend.of(kinds or KINDS)
+        disk_usage = replace(
+            disk_usage, images=disk_usage.images and summaries_for_version(disk_usage.images, version, counted=True)
+        )
         if version >= (1, 52):
-            _add_totals(found, version if parse_boolean(request, "verbose") else None)
-        return reply(request, found)
+            _add_totals(disk_usage, version if parse_boolean(request, "verbose") else None)
+        return reply(request, disk_usage)
 
     # Others may wait for the same result: a leaving client does not end the work.
     return [Route("GET", "/system/df", usage, cancellable=False)]
@@ -59,13 +61,17 @@ def _add_totals(usage: DiskUsage, items_of: Version | None) -> None:
         )
 
     if (images := usage.images) is not None:
-        parts = [(each.containers > 0, each.size - max(each.shared_size, 0)) for each in images]
+        parts = [(image.containers > 0, image.size - max(image.shared_size, 0)) for image in images]
         usage.image_usage = replace(totals(images, parts), total_size=usage.layers_size)
     if (containers := usage.containers) is not None:
-        parts = [(each.state in ("running", "paused", "restarting"), each.size_rw or 0) for each in containers]
+        parts = [
+            (container.state in ("running", "paused", "restarting"), container.size_rw or 0) for container in containers
+        ]
         usage.container_usage = totals(containers, parts)
     if (volumes := usage.volumes) is not None:
-        data = [each.usage_data or VolumeUsage(size=0, ref_count=0) for each in volumes]
-        usage.volume_usage = totals(volumes, [(each.ref_count > 0, each.size) for each in data])
+        data = [volume.usage_data or VolumeUsage(size=0, ref_count=0) for volume in volumes]
+        usage.volume_usage = totals(volumes, [(usage_data.ref_count > 0, usage_data.size) for usage_data in data])
     if (records := usage.build_cache) is not None:
-        usage.build_cache_usage = totals(records, [(each.in_use, 0 if each.shared else each.size) for each in records])
+        usage.build_cache_usage = totals(
+            records, [(record.in_use, 0 if record.shared else record.size) for record in records]
+        )

@@ -49,7 +49,7 @@ def routes(backend: ClusterBackend, access_logs: AccessLogBackend) -> list[Route
         query = AccessQuery(service_ids=ids, since_ns=parse_timestamp(request, "since"), tail=tail)
         batches = access_logs.read(query, follow=query_flag(request, "follow"))
         encode = msgspec.json.Encoder().encode_lines
-        return await send_all(request, (encode(each) async for each in batches if each), "application/x-ndjson")
+        return await send_all(request, (encode(batch) async for batch in batches if batch), "application/x-ndjson")
 
     return [
         Route("GET", "/swarm/http/logs", logs),

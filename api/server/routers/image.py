@@ -69,7 +69,7 @@ def summaries_for_version(
     """The summaries for a version of the API. In 1.24, an image without a parent has no `ParentId`. Before 1.43,
     `<none>` stands for a missing name, and before 1.51 only disk usage (`counted`) has the number of containers."""
     none, no_digest = ["<none>:<none>"], ["<none>@<none>"]
-    found = []
+    summaries = []
     for image in images:
         if version < (1, 51) and not counted:
             image = replace(image, containers=-1)
@@ -77,8 +77,8 @@ def summaries_for_version(
             image = replace(image, parent_id="")
         if version < (1, 43) and not image.repo_tags:
             image = replace(image, repo_tags=none, repo_digests=image.repo_digests or no_digest)
-        found.append(image)
-    return found
+        summaries.append(image)
+    return summaries
 
 
 def routes(backend: ImageService) -> list[Route]:
@@ -95,25 +95,25 @@ def routes(backend: ImageService) -> list[Route]:
         if identity and not manifests:
             raise InvalidArgument("identity requires manifests=1")
         every = query_flag(request, "all")
-        found = backend.list(wanted, every=every, name=name, shared=shared, manifests=manifests, identity=identity)
-        return reply(request, summaries_for_version(found, version))
+        summaries = backend.list(wanted, every=every, name=name, shared=shared, manifests=manifests, identity=identity)
+        return reply(request, summaries_for_version(summaries, version))
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         wanted = requested_platform(request, (1, 49))
         manifests = version_of(request) >= (1, 48) and parse_boolean(request, "manifests")
         if wanted and manifests:
             raise InvalidArgument("conflicting options: manifests and platform options cannot both be set")
-        found = backend.inspect(_name_in_path(request), wanted, manifests=manifests)
-        if found.created is UNSET and version_of(request) < (1, 44):
-            found.created = ZERO_TIME
+        details = backend.inspect(_name_in_path(request), wanted, manifests=manifests)
+        if details.created is UNSET and version_of(request) < (1, 44):
+            details.created = ZERO_TIME
         if request[VERSION] is not None and version_of(request) >= (1, 25):
-            found.config, found.container_config = (
-                without_empty_fields(found.config),
-                without_empty_fields(found.container_config),
+            details.config, details.container_config = (
+                without_empty_fields(details.config),
+                without_empty_fields(details.container_config),
             )
         if request[VERSION] is not None and version_of(request) >= (1, 50):
-            found.config = {key: value for key, value in found.config.items() if key not in _OF_CONTAINERS}
-        return reply(request, found)
+            details.config = {key: value for key, value in details.config.items() if key not in _OF_CONTAINERS}
+        return reply(request, details)
 
     async def history(request: web.Request) -> web.StreamResponse:
         return reply(request, backend.history(_name_in_path(request), requested_platform(request, (1, 48))))
@@ -125,9 +125,9 @@ def routes(backend: ImageService) -> list[Route]:
         if len(platforms) > 1:
             raise InvalidArgument("multiple platforms are not supported")
         whole = parse_boolean(request, "statement")
-        found = await backend.list_attestations(_name_in_path(request), "".join(platforms))
-        found = [each for each in found if not kinds or each.predicate_type in kinds]
-        return reply(request, [each if whole else replace(each, statement=UNSET) for each in found])
+        statements = await backend.list_attestations(_name_in_path(request), "".join(platforms))
+        statements = [statement for statement in statements if not kinds or statement.predicate_type in kinds]
+        return reply(request, [statement if whole else replace(statement, statement=UNSET) for statement in statements])
 
     async def tag(request: web.Request) -> web.StreamResponse:
         await backend.tag(_name_in_path(request), query_text(request, "repo"), query_text(request, "tag"))

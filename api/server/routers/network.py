@@ -59,9 +59,9 @@ class NetworkMembers(Protocol):
     async def disconnect_network(self, ref: str, network: str, *, force: bool) -> None: ...
 
 
-def checked_create(request: web.Request, given: NetworkCreate) -> NetworkCreate:
+def checked_create(request: web.Request, requested: NetworkCreate) -> NetworkCreate:
     """The body of a creation as the request's API version means it. Raises InvalidArgument."""
-    body = settle_network(given)
+    body = settle_network(requested)
     if version_of(request) >= (1, 44):
         body.check_duplicate = True
     if request[VERSION] is not None and version_of(request) >= (1, 25):
@@ -74,11 +74,11 @@ def routes(backend: NetworkBackend, members: NetworkMembers) -> list[Route]:
     """The six endpoints. `ref` is a network's id, name, or unique id prefix."""
 
     async def list_networks(request: web.Request) -> web.StreamResponse:
-        found = await backend.list(query_filters(request))
+        networks = await backend.list(query_filters(request))
         if version_of(request) >= (1, 28):
-            for network in found:  # only an inspection lists the members
+            for network in networks:  # only an inspection lists the members
                 network.containers = {}
-        return reply(request, [_adapt_to_version(request, network) for network in found])
+        return reply(request, [_adapt_to_version(request, network) for network in networks])
 
     async def create(request: web.Request) -> web.StreamResponse:
         body = checked_create(request, await read_json(request, NetworkCreate))

@@ -24,8 +24,10 @@ def routes(backend: ClusterBackend) -> list[Route]:
         return response
 
     async def problems(request: web.Request) -> web.StreamResponse:
-        found = await backend.control().problems()
-        return reply(request, found if query_flag(request, "grouped") else with_consequence_entries(found))
+        current_problems = await backend.control().problems()
+        return reply(
+            request, current_problems if query_flag(request, "grouped") else with_consequence_entries(current_problems)
+        )
 
     async def status(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.control().service_reports(query_text(request, "service")))

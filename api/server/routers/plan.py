@@ -115,7 +115,11 @@ class _Planner:
         container, ids = spec.task_template.container_spec, self._ids
         container = replace(
             container,
-            secrets=[replace(each, secret_id=ids.get(each.secret_id, each.secret_id)) for each in container.secrets],
-            configs=[replace(each, config_id=ids.get(each.config_id, each.config_id)) for each in container.configs],
+            secrets=[
+                replace(secret, secret_id=ids.get(secret.secret_id, secret.secret_id)) for secret in container.secrets
+            ],
+            configs=[
+                replace(config, config_id=ids.get(config.config_id, config.config_id)) for config in container.configs
+            ],
         )
         return replace(spec, task_template=replace(spec.task_template, container_spec=container))

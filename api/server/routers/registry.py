@@ -41,12 +41,12 @@ class ImportBackend(Protocol):
     ) -> str: ...
 
 
-def clear_automated_flag(found: Sequence[SearchResult], *, automated_only: bool) -> list[SearchResult]:
+def clear_automated_flag(results: Sequence[SearchResult], *, automated_only: bool) -> list[SearchResult]:
     """Search results for API 1.44, where no image counts as automated. A search for automated images keeps the images
     that the registry doesn't call automated."""
-    matching = [each for each in found if not automated_only or not each.is_automated]
-    for each in matching:
-        each.is_automated = False
+    matching = [result for result in results if not automated_only or not result.is_automated]
+    for result in matching:
+        result.is_automated = False
     return matching
 
 
@@ -96,10 +96,10 @@ def routes(backend: Registries, importer: ImportBackend, drives: ImageService) -
         nothing_automated = version_of(request) >= (1, 44)
         if nothing_automated and set(wanted.get("is-automated", ())) <= {"false", "0"}:
             wanted.pop("is-automated", None)
-        found = await backend.search(query_text(request, "term"), limit, wanted, auth_config(request))
+        results = await backend.search(query_text(request, "term"), limit, wanted, auth_config(request))
         if nothing_automated:
-            found = clear_automated_flag(found, automated_only="is-automated" in wanted)
-        return reply(request, found)
+            results = clear_automated_flag(results, automated_only="is-automated" in wanted)
+        return reply(request, results)
 
     async def import_image(request: web.Request, source: str, platform: str) -> web.StreamResponse:
         repository, tag = query_text(request, "repo"), query_text(request, "tag")

@@ -35,8 +35,8 @@ def _routes(kind: Kind, backend: ClusterBackend) -> list[Route]:
         return spec
 
     async def list_all(request: web.Request) -> web.StreamResponse:
-        found = await backend.control().list_dependencies(kind, query_filters(request, FILTERS[kind]))
-        return reply(request, [to_view(dependency) for dependency in found])
+        dependencies = await backend.control().list_dependencies(kind, query_filters(request, FILTERS[kind]))
+        return reply(request, [to_view(dependency) for dependency in dependencies])
 
     async def create(request: web.Request) -> web.StreamResponse:
         control = backend.control()

@@ -176,7 +176,7 @@ async def _next_batches(service_id: str, messages: AsyncIterator[LogsMessage]) -
             service_id=service_id,
             task_id=piece.task_id,
             node_id=piece.node_id,
-            lines=[LogLineView(time=each.time_ns, data=each.data, stderr=each.stderr) for each in piece.lines],
+            lines=[LogLineView(time=line.time_ns, data=line.data, stderr=line.stderr) for line in piece.lines],
         )
         for piece in message.pieces
         if piece.lines

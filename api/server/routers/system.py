@@ -87,26 +87,26 @@ def routes(backend: SystemBackend) -> list[Route]:
         return web.Response(text="" if request.method == "HEAD" else "OK", content_type="text/plain", headers=headers)
 
     async def info(request: web.Request) -> web.Response:
-        found = await backend.info()
+        system_info = await backend.info()
         who = request.get(IDENTITY)
         if who is not None and (who.via == "tls" or not is_admin(request)):
-            found.labels = [*(found.labels or ()), f"{ROLE_LABEL}={who.role}"]
+            system_info.labels = [*(system_info.labels or ()), f"{ROLE_LABEL}={who.role}"]
         if reads_own_version(request):
-            found.server_version = found.shoal_version
+            system_info.server_version = system_info.shoal_version
         if version_of(request) >= (1, 48) and request[VERSION] is not None:
-            _normalize_registries(found.registry_config)
+            _normalize_registries(system_info.registry_config)
         if version_of(request) < (1, 25):
-            names = [option.partition(",")[0].removeprefix("name=") for option in found.security_options]
-            found.security_options = names
-            found.driver_status = [entry for entry in found.driver_status if entry != SEVERAL_PLATFORMS]
-        return reply(request, found)
+            names = [option.partition(",")[0].removeprefix("name=") for option in system_info.security_options]
+            system_info.security_options = names
+            system_info.driver_status = [entry for entry in system_info.driver_status if entry != SEVERAL_PLATFORMS]
+        return reply(request, system_info)
 
     async def version(request: web.Request) -> web.Response:
-        found = backend.version()
-        named = {each.name: each for each in found.components}
+        version_info = backend.version()
+        named = {component.name: component for component in version_info.components}
         if reads_own_version(request) and "Shoal" in named:
-            found.version = named["Engine"].version = named["Shoal"].version
-        return reply(request, found)
+            version_info.version = named["Engine"].version = named["Shoal"].version
+        return reply(request, version_info)
 
     async def events(request: web.Request) -> web.StreamResponse:
         since, until = _query_time(request, "since"), _query_time(request, "until")

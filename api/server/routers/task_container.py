@@ -175,10 +175,10 @@ async def _join(connection: RawStream, first: bytes, tunnel: TunnelStream) -> No
 
     try:
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(each) for each in (down(), connection.wait_lost(), up())]
+            tasks = [group.create_task(work) for work in (down(), connection.wait_lost(), up())]
             await asyncio.wait(tasks[:2], return_when=asyncio.FIRST_COMPLETED)
-            for each in tasks:
-                each.cancel()
+            for task in tasks:
+                task.cancel()
     except* (ShoalError, OSError):
         pass  # the node or the client is gone: the end of the connection says so
     connection.linger_s = LINGER_S
@@ -188,7 +188,7 @@ async def _join(connection: RawStream, first: bytes, tunnel: TunnelStream) -> No
 def _read_body_flag(body: bytes, name: str) -> bool:
     """A switch in a JSON body. Raises InvalidArgument."""
     try:
-        found = msgspec.json.decode(body) if body.strip() else {}
+        document = msgspec.json.decode(body) if body.strip() else {}
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidArgument(f"invalid JSON: {error}") from None
-    return isinstance(found, dict) and bool(found.get(name))
+    return isinstance(document, dict) and bool(document.get(name))

@@ -45,8 +45,8 @@ def routes(backend: UiKeyBackend) -> list[Route]:
             raise ConnectionResetError("the client is gone")
         refusal = request.transport.get_extra_info(REFUSAL, str)
         body = await read_json(request, UiUser, optional=True)
-        said, who = body.user, request.get(IDENTITY)
-        known = user_of(request) if who is None else "" if who.names_users and said else who.user
-        return reply(request, backend.new_key(known or said, refusal, is_reader=body.reader), status=201)
+        claimed_user, who = body.user, request.get(IDENTITY)
+        known = user_of(request) if who is None else "" if who.names_users and claimed_user else who.user
+        return reply(request, backend.new_key(known or claimed_user, refusal, is_reader=body.reader), status=201)
 
     return [Route("POST", "/ui/keys", new_key)]

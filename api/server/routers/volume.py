@@ -22,9 +22,9 @@ def routes(backend: VolumeStore) -> list[Route]:
     """The volume endpoints over `backend`."""
 
     async def list_volumes(request: web.Request) -> web.StreamResponse:
-        found = await backend.list(query_filters(request))
-        found.volumes = [_adapt_to_version(version_of(request), volume) for volume in found.volumes]
-        return reply(request, found)
+        listing = await backend.list(query_filters(request))
+        listing.volumes = [_adapt_to_version(version_of(request), volume) for volume in listing.volumes]
+        return reply(request, listing)
 
     async def create(request: web.Request) -> web.StreamResponse:
         body = await read_json(request, VolumeCreate, optional=version_of(request) >= (1, 25))

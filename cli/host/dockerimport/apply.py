@@ -48,18 +48,20 @@ def hold_import_lock(engine: Engine) -> Iterator[None]:
 
 def look(engine: Engine) -> Existing:
     """The engine's objects, without half-made ones of an earlier import."""
-    images = [engine.get(f"/images/{each['Id']}/json") for each in engine.get("/images/json")]
+    images = [engine.get(f"/images/{image['Id']}/json") for image in engine.get("/images/json")]
     volumes = engine.get("/volumes")["Volumes"] or []
     return Existing(
-        images={each["Id"] for each in images},
+        images={image["Id"] for image in images},
         # No user has chosen the built-in image: it gives its name away.
-        tags={tag: each["Id"] for each in images if each["Comment"] != BUILT_IN for tag in each["RepoTags"] or []},
-        layers={layer for each in images for layer in each["RootFS"]["Layers"] or []},
-        volumes={each["Name"] for each in volumes},
-        empty={each["Name"] for each in volumes if _is_empty(each)},
-        networks={each["Name"] for each in engine.get("/networks")},
+        tags={tag: image["Id"] for image in images if image["Comment"] != BUILT_IN for tag in image["RepoTags"] or []},
+        layers={layer for image in images for layer in image["RootFS"]["Layers"] or []},
+        volumes={volume["Name"] for volume in volumes},
+        empty={volume["Name"] for volume in volumes if _is_empty(volume)},
+        networks={network["Name"] for network in engine.get("/networks")},
         containers={
-            name.strip("/") for each in engine.get("/containers/json", local=1, all=1) for name in each["Names"]
+            name.strip("/")
+            for container in engine.get("/containers/json", local=1, all=1)
+            for name in container["Names"]
         },
     )
 
@@ -95,9 +97,11 @@ class Importer:
         self._reporter = reporter
         self._roots = roots
         self._interfaces = interfaces
-        self._names = {each.id: each.name for each in source.networks}
-        self._names |= {each.id: each.name for each in source.containers}
-        self._used = {mount.source for each in source.containers if each.running for mount in each.mounts}
+        self._names = {network.id: network.name for network in source.networks}
+        self._names |= {container.id: container.name for container in source.containers}
+        self._used = {
+            mount.source for container in source.containers if container.running for mount in container.mounts
+        }
         self.done: list[tuple[Kind, str]] = []
         self.failed: list[Skipped] = []
         self._missing: set[str] = set()
@@ -106,7 +110,7 @@ class Importer:
     def carry(self, plan: Plan) -> None:
         """Everything of the plan."""
         self._sweep()
-        self._missing = {each.name for each in plan.left if each.kind == "volume" and each.damaged}
+        self._missing = {skipped.name for skipped in plan.left if skipped.kind == "volume" and skipped.damaged}
         for image, tags in plan.images:
             self._import_object("image", image.name, partial(self._import_image, image, tags))
         for volume in plan.volumes:
@@ -130,9 +134,9 @@ class Importer:
 
     def _sweep(self) -> None:
         """Take away the leftovers of a killed import."""
-        for each in self._engine.get("/containers/json", local=1, all=1, filters={"status": ["created"]}):
-            if any(name.strip("/").startswith(HALF_MADE) for name in each["Names"]):
-                self._engine.delete(f"/containers/{each['Id']}", force=1)
+        for container in self._engine.get("/containers/json", local=1, all=1, filters={"status": ["created"]}):
+            if any(name.strip("/").startswith(HALF_MADE) for name in container["Names"]):
+                self._engine.delete(f"/containers/{container['Id']}", force=1)
 
     # --- the kinds -----------------------------------------------------------------------------------------------
 
@@ -150,7 +154,7 @@ class Importer:
 
     def _import_volume(self, volume: Volume) -> None:
         body = {"Name": volume.name, "Driver": "local", "DriverOpts": volume.options, "Labels": volume.labels}
-        made = self._engine.post("/volumes/create", body)
+        created = self._engine.post("/volumes/create", body)
         if volume.data is None:
             self._reporter.note("its driver options point to its data, so nothing was copied")
             return
@@ -163,7 +167,7 @@ class Importer:
         try:
             self._fill(
                 volume.data,
-                Path(made["Mountpoint"]),
+                Path(created["Mountpoint"]),
                 Copying(live=True, owner=make_owner_mapper(*self._roots), on_progress=self._reporter.count),
             )
         except BaseException:
@@ -190,17 +194,17 @@ class Importer:
             raise NotFound(f"its volume {missing[0]} has not been imported")
         image = self._image_name(container)
         passing = HALF_MADE + container.id[:12]
-        made = self._engine.post("/containers/create", create_request(container, image, self._names), name=passing)
+        created = self._engine.post("/containers/create", create_request(container, image, self._names), name=passing)
         try:
-            data = self._engine.get(f"/containers/{made['Id']}/json")["GraphDriver"]["Data"]
+            data = self._engine.get(f"/containers/{created['Id']}/json")["GraphDriver"]["Data"]
             how = Copying(
                 live=True, overlay=True, owner=make_owner_mapper(self._roots[0]), on_progress=self._reporter.count
             )
             self._fill(container.upper, Path(data["UpperDir"]), how)
-            self._engine.post(f"/containers/{made['Id']}/rename", name=container.name)
+            self._engine.post(f"/containers/{created['Id']}/rename", name=container.name)
         except BaseException:
             with contextlib.suppress(ShoalError):
-                self._engine.delete(f"/containers/{made['Id']}", force=1)
+                self._engine.delete(f"/containers/{created['Id']}", force=1)
             raise
         if container.running:
             self._reporter.note("it is running in dockerd, and was imported as stopped")

@@ -48,12 +48,12 @@ class Bucket:
         try:
             root, _ = _BUCKET.unpack_from(self._offset)
             walk = _Walk(self._file)
-            found = (
+            elements = (
                 walk.read_page(root, _DEPTH_MAX)
                 if root
                 else walk.read_elements(self._offset[_BUCKET.size :], _DEPTH_MAX)
             )
-            for key, value, is_bucket in found:
+            for key, value, is_bucket in elements:
                 yield key, Bucket(self._file, value) if is_bucket else value
         except struct.error:
             raise InvalidArgument("a page of the file is truncated") from None
@@ -68,10 +68,10 @@ class Bucket:
 
     def at(self, *path: bytes) -> Bucket:
         """The bucket at this path; an empty bucket if it is missing."""
-        found = self
+        bucket = self
         for name in path:
-            found = next((value for key, value in found.buckets() if key == name), Bucket())
-        return found
+            bucket = next((value for key, value in bucket.buckets() if key == name), Bucket())
+        return bucket
 
 
 def parse_file(data: bytes) -> Bucket:
@@ -125,10 +125,10 @@ class _Walk:
 
 def _read_newest_state(data: bytes) -> _File:
     """The file after its last finished transaction. The offset of the second meta page gives the page size."""
-    found = [file for offset in (0, *_meta_page_offsets()) if (file := _parse_meta_page(data, offset)) is not None]
-    if not found:
+    states = [file for offset in (0, *_meta_page_offsets()) if (file := _parse_meta_page(data, offset)) is not None]
+    if not states:
         raise InvalidArgument("the file has no valid meta page")
-    return max(found, key=lambda file: file.transaction)
+    return max(states, key=lambda file: file.transaction)
 
 
 def _meta_page_offsets() -> Iterator[int]:

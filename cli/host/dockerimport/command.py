@@ -30,18 +30,18 @@ _SOCKET = "unix://"
 def main(words: Sequence[str]) -> str:
     """Returns the summary. Raises Upstream after the summary if any object failed, and the reason if the import can't
     begin."""
-    given = _parser().parse(words)
+    args = _parser().parse(words)
     if os.geteuid() != 0:
         raise Forbidden("import-docker needs to be run as root: it reads and writes files of both engines")
-    kinds = [kind for kind in KINDS if getattr(given, f"{kind}s")] or list(KINDS)
-    path = data_root(given.source)
-    root = DataRoot(path, given.containerd)
-    engine = Engine(given.host)
-    with contextlib.nullcontext() if given.dry_run else hold_import_lock(engine):
+    kinds = [kind for kind in KINDS if getattr(args, f"{kind}s")] or list(KINDS)
+    path = data_root(args.source)
+    root = DataRoot(path, args.containerd)
+    engine = Engine(args.host)
+    with contextlib.nullcontext() if args.dry_run else hold_import_lock(engine):
         source = root.read()
         there = look(engine)
         plan = plan_import(source, there, kinds)
-        if given.dry_run:
+        if args.dry_run:
             lines = [f"would import: {line}" for line in plan.lines()] or ["nothing to import"]
             return "\n".join([*lines, *format_summary([], plan.left).splitlines()[1:]])
         roots = root_of(str(path)), root_of(engine.get("/info")["DockerRootDir"])
@@ -51,7 +51,7 @@ def main(words: Sequence[str]) -> str:
         except KeyboardInterrupt:
             raise Cancelled("interrupted; run the same command again to continue") from None
     text = format_summary(importer.done, [*plan.left, *importer.failed])
-    failed = len(importer.failed) + sum(each.damaged for each in plan.left)
+    failed = len(importer.failed) + sum(skipped.damaged for skipped in plan.left)
     if failed:
         sys.stdout.write(text + "\n")
         raise Upstream("some objects were not imported; run the same command again to retry them")

@@ -66,7 +66,7 @@ class Containerd:
     def _read_image(self, digest: str, names: Sequence[str]) -> Image:
         manifest = parse_manifest(self._read_blob(digest))
         if manifest.is_index:
-            here = [each for each in manifest.manifests if self._blob_path(each.digest).exists()]
+            here = [descriptor for descriptor in manifest.manifests if self._blob_path(descriptor.digest).exists()]
             manifest = parse_manifest(self._read_blob(choose_platform(here, HOST).digest))
         if manifest.config is None:
             raise InvalidArgument("an index within an index")

@@ -31,7 +31,7 @@ def create_request(container: Container, image: str, names: Mapping[str, str]) -
     if host.get("UTSMode") == "host":
         config.pop("Hostname", None)
     endpoints = {
-        names.get(name, name): _convert_endpoint(container, each) for name, each in container.endpoints.items()
+        names.get(name, name): _convert_endpoint(container, endpoint) for name, endpoint in container.endpoints.items()
     }
     return {**config, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": endpoints}}
 
@@ -45,8 +45,8 @@ def needs(container: Container) -> set[str]:
 
 def sort_by_dependency(containers: Sequence[Container]) -> list[Container]:
     """Each container after the containers it needs. A circle is cut somewhere: the engine will report the fault."""
-    known = {key: each for each in containers for key in (each.id, each.name)}
-    found: dict[str, Container] = {}
+    known = {key: candidate for candidate in containers for key in (candidate.id, candidate.name)}
+    ordered: dict[str, Container] = {}
     begun: set[str] = set()
 
     def visit(container: Container) -> None:
@@ -56,11 +56,11 @@ def sort_by_dependency(containers: Sequence[Container]) -> list[Container]:
         for need in sorted(needs(container)):
             if need in known:
                 visit(known[need])
-        found[container.id] = container
+        ordered[container.id] = container
 
-    for each in containers:
-        visit(each)
-    return list(found.values())
+    for candidate in containers:
+        visit(candidate)
+    return list(ordered.values())
 
 
 def _joins_other_container(mode: Any) -> bool:
@@ -78,14 +78,16 @@ def _host_config(container: Container, names: Mapping[str, str]) -> dict[str, An
             host[key] = names[mode]
     # All mounts from other containers are among the mounts by now.
     host.pop("VolumesFrom", None)
-    host["Mounts"] = [_with_volume_name(each, container.mounts) for each in host.get("Mounts") or []]
-    targets = {_bind_target(bind) for bind in host.get("Binds") or []} | {each.get("Target") for each in host["Mounts"]}
+    host["Mounts"] = [_with_volume_name(mount, container.mounts) for mount in host.get("Mounts") or []]
+    targets = {_bind_target(bind) for bind in host.get("Binds") or []} | {
+        mount.get("Target") for mount in host["Mounts"]
+    }
     host["Binds"] = [
         *(host.get("Binds") or []),
         *(
-            f"{each.source}:{each.target}{'' if each.writable else ':ro'}"
-            for each in container.mounts
-            if each.kind in ("volume", "bind") and each.target not in targets
+            f"{mount.source}:{mount.target}{'' if mount.writable else ':ro'}"
+            for mount in container.mounts
+            if mount.kind in ("volume", "bind") and mount.target not in targets
         ),
     ]
     return host
@@ -101,13 +103,13 @@ def _with_volume_name(mount: Mapping[str, Any], mounts: Sequence[MountPoint]) ->
     """With the volume made by dockerd."""
     if mount.get("Type") != "volume" or mount.get("Source"):
         return dict(mount)
-    made = next((each.source for each in mounts if each.target == mount.get("Target")), "")
-    return {**mount, "Source": made}
+    volume_name = next((existing.source for existing in mounts if existing.target == mount.get("Target")), "")
+    return {**mount, "Source": volume_name}
 
 
 def _convert_endpoint(container: Container, endpoint: Mapping[str, Any]) -> dict[str, Any]:
-    found = {key: endpoint[key] for key in _ENDPOINT_KEYS if endpoint.get(key)}
+    converted = {key: endpoint[key] for key in _ENDPOINT_KEYS if endpoint.get(key)}
     # Engines before 25 wrote down the short id, which has changed.
-    aliases = [alias for alias in found.pop("Aliases", []) if alias != container.id[:_SHORT_ID]]
+    aliases = [alias for alias in converted.pop("Aliases", []) if alias != container.id[:_SHORT_ID]]
     address = endpoint.get("DesiredMacAddress")
-    return {**found, **({"Aliases": aliases} if aliases else {}), **({"MacAddress": address} if address else {})}
+    return {**converted, **({"Aliases": aliases} if aliases else {}), **({"MacAddress": address} if address else {})}

@@ -122,7 +122,7 @@ class DataRoot:
 
     def _read_images(self, left: list[Skipped]) -> Sequence[Image]:
         """Of an image or tag in both stores, containerd's counts: dockerd's newer store."""
-        found: list[Image] = []
+        images: list[Image] = []
         tags: set[str] = set()
         for driver in names_in(self._root / "image"):
             if driver != overlay2.DRIVER and names_in(self._root / "image" / driver / "imagedb/content/sha256"):
@@ -134,9 +134,9 @@ class DataRoot:
                 self._ids[image.called or image.id] = image.id
                 if image.id not in self._store_by_image:
                     self._store_by_image[image.id] = store
-                    found.append(replace(image, tags=[tag for tag in image.tags if tag not in tags]))
+                    images.append(replace(image, tags=[tag for tag in image.tags if tag not in tags]))
                     tags.update(image.tags)
-        return found
+        return images
 
     # --- volumes -------------------------------------------------------------------------------------------------
 
@@ -185,8 +185,8 @@ class DataRoot:
             left.append(Skipped("network", "local-kv.db", f"failed to read the networks: {error}", damaged=True))
             return []
         numbered = {f"number {number}": record for number, record in enumerate(records, 1)}
-        found = each_of("network", numbered, lambda name: networks.read(numbered[name]), left)
-        return [each for each in found if each.name not in networks.PREDEFINED]
+        all_networks = each_of("network", numbered, lambda name: networks.read(numbered[name]), left)
+        return [network for network in all_networks if network.name not in networks.PREDEFINED]
 
     # --- containers ----------------------------------------------------------------------------------------------
 
@@ -212,8 +212,13 @@ class DataRoot:
             host_config=host,
             endpoints={key: value or {} for key, value in (record.network_settings.networks or {}).items()},
             mounts=[
-                MountPoint(each.type or ("volume" if each.name else "bind"), path, each.name or each.source, each.rw)
-                for path, each in sorted((record.mount_points or {}).items())
+                MountPoint(
+                    mount_point.type or ("volume" if mount_point.name else "bind"),
+                    path,
+                    mount_point.name or mount_point.source,
+                    mount_point.rw,
+                )
+                for path, mount_point in sorted((record.mount_points or {}).items())
             ],
             upper=store.upper(name),
             running=record.state.running,
@@ -231,7 +236,7 @@ def _with_image(config: Mapping[str, Any], called: str, ids: Mapping[str, str]) 
 def _options_from_mount(volume: Path) -> dict[str, str]:
     """Options derived from their mount, if dockerd has not kept them otherwise."""
     try:
-        found = documents.decode(read_content(volume / "opts.json"), _VolumeMount, "opts.json")
+        stored = documents.decode(read_content(volume / "opts.json"), _VolumeMount, "opts.json")
     except FileNotFoundError:
         return {}
-    return {"type": found.mount_type, "o": found.mount_opts, "device": found.mount_device}
+    return {"type": stored.mount_type, "o": stored.mount_opts, "device": stored.mount_device}

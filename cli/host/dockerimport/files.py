@@ -22,18 +22,18 @@ T = TypeVar("T")
 
 def each_of(kind: Kind, names: Iterable[str], read: Callable[[str], T | Skipped], left: list[Skipped]) -> list[T]:
     """The results of `read` for each name. Unreadable objects go to `left`, and the others are read."""
-    found: list[T] = []
+    objects: list[T] = []
     for name in names:
         try:
-            each = read(name)
+            result = read(name)
         except (ShoalError, OSError) as error:
             left.append(Skipped(kind, name, f"failed to read its record: {error}", damaged=True))
             continue
-        if isinstance(each, Skipped):
-            left.append(each)
+        if isinstance(result, Skipped):
+            left.append(result)
         else:
-            found.append(each)
-    return found
+            objects.append(result)
+    return objects
 
 
 def names_in(directory: Path) -> list[str]:

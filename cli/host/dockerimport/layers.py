@@ -43,11 +43,11 @@ class _Part(msgspec.Struct):
 
 def chain_ids(diff_ids: Sequence[str]) -> list[str]:
     """dockerd's names of the layers: each for the layer and all layers below."""
-    found: list[str] = []
+    chains: list[str] = []
     for diff_id in diff_ids:
-        below = found[-1:]
-        found.append("sha256:" + hashlib.sha256(f"{below[0]} {diff_id}".encode()).hexdigest() if below else diff_id)
-    return found
+        below = chains[-1:]
+        chains.append("sha256:" + hashlib.sha256(f"{below[0]} {diff_id}".encode()).hexdigest() if below else diff_id)
+    return chains
 
 
 class Layer(Protocol):

@@ -65,31 +65,33 @@ class _Pool(msgspec.Struct, kw_only=True, rename="pascal"):
 
 def read(record: bytes) -> Network | Skipped:
     """The record's JSON. Raises InvalidArgument."""
-    found = documents.decode(record, _Record, "network")
-    if found.in_delete:
-        return Skipped("network", found.name, "it was being removed")
-    if found.scope == "swarm" or found.ingress or found.network_type == "overlay":
-        return Skipped("network", found.name, "it belongs to a swarm")
-    requested, subnets = _convert_subnets(found.ipam_v4_config, found.ipam_v4_info)
-    asked6, subnets6 = _convert_subnets(found.ipam_v6_config, found.ipam_v6_info) if found.enable_ipv6 else (False, [])
-    options = (found.generic or {}).get(_OPTIONS) or {}
+    network = documents.decode(record, _Record, "network")
+    if network.in_delete:
+        return Skipped("network", network.name, "it was being removed")
+    if network.scope == "swarm" or network.ingress or network.network_type == "overlay":
+        return Skipped("network", network.name, "it belongs to a swarm")
+    requested, subnets = _convert_subnets(network.ipam_v4_config, network.ipam_v4_info)
+    asked6, subnets6 = (
+        _convert_subnets(network.ipam_v6_config, network.ipam_v6_info) if network.enable_ipv6 else (False, [])
+    )
+    options = (network.generic or {}).get(_OPTIONS) or {}
     if not isinstance(options, dict):
-        raise InvalidArgument(f"network {found.name}: its options are not a JSON object")
+        raise InvalidArgument(f"network {network.name}: its options are not a JSON object")
     body = {
-        "Name": found.name,
-        "Driver": found.network_type,
-        "Internal": found.internal,
-        "Attachable": found.attachable,
-        "EnableIPv6": found.enable_ipv6,
-        "ConfigOnly": found.config_only,
-        **({"ConfigFrom": {"Network": found.config_from}} if found.config_from else {}),
-        "IPAM": {"Driver": found.ipam_type, "Options": found.ipam_options, "Config": subnets + subnets6},
+        "Name": network.name,
+        "Driver": network.network_type,
+        "Internal": network.internal,
+        "Attachable": network.attachable,
+        "EnableIPv6": network.enable_ipv6,
+        "ConfigOnly": network.config_only,
+        **({"ConfigFrom": {"Network": network.config_from}} if network.config_from else {}),
+        "IPAM": {"Driver": network.ipam_type, "Options": network.ipam_options, "Config": subnets + subnets6},
         "Options": {key: str(value) for key, value in options.items()},
-        "Labels": found.labels or {},
+        "Labels": network.labels or {},
     }
     own = str(options.get(_BRIDGE) or "")
-    bridge = own or f"br-{found.id[:_BRIDGE_ID]}" if found.network_type == "bridge" else ""
-    return Network(found.name, found.id, body, free_subnet=not (requested or asked6 or own), bridge=bridge)
+    bridge = own or f"br-{network.id[:_BRIDGE_ID]}" if network.network_type == "bridge" else ""
+    return Network(network.name, network.id, body, free_subnet=not (requested or asked6 or own), bridge=bridge)
 
 
 def _convert_subnets(config: str, info: str) -> tuple[bool, list[dict[str, Any]]]:
@@ -98,14 +100,17 @@ def _convert_subnets(config: str, info: str) -> tuple[bool, list[dict[str, Any]]
     if any(body.preferred_pool for body in requests):
         return True, [
             _without_empty_fields(
-                Subnet=each.preferred_pool, IPRange=each.sub_pool, Gateway=each.gateway, Aux=each.aux_addresses
+                Subnet=request.preferred_pool,
+                IPRange=request.sub_pool,
+                Gateway=request.gateway,
+                Aux=request.aux_addresses,
             )
-            for each in requests
+            for request in requests
         ]
-    given = documents.decode(info.encode(), list[_Given], "ipam info")
-    pools = [documents.decode(each.data.encode(), _Pool, "ipam data") for each in given]
+    assigned = documents.decode(info.encode(), list[_Given], "ipam info")
+    pools = [documents.decode(pool.data.encode(), _Pool, "ipam data") for pool in assigned]
     return False, [
-        _without_empty_fields(Subnet=each.pool, Gateway=each.gateway.partition("/")[0]) for each in pools if each.pool
+        _without_empty_fields(Subnet=pool.pool, Gateway=pool.gateway.partition("/")[0]) for pool in pools if pool.pool
     ]
 
 

@@ -46,28 +46,28 @@ class Overlay2:
 
     def _read_tags(self, left: list[Skipped]) -> dict[str, list[str]]:
         """References by image, without those by digest."""
-        found: dict[str, list[str]] = {}
+        tags: dict[str, list[str]] = {}
         try:
             named = documents.decode(
                 read_content(self._records / "repositories.json"), _Repositories, "repositories.json"
             )
         except FileNotFoundError:
-            return found
+            return tags
         except (ShoalError, OSError) as error:
             left.append(Skipped("image", "repositories.json", f"failed to read the image names: {error}", damaged=True))
-            return found
+            return tags
         for ids in (named.repositories or {}).values():
             for reference, image in ids.items():
                 if "@" not in reference:
-                    found.setdefault(image, []).append(reference)
-        return found
+                    tags.setdefault(image, []).append(reference)
+        return tags
 
     def layers(self, image: Image) -> list[Layer]:
-        found: list[Layer] = []
+        layers: list[Layer] = []
         for chain in chain_ids(image.diff_ids):
             record = self._records / "layerdb/sha256" / hex_digits(chain.removeprefix("sha256:"))
-            found.append(Overlay2Layer(record / AROUND, self._layer_directory(read_line(record / "cache-id"))))
-        return found
+            layers.append(Overlay2Layer(record / AROUND, self._layer_directory(read_line(record / "cache-id"))))
+        return layers
 
     def upper(self, container: str) -> Path:
         return self._layer_directory(read_line(self._records / "layerdb/mounts" / hex_digits(container) / "mount-id"))

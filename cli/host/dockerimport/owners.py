@@ -12,8 +12,8 @@ Owner = tuple[int, int]
 
 def root_of(data_root: str) -> Owner:
     """The root user of a data root's containers: with `userns-remap` the data root is named after its ids."""
-    found = re.fullmatch(r"(?:.*/)?(\d+)\.(\d+)/?", data_root)
-    return (int(found[1]), int(found[2])) if found else (0, 0)
+    match = re.fullmatch(r"(?:.*/)?(\d+)\.(\d+)/?", data_root)
+    return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
 def make_owner_mapper(source: Owner, target: Owner = (0, 0)) -> Callable[[int, int], Owner]:

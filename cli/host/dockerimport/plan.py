@@ -43,18 +43,20 @@ class Plan(msgspec.Struct, frozen=True):
     def lines(self) -> list[str]:
         """A line for each object to be made."""
         named: list[tuple[Kind, str]] = [("image", image.name) for image, _ in self.images]
-        named += [("volume", each.name + (f", from {each.linked}" if each.linked else "")) for each in self.volumes]
-        named += [("network", each.name) for each in self.networks]
-        named += [("container", each.name) for each in self.containers]
+        named += [
+            ("volume", volume.name + (f", from {volume.linked}" if volume.linked else "")) for volume in self.volumes
+        ]
+        named += [("network", network.name) for network in self.networks]
+        named += [("container", container.name) for container in self.containers]
         return [f"{kind} {name}" for kind, name in named]
 
 
 def plan_import(source: Source, there: Existing, kinds: Collection[Kind]) -> Plan:
     """The steps for the chosen kinds."""
-    left = [each for each in source.left if each.kind in kinds]
+    left = [skipped for skipped in source.left if skipped.kind in kinds]
     images = _plan_images(source, there, left) if "image" in kinds else []
     volumes, networks, containers = source.volumes, source.networks, source.containers
-    filled = {each.name for each in volumes if not each.empty}
+    filled = {volume.name for volume in volumes if not volume.empty}
     whole = set(there.volumes) - (filled & set(there.empty))
     return Plan(
         images=images,
@@ -67,14 +69,14 @@ def plan_import(source: Source, there: Existing, kinds: Collection[Kind]) -> Pla
     )
 
 
-def _select_new(kind: Kind, found: Sequence[T], there: Collection[str], left: list[Skipped]) -> list[T]:
-    left += [Skipped(kind, each.name, HERE) for each in found if each.name in there]
-    return [each for each in found if each.name not in there]
+def _select_new(kind: Kind, candidates: Sequence[T], there: Collection[str], left: list[Skipped]) -> list[T]:
+    left += [Skipped(kind, candidate.name, HERE) for candidate in candidates if candidate.name in there]
+    return [candidate for candidate in candidates if candidate.name not in there]
 
 
 def _plan_images(source: Source, there: Existing, left: list[Skipped]) -> list[tuple[Image, Sequence[str]]]:
     used = {container.image for container in source.containers}
-    found: list[tuple[Image, Sequence[str]]] = []
+    planned: list[tuple[Image, Sequence[str]]] = []
     unnamed = 0
     for image in source.images:
         if not image.tags and image.id not in used:
@@ -87,9 +89,9 @@ def _plan_images(source: Source, there: Existing, left: list[Skipped]) -> list[t
             if there.tags.get(tag, image.id) != image.id
         ]
         if free or (image.id in used and image.id not in there.images):
-            found.append((image, free))
+            planned.append((image, free))
         elif image.id in there.images:
             left.append(Skipped("image", image.name, HERE))
     if unnamed:
         left.append(Skipped("image", f"{unnamed} without a name", "no container uses them"))
-    return found
+    return planned

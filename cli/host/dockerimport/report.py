@@ -59,14 +59,14 @@ class Reporter:
 
 def format_summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
     """The objects taken over, and the others: a line for each reason. Pure."""
-    counts = [(sum(each == kind for each, _ in done), kind) for kind in KINDS]
+    counts = [(sum(done_kind == kind for done_kind, _ in done), kind) for kind in KINDS]
     came = ", ".join(f"1 {kind}" if count == 1 else f"{count} {kind}s" for count, kind in counts if count)
     lines = [f"imported: {came or 'nothing'}"]
     for damaged, verb in ((False, "skipped"), (True, "failed")):
         reasons: dict[str, list[str]] = {}
-        for each in left:
-            if each.damaged == damaged:
-                reasons.setdefault(each.why, []).append(f"{each.kind} {each.name}")
+        for skipped in left:
+            if skipped.damaged == damaged:
+                reasons.setdefault(skipped.why, []).append(f"{skipped.kind} {skipped.name}")
         lines += [f"{verb}: {_format_names(names)}: {why}" for why, names in reasons.items()]
     return "\n".join(lines)
 

@@ -68,14 +68,14 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--config-file", default="", help=f"the daemon's settings (default {DEFAULT_CONFIG_FILE})")
     parser.add_argument("--data-root", default="", help="the daemon's data root, if it was set by a flag")
     parser.add_argument("--json", action="store_true", help="print JSON")
-    given = parser.parse(words)
+    args = parser.parse(words)
     if os.geteuid():
         raise InvalidArgument("must be run as root, to check ports, firewalls and certificates")
-    config, findings = _load_config(given.config_file, given.data_root)
+    config, findings = _load_config(args.config_file, args.data_root)
     if reason := why_unsupported(os.uname().machine, sys.maxsize.bit_length() + 1):
         findings.append(fault("kernel", *reason.split(": ", 1)))
-    findings += asyncio.run(examine(config, given.host))
-    text = as_json(findings) if given.json else as_text(findings)
+    findings += asyncio.run(examine(config, args.host))
+    text = as_json(findings) if args.json else as_text(findings)
     if has_fault(findings):
         sys.stdout.write(f"{text}\n")
         raise SystemExit(1)
@@ -133,7 +133,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
                 reached.append(f"{ACCESS_PORT}/tcp")
     tunnel = await asyncio.to_thread(hostfacts.wireguard_port) if in_swarm else 0
     if tunnel:  # it carries the overlay's ports
-        reached = [*(each for each in reached if each.endswith("/tcp")), f"{tunnel}/udp"]
+        reached = [*(address for address in reached if address.endswith("/tcp")), f"{tunnel}/udp"]
     return [
         *findings,
         *(background.judge(tasks) if tasks is not None else ()),
@@ -204,11 +204,11 @@ def _list_swarm_ports(config: Config, about: SystemInfo | None, *, encrypted: bo
     ]
 
 
-def _socket_path(config: Config, given: str) -> str:
-    hosts = [split_host(each) for each in ([given] if given else [*config.hosts, DEFAULT_HOST])]
+def _socket_path(config: Config, requested_host: str) -> str:
+    hosts = [split_host(host) for host in ([requested_host] if requested_host else [*config.hosts, DEFAULT_HOST])]
     path = next((address for kind, address, _ in hosts if kind == "unix"), "")
     if not path:
-        raise InvalidArgument(f"{given}: this command supports only unix sockets")
+        raise InvalidArgument(f"{requested_host}: this command supports only unix sockets")
     return path
 
 

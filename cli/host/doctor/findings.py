@@ -40,7 +40,8 @@ def fault(about: str, what: str, hint: str) -> Finding:
 def as_text(findings: Sequence[Finding]) -> str:
     """A line for each."""
     return "\n".join(
-        f"{each.level:<9}{each.about}: {each.what}" + (f". Hint: {each.hint}" if each.hint else "") for each in findings
+        f"{finding.level:<9}{finding.about}: {finding.what}" + (f". Hint: {finding.hint}" if finding.hint else "")
+        for finding in findings
     )
 
 
@@ -50,4 +51,4 @@ def as_json(findings: Sequence[Finding]) -> str:
 
 def has_fault(findings: Sequence[Finding]) -> bool:
     """Whether there is a fault."""
-    return any(each.level is Level.FAULT for each in findings)
+    return any(finding.level is Level.FAULT for finding in findings)

@@ -41,7 +41,7 @@ class BaseChain(msgspec.Struct, frozen=True):
 
 def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
     """Foreign chains with their hooks, from the JSON of `list chains`."""
-    chains = [each["chain"] for each in msgspec.json.decode(listing)["nftables"] if "chain" in each]
+    chains = [entry["chain"] for entry in msgspec.json.decode(listing)["nftables"] if "chain" in entry]
     return [
         (ForeignChain(chain["family"], chain["table"], chain["name"]), chain["hook"])
         for chain in chains
@@ -54,7 +54,7 @@ def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
 
 def uses_zone(listing: str) -> bool:
     """From the JSON of `list table`."""
-    rules = (each["rule"]["expr"] for each in msgspec.json.decode(listing)["nftables"] if "rule" in each)
+    rules = (entry["rule"]["expr"] for entry in msgspec.json.decode(listing)["nftables"] if "rule" in entry)
     calls = (part.get("jump") or part.get("goto") for rule in rules for part in rule)
     return {"target": f"filter_FWD_{ZONE}"} in calls
 
@@ -66,17 +66,17 @@ def names_tunnel(listing: str) -> bool:
 
 def ports_named(listing: str) -> frozenset[int] | None:
     """From the JSON of `list table`. None for a table with rules of the older iptables' modules, unreadable here."""
-    found: set[int] = set()
-    for each in msgspec.json.decode(listing)["nftables"]:
-        for part in each.get("rule", {}).get("expr", ()):
+    ports: set[int] = set()
+    for entry in msgspec.json.decode(listing)["nftables"]:
+        for part in entry.get("rule", {}).get("expr", ()):
             if "xt" in part and part["xt"].get("type") == "match":
                 return None
             match = part.get("match", {})
             if _payload_field(match.get("left")) == "dport":
-                found.update(_port_numbers(match.get("right")))
-        if "set" in each:
-            found.update(_port_numbers(each["set"].get("elem")))
-    return frozenset(found)
+                ports.update(_port_numbers(match.get("right")))
+        if "set" in entry:
+            ports.update(_port_numbers(entry["set"].get("elem")))
+    return frozenset(ports)
 
 
 def _payload_field(left: Any) -> str:
@@ -88,8 +88,8 @@ def _port_numbers(value: Any) -> Iterator[int]:
     if isinstance(value, int):
         yield value
     elif isinstance(value, list):
-        for each in value:
-            yield from _port_numbers(each)
+        for element in value:
+            yield from _port_numbers(element)
     elif isinstance(value, dict) and isinstance(span := value.get("range"), list):
         first, last = span
         if isinstance(first, int) and isinstance(last, int):
@@ -99,12 +99,12 @@ def _port_numbers(value: Any) -> Iterator[int]:
 
 
 def judge(
-    found: Sequence[BaseChain], *, running: bool, wanted: Collection[str], has_tunnel: bool = False
+    base_chains: Sequence[BaseChain], *, running: bool, wanted: Collection[str], has_tunnel: bool = False
 ) -> Iterator[Finding]:
     """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`. `has_tunnel`: whether
     WireGuard is on."""
     findings: list[Finding] = []
-    for base_chain in found:
+    for base_chain in base_chains:
         if base_chain.hook == "forward":
             findings += _forward(base_chain, running=running)
         else:
@@ -118,8 +118,9 @@ def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
         return
     name = f"{foreign_chain.address}, chain {foreign_chain.chain},"
     if any(
-        (foreign_chain.family, foreign_chain.table, foreign_chain.chain) == (each.family, each.table, each.chain)
-        for each in FOREIGN_CHAINS
+        (foreign_chain.family, foreign_chain.table, foreign_chain.chain)
+        == (candidate.family, candidate.table, candidate.chain)
+        for candidate in FOREIGN_CHAINS
     ):
         if running and not base_chain.zoned and not any(called.startswith(OWN) for called in chain.calls()):
             yield fault(

@@ -84,12 +84,12 @@ def judge(host: HostFacts, *, running: bool) -> Iterator[Finding]:
     yield from _check_cgroups(host.cgroups)
     yield from _check_runtime(host.runtime, host.nftables)
     yield from _check_disk(host.disk)
-    for each in rules.check_network(
+    for finding in rules.check_network(
         forwarding=host.forwarding or not running, connections=host.connections, connections_max=host.connections_max
     ):
-        yield fault("network", each.what, each.hint)
-    for each in rules.open_files(host.open_files, host.open_files_max):
-        yield warning("files", each.what, each.hint)
+        yield fault("network", finding.what, finding.hint)
+    for finding in rules.open_files(host.open_files, host.open_files_max):
+        yield warning("files", finding.what, finding.hint)
     yield from _check_ports(host.ports)
     for certificate in host.certificates:
         yield _check_certificate(certificate, host.now_ns)

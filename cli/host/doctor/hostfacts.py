@@ -110,15 +110,15 @@ def _inspect_runtime(name: str) -> Runtime:
 
 
 def _inspect_disk(path: Path) -> Disk:
-    there = next(each for each in (path, *path.parents) if each.exists())
-    found = os.statvfs(there)
+    there = next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
+    stats = os.statvfs(there)
     return Disk(
         path=str(path),
         filesystem=_filesystem_type_of(there),
-        total_bytes=found.f_blocks * found.f_frsize,
-        free_bytes=found.f_bavail * found.f_frsize,
-        inodes=found.f_files,
-        free_inodes=found.f_favail,
+        total_bytes=stats.f_blocks * stats.f_frsize,
+        free_bytes=stats.f_bavail * stats.f_frsize,
+        inodes=stats.f_files,
+        free_inodes=stats.f_favail,
     )
 
 
@@ -134,8 +134,8 @@ def _read_certificates(config: Config) -> Iterator[Certificate]:
     own = config.data_root / "swarm" / "certificates" / CERTIFICATE
     for path, swarm in ((own, True), *([(config.tlscert, False)] if config.tls or config.tlsverify else [])):
         with suppress(OSError, ValueError):  # the file is missing, or readable only for root
-            found = x509.load_pem_x509_certificate(path.read_bytes())
-            begins, ends = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
+            certificate = x509.load_pem_x509_certificate(path.read_bytes())
+            begins, ends = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
             yield Certificate(str(path), int(begins * NS), int(ends * NS), swarm)
 
 
@@ -165,7 +165,7 @@ def _find_holder_pid(inodes: set[str]) -> int:
     links = {f"socket:[{inode}]" for inode in inodes}
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if any(os.readlink(each) in links for each in (process / "fd").iterdir()):
+            if any(os.readlink(descriptor) in links for descriptor in (process / "fd").iterdir()):
                 return int(process.name)
     return 0
 
@@ -173,10 +173,10 @@ def _find_holder_pid(inodes: set[str]) -> int:
 def lock_holder(data_root: Path) -> int:
     """The process of the daemon on a data root; 0 without a daemon."""
     try:
-        found = os.stat(data_root / "lock")
+        lock_stat = os.stat(data_root / "lock")
     except OSError:
         return 0
-    foreign_chain = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
+    foreign_chain = f"{os.major(lock_stat.st_dev):02x}:{os.minor(lock_stat.st_dev):02x}:{lock_stat.st_ino}"
     lines = (line.split() for line in usage.read_text("/proc/locks").splitlines())
     return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == foreign_chain), 0)
 
@@ -205,17 +205,17 @@ _INPUT = foreignrules.ForeignChain("ip", "filter", "INPUT")
 
 def read_base_chains(kernel: Kernel) -> list[BaseChain]:
     """The foreign chains in the way of containers and other nodes."""
-    found: list[BaseChain] = []
+    chains: list[BaseChain] = []
     if has_nftables_loaded(kernel):
         with suppress(Internal):
-            found += _list_base_chains()
+            chains += _list_base_chains()
     for foreign_chain in filter(legacy.is_present, foreignrules.FOREIGN_CHAINS[:1]):
         with suppress(Internal):
             listing = legacy.list_rules(foreign_chain)
-            found.append(BaseChain(foreign_chain, "forward", legacy.read(listing, foreign_chain.chain)))
+            chains.append(BaseChain(foreign_chain, "forward", legacy.read(listing, foreign_chain.chain)))
             rules, chain = read_input(listing), legacy.read(listing, "INPUT")
-            found.append(BaseChain(_INPUT, "input", chain, rules.ports, names_tunnel=rules.accepts_tunnel))
-    return found
+            chains.append(BaseChain(_INPUT, "input", chain, rules.ports, names_tunnel=rules.accepts_tunnel))
+    return chains
 
 
 def _ports_named(foreign_chain: foreignrules.ForeignChain, table: str) -> frozenset[int] | frozenset[str] | None:

@@ -15,6 +15,6 @@ def judge(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str
     objects = [("container", container["Names"][0].lstrip("/"), container["Labels"] or {}) for container in containers]
     objects += [("volume", volume["Name"], volume["Labels"] or {}) for volume in volumes]
     for kind, name, labels in objects:
-        if TASK_ID_LABEL not in labels and (found := object_warnings(kind, labels)):
+        if TASK_ID_LABEL not in labels and (warnings := object_warnings(kind, labels)):
             hint = f"set it on the service; a {kind} keeps its labels until it is created again"
-            yield warning("labels", f"{kind} {name}: {'; '.join(found)}", hint)
+            yield warning("labels", f"{kind} {name}: {'; '.join(warnings)}", hint)

@@ -10,10 +10,10 @@ from cli.host.doctor.findings import Finding, ok, warning
 
 def judge(losses: Losses) -> Iterator[Finding]:
     """No finding for an engine without any loss."""
-    for each in losses.rebuilt:
-        yield from _report_rebuilt_database(each)
+    for rebuilt in losses.rebuilt:
+        yield from _report_rebuilt_database(rebuilt)
     if losses.unknown:
-        running = sum(each.running for each in losses.unknown)
+        running = sum(container.running for container in losses.unknown)
         yield warning(
             "records",
             f"{len(losses.unknown)} containers have no record ({running} running), and were not touched",
@@ -21,13 +21,13 @@ def judge(losses: Losses) -> Iterator[Finding]:
         )
 
 
-def _report_rebuilt_database(each: Rebuilt) -> Iterator[Finding]:
-    what = f"{each.file} was {each.reason} at {each.at}, and was rebuilt with {each.found} records"
-    if not each.whole:
+def _report_rebuilt_database(rebuilt: Rebuilt) -> Iterator[Finding]:
+    what = f"{rebuilt.file} was {rebuilt.reason} at {rebuilt.at}, and was rebuilt with {rebuilt.found} records"
+    if not rebuilt.whole:
         yield warning(
             "records",
             f"{what}; something may be missing, so nothing unknown is removed",
             "check for missing containers, images and volumes, then run shoal recover --remove-all",
         )
-    elif each.kept:
-        yield ok("records", f"{what}; nothing is missing, and you can delete the old file: {each.kept}")
+    elif rebuilt.kept:
+        yield ok("records", f"{what}; nothing is missing, and you can delete the old file: {rebuilt.kept}")

@@ -114,40 +114,40 @@ def _check_managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Findin
         )
     pending = _without_vote(facts.nodes)
     voters = [manager for manager in facts.reached if manager.node_id not in pending]
-    count, silent = len(voters), [each for each in voters if each.took_s is None or each.node_id in mute]
+    count, silent = len(voters), [probe for probe in voters if probe.took_s is None or probe.node_id in mute]
     # The only manager needs no connection for its quorum.
     is_alone = bool(facts.nodes) and [manager.node_id for manager in voters] == [facts.swarm.node_id]
-    for each in facts.reached:
-        name = f"manager {names.get(each.node_id, each.node_id)} at {each.addr}"
-        if each.took_s is None and each.node_id in pending:
+    for probe in facts.reached:
+        name = f"manager {names.get(probe.node_id, probe.node_id)} at {probe.addr}"
+        if probe.took_s is None and probe.node_id in pending:
             yield fault(
                 "managers",
-                f"{name} is unreachable, so its promotion is pending: {each.why}",
-                f"open that port, or run docker node demote {names[each.node_id]}",
+                f"{name} is unreachable, so its promotion is pending: {probe.why}",
+                f"open that port, or run docker node demote {names[probe.node_id]}",
             )
-        elif each.took_s is None and each.node_id == facts.swarm.node_id:
+        elif probe.took_s is None and probe.node_id == facts.swarm.node_id:
             yield fault(
                 "managers",
-                f"{name} is unreachable from its own host: {each.why}",
+                f"{name} is unreachable from its own host: {probe.why}",
                 "check that this host has its advertised address, or that the address is forwarded to it, and that no "
                 "firewall blocks that port",
             )
-        elif each.took_s is None:
+        elif probe.took_s is None:
             yield fault(
                 "managers",
-                f"{name} is unreachable: {each.why}",
+                f"{name} is unreachable: {probe.why}",
                 "check that its shoald is running, and that no firewall blocks that port",
             )
-        elif each.node_id in mute:
+        elif probe.node_id in mute:
             yield fault(
                 "managers",
                 f"{name} accepts connections, but does not respond to the leader",
                 "check docker info there. Get a stack dump of its shoald with kill -USR1, then restart it",
             )
-        elif each.took_s > SLOW_S and not busy:
+        elif probe.took_s > SLOW_S and not busy:
             yield warning(
                 "managers",
-                f"{name} is slow: {each.took_s:.1f} s to connect",
+                f"{name} is slow: {probe.took_s:.1f} s to connect",
                 "managers need low latency: demote this one, and promote a closer node",
             )
     lost = count - len(silent) <= count // 2 and not is_alone
@@ -200,7 +200,7 @@ def _own_delay(facts: SwarmFacts) -> float:
 
     A host's connection to its own manager never leaves the host. A worker has none, but then all managers seem slow.
     """
-    took = {each.node_id: each.took_s for each in facts.reached if each.took_s is not None}
+    took = {probe.node_id: probe.took_s for probe in facts.reached if probe.took_s is not None}
     own = took.get(facts.swarm.node_id, min(took.values()) if len(took) > 1 else 0.0)
     return own if own > SLOW_S else 0.0
 
@@ -210,15 +210,17 @@ def _report_swarm_problems(facts: SwarmFacts) -> Iterator[Finding]:
     if facts.problems is None:
         yield warning("tasks", "the running shoald is too old to report problems", "restart it to finish the upgrade")
         return
-    problems = [each for each in flatten_problems(facts.problems) if each.about != "managers"]
+    problems = [problem for problem in flatten_problems(facts.problems) if problem.about != "managers"]
     problems = [
-        each for each in problems if (each.about, each.id) != ("daemon", facts.swarm.node_id)
+        problem for problem in problems if (problem.about, problem.id) != ("daemon", facts.swarm.node_id)
     ]  # `background.py`
-    problems = [each for each in problems if each.id != facts.swarm.node_id or check_of(each) not in HOST_CHECKS]
-    for each in problems:
-        level = warning if each.about in LATER or each.severity == WARNING else fault
-        yield level(each.about, each.what + (f": {each.why}" if each.why else ""), each.hint)
-    about = {each.about for each in problems}
+    problems = [
+        problem for problem in problems if problem.id != facts.swarm.node_id or check_of(problem) not in HOST_CHECKS
+    ]
+    for problem in problems:
+        level = warning if problem.about in LATER or problem.severity == WARNING else fault
+        yield level(problem.about, problem.what + (f": {problem.why}" if problem.why else ""), problem.hint)
+    about = {problem.about for problem in problems}
     if "nodes" not in about:
         count = len(facts.nodes)
         yield ok("nodes", f"all {count} are ready" if count > 1 else "the only node is ready")

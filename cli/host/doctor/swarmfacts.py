@@ -74,7 +74,7 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
     nodes, problems, refused = asking.result() if asking is not None else ([], None, "")
     return SwarmFacts(
         swarm=swarm,
-        reached=[each.result() for each in reached],
+        reached=[future.result() for future in reached],
         check=check.result(),
         nodes=nodes,
         problems=problems,
@@ -85,18 +85,18 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
 
 
 async def _find_unkeyed(client: DaemonClient) -> list[str]:
-    found: list[str] = []
+    unkeyed: list[str] = []
     with suppress(Unavailable):
         for kind in ("secret", "config"):
-            found += [f"{kind} {name}" for name in unkeyed_names(await client.get(f"/v1.44/{kind}s", list[SpecView]))]
-    return found
+            unkeyed += [f"{kind} {name}" for name in unkeyed_names(await client.get(f"/v1.44/{kind}s", list[SpecView]))]
+    return unkeyed
 
 
 async def has_encrypted_network(client: DaemonClient) -> bool:
     """Whether this host knows any encrypted network."""
     with suppress(Unavailable):
         networks: Sequence[Mapping[str, Any]] = await client.get("/v1.44/networks", list[dict[str, Any]])
-        return any("encrypted" in (each.get("Options") or {}) for each in networks)
+        return any("encrypted" in (network.get("Options") or {}) for network in networks)
     return False
 
 
@@ -119,11 +119,11 @@ async def _probe_peer(peer: RemoteManager) -> Reached:
 async def _check(client: DaemonClient) -> NodeCheck | None:
     """None from a daemon of an older release."""
     with suppress(Unavailable):
-        found = await client.get("/debug/node", NodeCheck)
-        if found.network_lag:
+        node_check = await client.get("/debug/node", NodeCheck)
+        if node_check.network_lag:
             await asyncio.sleep(LAG_S)
-            found = await client.get("/debug/node", NodeCheck)
-        return found
+            node_check = await client.get("/debug/node", NodeCheck)
+        return node_check
     return None
 
 

@@ -31,23 +31,23 @@ _HINTS = {
 
 def check(daemon: int, exec_root: Path) -> list[Finding]:
     """`daemon`: its process ID, or 0. Blocking."""
-    found = list(judge(old_code(daemon, exec_root)))
+    findings = list(judge(old_code(daemon, exec_root)))
     with suppress(ProgramError):
         run_program(["/bin/sh", "-c", NEEDS_REBOOT], timeout_s=CHECK_S)
-        found.append(warning("host", "installed updates need a reboot", "shoal node reboot --if-required"))
-    return found
+        findings.append(warning("host", "installed updates need a reboot", "shoal node reboot --if-required"))
+    return findings
 
 
 def old_code(daemon: int, exec_root: Path) -> dict[str, set[str]]:
     """The replaced files that Shoal's processes still run, by the kind of process."""
-    found: dict[str, set[str]] = {}
+    outdated: dict[str, set[str]] = {}
     for process in Path("/proc").glob("[0-9]*"):
         pid = int(process.name)
         with suppress(OSError):  # it has ended
             kind = DAEMON if pid == daemon else _helper_kind(process, exec_root)
             if kind and (files := replaced_files(pid)):
-                found.setdefault(kind, set()).update(files)
-    return found
+                outdated.setdefault(kind, set()).update(files)
+    return outdated
 
 
 def _helper_kind(process: Path, exec_root: Path) -> str:

@@ -37,9 +37,9 @@ PATH: Final = "/swarm/access"
 
 
 def main(words: Sequence[str]) -> str:
-    given = _parser().parse(words)
-    with connect(given, changes=given.run is not _list) as client:
-        return str(given.run(client, given))
+    args = _parser().parse(words)
+    with connect(args, changes=args.run is not _list) as client:
+        return str(args.run(client, args))
 
 
 def _parser() -> Parser:
@@ -117,9 +117,9 @@ def _path_of(name: str) -> str:
     return f"{PATH}/{segment(name)}"
 
 
-def _list(client: Client, given: argparse.Namespace) -> str:
+def _list(client: Client, args: argparse.Namespace) -> str:
     body = client.request("GET", PATH)
-    if given.json:
+    if args.json:
         return output.as_json(body)
     rows = [["NAME", "ROLE", "ADDRESS", "CREATED", "EXPIRES", "STACK", "GRANTS"]]
     for view in decode(body, list[ClientView]):
@@ -140,26 +140,24 @@ def _list(client: Client, given: argparse.Namespace) -> str:
     return output.format_table(rows)
 
 
-def _add(client: Client, given: argparse.Namespace) -> str:
-    path = _path_of(given.name)
-    role = READER if given.reader else ADMIN
+def _add(client: Client, args: argparse.Namespace) -> str:
+    path = _path_of(args.name)
+    role = READER if args.reader else ADMIN
     stack, grants = "", []
-    if given.stack or given.allow:
-        if given.reader or len(given.stack or ()) != 1:
+    if args.stack or args.allow:
+        if args.reader or len(args.stack or ()) != 1:
             raise InvalidArgument("a stack's certificate needs one --stack, and no --reader")
-        role, stack = STACK, given.stack[0]
-        grants = _first_grants(client, stack, given)
-    address = make_printable(given.address).strip("[]") if given.address is not None else _own_address(client)
+        role, stack = STACK, args.stack[0]
+        grants = _first_grants(client, stack, args)
+    address = make_printable(args.address).strip("[]") if args.address is not None else _own_address(client)
     key_pem, request = context.new_key()
-    target = given.output or Path(f"{given.name}.dockercontext")
+    target = args.output or Path(f"{args.name}.dockercontext")
     # The file comes first, so that no certificate is issued that cannot be saved.
     with _new_file(target) as file:
-        body = ClientBody(role=role, request=request, address=address, days=given.days, stack=stack, grants=grants)
+        body = ClientBody(role=role, request=request, address=address, days=args.days, stack=stack, grants=grants)
         issued = client.post(path, IssuedCertificate, body)
         try:
-            file.write(
-                context.build_archive(given.name, f"Shoal swarm: {given.name}, {role}", address, issued, key_pem)
-            )
+            file.write(context.build_archive(args.name, f"Shoal swarm: {args.name}, {role}", address, issued, key_pem))
             file.flush()
         except OSError:
             with suppress(ShoalError):
@@ -168,38 +166,38 @@ def _add(client: Client, given: argparse.Namespace) -> str:
     output.warn(*issued.warnings)
     if gitexclude.exclude(target):
         output.note(f"{target} is in a git repository, and is now in its info/exclude. Move it away before a build")
-    _warn_of_risks(given.name, grants)
+    _warn_of_risks(args.name, grants)
     rights = {
         ADMIN: "an administrator, with root access to every node",
         READER: "a reader",
         STACK: f"limited to the stack {stack}",
     }[role]
     return (
-        f"{given.name} is {rights}, at {context.host_url(address)}.\n"
+        f"{args.name} is {rights}, at {context.host_url(address)}.\n"
         f"{make_printable(str(target))} has the private key, so pass it on privately. On the client, run:\n"
         f"  docker context import prod {shlex.quote(make_printable(target.name))} && docker context use prod"
     )
 
 
-def _first_grants(client: Client, stack: str, given: argparse.Namespace) -> list[str]:
+def _first_grants(client: Client, stack: str, args: argparse.Namespace) -> list[str]:
     """Those of the command line, and with the user's consent those that the running stack needs."""
     check_stacks(stack)
-    for grant in given.allow:
+    for grant in args.allow:
         check_grant(grant)
     try:
         needs = client.get(f"/swarm/stacks/{segment(stack)}/grants", StackNeeds)
     except (NotFound, NotSupported):
         raise NotSupported("this manager runs a release without --stack: upgrade all managers first") from None
     for name, withheld in sorted(needs.withheld.items()):
-        if missing := [grant for grant in withheld if grant not in given.allow]:
+        if missing := [grant for grant in withheld if grant not in args.allow]:
             output.warn(
-                f"{given.name} cannot change {name}, because {', '.join(missing)} may equal root on the nodes. It can "
+                f"{args.name} cannot change {name}, because {', '.join(missing)} may equal root on the nodes. It can "
                 "still reach that service and its volumes, so move it to a stack of its own"
             )
     needed = {grant for grants in needs.grants.values() for grant in grants}
-    if needed - set(given.allow):
-        confirm([f"allow {shlex.join(grants)} for {name}" for name, grants in sorted(needs.grants.items())], given)
-    return sorted({*needed, *given.allow})
+    if needed - set(args.allow):
+        confirm([f"allow {shlex.join(grants)} for {name}" for name, grants in sorted(needs.grants.items())], args)
+    return sorted({*needed, *args.allow})
 
 
 def _warn_of_risks(name: str, grants: Sequence[str]) -> None:
@@ -208,17 +206,17 @@ def _warn_of_risks(name: str, grants: Sequence[str]) -> None:
         output.warn(f"a leak of {name} now also affects other stacks that use {', '.join(foreign)}")
 
 
-def _allow(client: Client, given: argparse.Namespace) -> str:
-    for grant in given.grants:
+def _allow(client: Client, args: argparse.Namespace) -> str:
+    for grant in args.grants:
         check_grant(grant)
-    client.request("POST", f"{_path_of(given.name)}/grants", GrantsBody(allow=given.grants))
-    _warn_of_risks(given.name, given.grants)
-    return f"{given.name} may use {shlex.join(given.grants)}"
+    client.request("POST", f"{_path_of(args.name)}/grants", GrantsBody(allow=args.grants))
+    _warn_of_risks(args.name, args.grants)
+    return f"{args.name} may use {shlex.join(args.grants)}"
 
 
-def _deny(client: Client, given: argparse.Namespace) -> str:
-    client.request("POST", f"{_path_of(given.name)}/grants", GrantsBody(deny=list(map(make_printable, given.grants))))
-    return f"{given.name} may no longer use {shlex.join(given.grants)}. Running services keep what they have"
+def _deny(client: Client, args: argparse.Namespace) -> str:
+    client.request("POST", f"{_path_of(args.name)}/grants", GrantsBody(deny=list(map(make_printable, args.grants))))
+    return f"{args.name} may no longer use {shlex.join(args.grants)}. Running services keep what they have"
 
 
 def _own_address(client: Client) -> str:
@@ -243,22 +241,22 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
         raise
 
 
-def _resume(client: Client, given: argparse.Namespace) -> str:
-    client.request("POST", f"{_path_of(given.name)}/resume")
-    if any(view.name == given.name and view.expired for view in client.get(PATH, list[ClientView])):
-        raise InvalidArgument(f"the certificate of {given.name} has expired: revoke it, and add a new one")
-    return f"the certificate of {given.name} is accepted"
+def _resume(client: Client, args: argparse.Namespace) -> str:
+    client.request("POST", f"{_path_of(args.name)}/resume")
+    if any(view.name == args.name and view.expired for view in client.get(PATH, list[ClientView])):
+        raise InvalidArgument(f"the certificate of {args.name} has expired: revoke it, and add a new one")
+    return f"the certificate of {args.name} is accepted"
 
 
-def _revoke(client: Client, given: argparse.Namespace) -> str:
-    path = _path_of(given.name)
+def _revoke(client: Client, args: argparse.Namespace) -> str:
+    path = _path_of(args.name)
     roles = {view.name: view.role for view in decode(client.request("GET", PATH), list[ClientView])}
     client.request("DELETE", path)
-    if roles.get(given.name) == ADMIN:
+    if roles.get(args.name) == ADMIN:
         output.note(
-            f"{given.name} could read all secrets and join tokens, and issue certificates. "
-            f"{output.program} audit --user {given.name} lists what was done"
+            f"{args.name} could read all secrets and join tokens, and issue certificates. "
+            f"{output.program} audit --user {args.name} lists what was done"
         )
-    if roles.get(given.name) != READER:
-        output.note(f"the services and processes that {given.name} has started keep running")
-    return f"the certificate of {given.name} is revoked"
+    if roles.get(args.name) != READER:
+        output.note(f"the services and processes that {args.name} has started keep running")
+    return f"the certificate of {args.name} is revoked"

@@ -61,7 +61,7 @@ class Project:
         """The merged and interpolated file. As for Compose, naming a service in `wanted` enables its profile. Raises
         InvalidArgument with Compose's message, or NotFound."""
         config = self._with_profiles_of(wanted)
-        named = {(named.kind, named.name) for found in references_in(config).values() for named in found}
+        named = {(named.kind, named.name) for references in references_in(config).values() for named in references}
         missing = [name for kind, name in named if kind != "service" and name not in config.get(f"{kind}s", {})]
         if missing:
             for kind, declared in self._unmounted_files(missing).items():
@@ -83,8 +83,8 @@ class Project:
             done = self._run(*options, "config", "--format=json", "--no-consistency", variables=variables)
         if done.returncode:
             raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {done.stderr.strip()}")
-        found = json.loads(done.stdout.replace("$$", "$"))
-        return {kind: found.get(kind, {}) for kind in ("secrets", "configs")}
+        config = json.loads(done.stdout.replace("$$", "$"))
+        return {kind: config.get(kind, {}) for kind in ("secrets", "configs")}
 
     def _possible_keys(self, paths: Sequence[str], names: Sequence[str]) -> set[str]:
         """A label has the key, the key after a stack's name, or the `name` that the file gives to any key."""
@@ -175,8 +175,8 @@ class Project:
         """Compose repeats a warning for each use of a variable, and a file may leave dozens unset on purpose."""
         unset = []
         for line in printed.splitlines():
-            found = _MESSAGE.search(line)
-            text = re.sub(r"\\(.)", r"\1", found[1]) if found else line
+            match = _MESSAGE.search(line)
+            text = re.sub(r"\\(.)", r"\1", match[1]) if match else line
             if text in self._warnings:
                 continue
             self._warnings[text] = None
@@ -222,7 +222,7 @@ class Project:
             half = len(names) // 2
             return [*read(names[:half]), *read(names[half:])] if half else []
 
-        unset = [found[1] for text in self._warnings if (found := _UNSET.match(text))]
+        unset = [match[1] for text in self._warnings if (match := _UNSET.match(text))]
         return read(unset) if unset else []
 
     def build(self, changes: Mapping[str, str], options: Sequence[str]) -> None:
@@ -315,8 +315,8 @@ class Project:
 
 def references_in(config: Mapping[str, Any]) -> dict[str, list[Reference]]:
     """By service key, from the output of `docker compose config`."""
-    found = {}
+    by_service = {}
     for key, service in config.get("services", {}).items():
         labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})
-        found[key] = list(references.find_in_labels({name: str(value) for name, value in labels.items()}))
-    return found
+        by_service[key] = list(references.find_in_labels({name: str(value) for name, value in labels.items()}))
+    return by_service

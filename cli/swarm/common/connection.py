@@ -11,9 +11,9 @@ from api.wire.hosts import DEFAULT_HOST
 from cli import output
 
 
-def connect(given: argparse.Namespace, *, changes: bool) -> Client:
+def connect(args: argparse.Namespace, *, changes: bool) -> Client:
     """`changes`: the command changes the swarm, so it names a remote target first. Raises as `resolve`."""
-    target = resolve(given.host, given.context)
+    target = resolve(args.host, args.context)
     if changes and (not target.is_local or (target.context and target.host != DEFAULT_HOST)):
         output.note(f"target: {target.name}")
     return Client(target)

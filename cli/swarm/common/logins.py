@@ -36,7 +36,7 @@ def _hostname_of(address: str) -> str:
 
 def _from_file(auths: dict[str, Any], registry: str) -> dict[str, str]:
     entry = (
-        next((each for address, each in auths.items() if _hostname_of(address) == _hostname_of(registry)), None) or {}
+        next((entry for address, entry in auths.items() if _hostname_of(address) == _hostname_of(registry)), None) or {}
     )
     if entry.get("identitytoken"):
         return {"identitytoken": entry["identitytoken"]}
@@ -52,8 +52,8 @@ def _from_helper(helper: str, registry: str) -> dict[str, str]:
     try:
         command = [f"docker-credential-{helper}", "get"]
         done = subprocess.run(command, input=registry.encode(), capture_output=True, timeout=HELPER_S, check=True)
-        found = json.loads(done.stdout)
-        user, secret = found["Username"], found["Secret"]
+        credentials = json.loads(done.stdout)
+        user, secret = credentials["Username"], credentials["Secret"]
     except (OSError, subprocess.SubprocessError, ValueError, KeyError):
         return {}
     return {"identitytoken": secret} if user == "<token>" else {"username": user, "password": secret}

@@ -27,8 +27,8 @@ def apply_once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
     deadline: float | None = None
     while True:
         try:
-            found = None if deadline is None else outcome()
-            return request() if found is None else found
+            earlier_result = None if deadline is None else outcome()
+            return request() if earlier_result is None else earlier_result
         except Unavailable as error:
             if deadline is None and isinstance(error, Unreachable):
                 output.note(f"{error.message}; trying again for {UNAVAILABLE_S:g} s")

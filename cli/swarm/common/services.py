@@ -54,22 +54,22 @@ def add_task_arguments(parser: Parser) -> None:
     parser.add_argument("--node", metavar=NODE, help="use a task on this node")
 
 
-def running_task(client: Client, given: argparse.Namespace) -> TaskView:
+def running_task(client: Client, args: argparse.Namespace) -> TaskView:
     """Prefers a task that is healthy. One that is still starting is often the one that needs a look. Raises NotFound or
     Conflict."""
-    service = service_named(client, project.full_name(client, given.service))
-    node = client.get(f"/nodes/{segment(given.node)}", NodeView).id if given.node else None
+    service = service_named(client, project.full_name(client, args.service))
+    node = client.get(f"/nodes/{segment(args.node)}", NodeView).id if args.node else None
     tasks = [
         task
         for task in tasks_of(client, service.id)
         if task.status.state in ("starting", "running")
         and task.desired_state == "running"
-        and given.slot in (None, task.slot)
+        and args.slot in (None, task.slot)
         and node in (None, task.node_id)
     ]
     if not tasks:
-        where = f" in slot {given.slot}" if given.slot is not None else ""
+        where = f" in slot {args.slot}" if args.slot is not None else ""
         if node:
-            where += f" on {given.node}"
+            where += f" on {args.node}"
         raise Conflict(f"{service.spec['Name']} has no running task{where}: {output.program} status says why")
     return min(tasks, key=lambda task: (task.status.state != "running", task.slot or 0))

@@ -14,7 +14,7 @@ def since_of(text: str | None, now: int) -> int:
     try:
         if text and re.match(r"\d{4}-", text):
             return max(int(datetime.fromisoformat(text).timestamp() * 1e6) * 1000, 0)
-        hours = re.sub(r"^(\d+)d$", lambda found: f"{int(found[1]) * 24}h", text or "0")
+        hours = re.sub(r"^(\d+)d$", lambda match: f"{int(match[1]) * 24}h", text or "0")
         return max(parse_moment(hours, now), 0)
     except (ValueError, OverflowError):
         raise InvalidArgument(

@@ -67,61 +67,59 @@ def _parser() -> Parser:
 
 def main(words: Sequence[str]) -> str:
     """Prints the plan and the progress, and returns the last line. Raises ShoalError if the deployment fails."""
-    given = parse(_parser(), words)
-    given.services += given.service
-    if given.name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", given.name):
-        raise InvalidArgument(f"invalid stack name {given.name!r}: use lowercase letters, digits, - and _")
-    if given.atomic and given.detach:
+    args = parse(_parser(), words)
+    args.services += args.service
+    if args.name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", args.name):
+        raise InvalidArgument(f"invalid stack name {args.name!r}: use lowercase letters, digits, - and _")
+    if args.atomic and args.detach:
         raise InvalidArgument("--atomic has to wait for the rollout: leave out --detach")
-    if given.no_build and (given.build_arg or given.no_cache):
+    if args.no_build and (args.build_arg or args.no_cache):
         raise InvalidArgument("--build-arg and --no-cache need a build: leave out --no-build")
     try:
-        with connect(given, changes=not given.dry_run) as client:
-            return _deploy(client, given)
+        with connect(args, changes=not args.dry_run) as client:
+            return _deploy(client, args)
     except KeyboardInterrupt:
         raise Cancelled("interrupted. Deploy again to complete the deployment") from None
 
 
-def _deploy(client: Client, given: argparse.Namespace) -> str:
-    info = manager_info(client, given)
-    project = Project(
-        given.name, client.environment, files=given.file, env_files=given.env_file, profiles=given.profile
-    )
-    config = project.load_config(given.services)
-    name = given.name or config["name"]
-    if given.name and not services_of(client, name):
-        _refuse_second_copy(client, given, config)
-    with hold_lock(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
-        deployment = Deployment(client, name, lock, given)
-        phases = FilePhases(client, info, project, config, deployment.planner, given)
+def _deploy(client: Client, args: argparse.Namespace) -> str:
+    info = manager_info(client, args)
+    project = Project(args.name, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
+    config = project.load_config(args.services)
+    name = args.name or config["name"]
+    if args.name and not services_of(client, name):
+        _refuse_second_copy(client, args, config)
+    with hold_lock(client, name, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+        deployment = Deployment(client, name, lock, args)
+        phases = FilePhases(client, info, project, config, deployment.planner, args)
         stack = phases.read(name)
         history = call_with_retries(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
         deployment.variables = phases.check(stack, history)
         with phases.build(stack) as builds:
             changes = phases.plan(stack, history, builds)
             # Applies the plan, and waits for the verdict.
-            return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
+            return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=args.atomic)
 
 
-def _refuse_second_copy(client: Client, given: argparse.Namespace, config: Json) -> None:
+def _refuse_second_copy(client: Client, args: argparse.Namespace, config: Json) -> None:
     """For a new stack with the name of a service, as when the command is typed like `docker compose up web`."""
-    keys = [key for key in config["services"] if given.name == key or given.name.endswith(service_name("", key))]
+    keys = [key for key in config["services"] if args.name == key or args.name.endswith(service_name("", key))]
     if not keys:
         return
-    own = Project(None, client.environment, files=given.file, env_files=given.env_file, profiles=given.profile).name()
-    if own == given.name:
+    own = Project(None, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile).name()
+    if own == args.name:
         return
     stacks: dict[str, set[str]] = {}
     for view in client.get("/services", list[ServiceView], filters={"label": [STACK_LABEL]}):
         stacks.setdefault(view.spec["Labels"][STACK_LABEL], set()).add(view.spec["Name"])
     for stack, services in sorted(stacks.items(), key=lambda entry: entry[0] != own):
         is_of_file = stack == own or services == {service_name(stack, key) for key in config["services"]}
-        named = [key for key in keys if given.name in (key, service_name(stack, key))]
+        named = [key for key in keys if args.name in (key, service_name(stack, key))]
         if is_of_file and named:
             raise InvalidArgument(
-                f"nothing was deployed: {given.name} is a service of the file, but this would create a second copy of "
+                f"nothing was deployed: {args.name} is a service of the file, but this would create a second copy of "
                 f"the stack {stack}. To deploy that service, run {output.program} deploy {stack} {named[0]}. To "
-                f"create a stack named {given.name}, set COMPOSE_PROJECT_NAME={given.name}"
+                f"create a stack named {args.name}, set COMPOSE_PROJECT_NAME={args.name}"
             )
-    if given.name in keys:
-        output.warn(f"this creates a stack named {given.name}. To deploy only that service, use --service {given.name}")
+    if args.name in keys:
+        output.warn(f"this creates a stack named {args.name}. To deploy only that service, use --service {args.name}")

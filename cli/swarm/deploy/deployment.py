@@ -25,13 +25,13 @@ from cli.swarm.deploy.plan.planner import Planner
 class Deployment:
     """A deployment or rollback of one stack, while its lock is held."""
 
-    def __init__(self, client: Client, name: str, lock: Lock, given: argparse.Namespace) -> None:
+    def __init__(self, client: Client, name: str, lock: Lock, args: argparse.Namespace) -> None:
         self._client = client
         self._name = name
         self._lock = lock
-        self._given = given
-        self.planner = Planner(client, name, given)
-        self._executor = Executor(client, name, lock, self.planner, given)
+        self._args = args
+        self.planner = Planner(client, name, args)
+        self._executor = Executor(client, name, lock, self.planner, args)
         self._recovery = Recovery(client, name, lock, self.planner, self._executor)
         self.variables: list[SetVariable] | None = None
         """The variables to store with this deployment. None: no file is deployed."""
@@ -42,7 +42,7 @@ class Deployment:
         # With the specs before and after, because the lines hide values, and have no settings of a new service.
         replaced = [changes.current[name].spec for name in sorted(changes.changed & changes.current.keys())]
         plan = (self.planner.rollback_to, changes.lines, replaced, changes.changed_specs())
-        if self._given.dry_run:
+        if self._args.dry_run:
             last_line = "dry run: nothing was deployed" if changes.lines else "nothing would change"
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(plan)}"
         if confirmed is not None:
@@ -51,8 +51,8 @@ class Deployment:
         before = history_of(self._client, self._name)
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, changes.changed_specs())
         site = SiteCheck(self._client, changes, unsettled)
-        has_verdict = site.has_verdict and not self._given.detach and not self._given.allow_broken_addresses
-        asks = bool(self.planner.withdrawals) and not self._given.yes and prompt.is_interactive()
+        has_verdict = site.has_verdict and not self._args.detach and not self._args.allow_broken_addresses
+        asks = bool(self.planner.withdrawals) and not self._args.yes and prompt.is_interactive()
         if has_verdict or asks:
             site.try_before()
         if asks:
@@ -61,8 +61,8 @@ class Deployment:
             revision.worked = {name: address.service for name, address in site.working.items()}
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
-        revision.allow_closed_ports = self._given.allow_broken_addresses
-        revision.ignore_majority = self._given.ignore_majority
+        revision.allow_closed_ports = self._args.allow_broken_addresses
+        revision.ignore_majority = self._args.ignore_majority
         self._lock.begin(revision)
         try:
             rows = self._apply(changes, site if has_verdict else None, before, atomic=atomic)
@@ -95,11 +95,11 @@ class Deployment:
 
     def _await_verdict(self, changes: Changes, site: SiteCheck | None) -> list[tuple[str, str]]:
         """Raises SiteBroken if an address that worked before the rollout no longer does."""
-        if self._given.detach:
+        if self._args.detach:
             return []
         if site is not None:
-            site.await_verdict(self._given.timeout)
-        allows_refusals = self._given.allow_broken_addresses
+            site.await_verdict(self._args.timeout)
+        allows_refusals = self._args.allow_broken_addresses
         return addresses.report(self._client, changes.stack, changes.changed, allows_refusals=allows_refusals)
 
     def _conclude(self, changes: Changes, rows: list[tuple[str, str]]) -> str:
@@ -111,14 +111,14 @@ class Deployment:
         states: dict[str, str] = {}
         for subject, text in rows:
             states[subject] = f"{states[subject]}; {text}" if subject in states else text
-        result = Result.SUBMITTED if self._given.detach else Result.SUCCEEDED
+        result = Result.SUBMITTED if self._args.detach else Result.SUCCEEDED
         self._lock.finish(
             ResultBody(result=result, warnings=self.planner.warnings, variables=self.variables, addresses=states)
         )
         self._clean_up()
         for line in addresses.format_report(rows):
             output.print_line(line)
-        if self._given.detach:
+        if self._args.detach:
             return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
         if self.planner.rollback_to:
             return f"{self._name} is {'back' if changes.lines else 'already'} at revision {self.planner.rollback_to}"

@@ -42,24 +42,24 @@ def main(words: Sequence[str]) -> str:
     add("--json", action="store_true", help="print JSON, with one object per revision or changed service")
     add("--clear", action="store_true", help="remove all revisions, previous specs, and old secrets and configs")
     parser.add_target()
-    given = parser.parse(words)
-    with connect(given, changes=given.clear) as client:
-        given.name, given.numbers = project.stack_and_numbers(client, given.name, given.numbers)
-        if len(given.numbers) > (0 if given.clear else 2):
+    args = parser.parse(words)
+    with connect(args, changes=args.clear) as client:
+        args.name, args.numbers = project.stack_and_numbers(client, args.name, args.numbers)
+        if len(args.numbers) > (0 if args.clear else 2):
             raise InvalidArgument("name at most two revisions, and none with --clear")
-        history = history_of(client, given.name)
+        history = history_of(client, args.name)
         if not history.revisions and not history.present and history.lock is None:
-            raise NotFound(f"stack {given.name} not found: {output.program} ls lists the names")
-        if given.clear:
-            return _clear(client, given.name)
-    if not given.numbers:
+            raise NotFound(f"stack {args.name} not found: {output.program} ls lists the names")
+        if args.clear:
+            return _clear(client, args.name)
+    if not args.numbers:
         revisions = [replace(revision, services=[]) for revision in history.revisions]
-        return output.as_json(revisions) if given.json else _format_table(given.name, history)
-    *first, last = (target_of(given.name, history.revisions, number) for number in given.numbers)
+        return output.as_json(revisions) if args.json else _format_table(args.name, history)
+    *first, last = (target_of(args.name, history.revisions, number) for number in args.numbers)
     earlier = first or revisiondiff.good_before(history.revisions, last.number)
     before = earlier[-1].services if earlier else []
-    changes = list(revisiondiff.list_changes(before, last.services, show_values=given.show_values))
-    if given.json:
+    changes = list(revisiondiff.list_changes(before, last.services, show_values=args.show_values))
+    if args.json:
         return output.as_json(changes)
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
     for change in changes:

@@ -151,14 +151,14 @@ def mounts_of(spec: ServiceSpec) -> list[Mount]:
 
 def written_sources_by_path(spec: ServiceSpec) -> dict[str, str]:
     """By path in the container, the local volumes and the directories in which the first replica keeps data."""
-    found = {}
+    sources = {}
     for mount in mounts_of(spec):
         keeps_data = is_local_volume(mount) or (mount.type == "bind" and holds_data(mount.source))
         if keeps_data and not mount.read_only:
             with contextlib.suppress(InvalidArgument):  # the manager refuses such a template
                 known = templates.make_context(service_name=spec.name, labels=spec.labels, slot=1)
-                found[mount.target] = templates.expand(mount.source, known, "volume")
-    return found
+                sources[mount.target] = templates.expand(mount.source, known, "volume")
+    return sources
 
 
 def pinned_image(spec: ServiceSpec) -> str:

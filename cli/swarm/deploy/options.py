@@ -35,10 +35,10 @@ def add_arguments(parser: Parser) -> None:
     parser.add_target()
 
 
-def manager_info(client: Client, given: argparse.Namespace) -> SystemInfo:
+def manager_info(client: Client, args: argparse.Namespace) -> SystemInfo:
     """Also checks the arguments."""
-    if given.timeout <= 0:
-        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
+    if args.timeout <= 0:
+        raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
     info = client.get("/info", SystemInfo)
     if not info.swarm.control_available or info.swarm.cluster is None:
         raise NotInSwarm(

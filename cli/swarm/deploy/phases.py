@@ -58,42 +58,42 @@ class FilePhases:
         project: Project,
         config: Json,
         planner: Planner,
-        given: argparse.Namespace,
+        args: argparse.Namespace,
     ) -> None:
         self._client = client
         self._info = info
         self._project = project
         self._config = config
         self._planner = planner
-        self._given = given
+        self._args = args
 
     def read(self, name: str) -> Stack:
         """Translates the selected services of the file into specs."""
-        workstation = _describe_workstation(self._client, self._project, self._info, name, self._given)
-        return _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._given)
+        workstation = _describe_workstation(self._client, self._project, self._info, name, self._args)
+        return _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
 
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
         """Refuses missing variables, missing grants and used ports before a build takes time. Returns the variables
         to store with the deployment."""
         current = services_of(self._client, stack.name)
         variables, notes = check_variables(
-            self._project, self._config, stack, current, history.variables, self._given.allow_unset
+            self._project, self._config, stack, current, history.variables, self._args.allow_unset
         )
         self._planner.notes += notes
-        grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._given.build_arg)
-        self._planner.notes += usedports.check(self._client, stack, is_allowed=self._given.allow_used_ports)
+        grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._args.build_arg)
+        self._planner.notes += usedports.check(self._client, stack, is_allowed=self._args.allow_used_ports)
         return variables
 
     def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
         """Builds the images. Their private names, which the context manager returns, last as long as its block."""
         flags = []
-        if self._given.pull:
+        if self._args.pull:
             flags.append("--pull")
-        if self._given.no_cache:
+        if self._args.no_cache:
             flags.append("--no-cache")
-        flags += [f"--build-arg={argument}" for argument in self._given.build_arg]
+        flags += [f"--build-arg={argument}" for argument in self._args.build_arg]
         entries = self._entries_to_build(stack)
-        return build_images(self._client, self._project, stack.name, entries, flags, dry_run=self._given.dry_run)
+        return build_images(self._client, self._project, stack.name, entries, flags, dry_run=self._args.dry_run)
 
     def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Changes:
         """Compares the specs with the swarm, and prints the plan."""
@@ -102,11 +102,9 @@ class FilePhases:
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
         self._planner.standing_notes += [
-            f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._given.prune
+            f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._args.prune
         ]
-        removals = pruning.order_removals(
-            stack, current, orphans if self._given.prune else [], detach=self._given.detach
-        )
+        removals = pruning.order_removals(stack, current, orphans if self._args.prune else [], detach=self._args.detach)
         self._planner.notes += removals.notes
         self._planner.notes += counts.inherit(stack, current, [*removals.first, *removals.last])
         self._planner.known_warnings = set(history.warnings) if current else set()
@@ -120,18 +118,18 @@ class FilePhases:
         """Adds what depends on the images, the running services and the nodes."""
         entries = self._selected_entries(stack)
         self._planner.standing_notes += _check_references(self._client, stack.name, entries, self._config, current)
-        lookups = images.look_up(self._client, stack, current, builds, pull=self._given.pull)
+        lookups = images.look_up(self._client, stack, current, builds, pull=self._args.pull)
         last_specs = cache(partial(_last_specs, self._client, stack.name))
         for service in stack.services:
             before = current.get(service.spec.name)
-            self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._given.pull))
+            self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._args.pull))
             self._planner.standing_notes += earlierdefaults.file_modes(service, before)
             earlierdefaults.selinux_options(service, before)
             with earlierdefaults.container_labels(service, before):
                 self._planner.standing_notes += earlierdefaults.name_anonymous_volumes(
                     lookups, service, before, last_specs
                 )
-                is_fresh = self._given.pull or self._given.no_cache or self._given.no_build or service.builds_afresh
+                is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             self._warn_about_service(service, before)
         self._planner.notes += _fit_to_nodes(lookups, stack, current, self._info.swarm.node_id)
@@ -142,7 +140,7 @@ class FilePhases:
             self._planner.notes += [f"{service.spec.name}: {text}" for text in lost]
         if service.may_be_one_shot and before is None:
             self._planner.notes.append(f"{service.spec.name}: {RESTARTED}")
-        if self._given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
+        if self._args.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
             self._planner.notes.append(f"{service.spec.name}: {NOT_BUILT}")
 
     def _selected_entries(self, stack: Stack) -> Json:
@@ -151,7 +149,7 @@ class FilePhases:
         return {key: entry for key, entry in self._config["services"].items() if service_name(stack.name, key) in names}
 
     def _entries_to_build(self, stack: Stack) -> Json:
-        return {} if self._given.no_build else self._selected_entries(stack)
+        return {} if self._args.no_build else self._selected_entries(stack)
 
 
 def _build_of(spec: ServiceSpec) -> str:
@@ -180,11 +178,11 @@ def _check_references(
 ) -> list[str]:
     """A copy of a stack must not use the original's passwords. Returns warnings for the services that already do."""
     refused, notes = [], []
-    for key, found in references_in(config).items():
+    for key, label_references in references_in(config).items():
         if key not in services:
             continue
         name = service_name(stack, key)
-        for reference in found:
+        for reference in label_references:
             other, own = references.of_other_stack(stack, reference, config)
             if not other or not services_of(client, other):
                 continue
@@ -220,11 +218,11 @@ def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
 
 
 def _describe_workstation(
-    client: Client, project: Project, info: SystemInfo, stack: str, given: argparse.Namespace
+    client: Client, project: Project, info: SystemInfo, stack: str, args: argparse.Namespace
 ) -> Workstation:
     assert info.swarm.cluster is not None
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
-    is_manager = is_here and not given.no_project_mounts
+    is_manager = is_here and not args.no_project_mounts
     specs = (service.spec for service in services_of(client, stack).values())
     mounts = (mount for spec in specs for mount in spec.task_template.container_spec.mounts)
     return Workstation(
@@ -233,7 +231,7 @@ def _describe_workstation(
         is_project_path=project.is_project_path,
         copy_of=copy_of,
         is_manager=is_manager,
-        copies_writable=given.copy_project_mounts,
+        copies_writable=args.copy_project_mounts,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
         salt=info.swarm.cluster.id.encode(),
         versioning=versioning_of(client, stack),
@@ -241,28 +239,28 @@ def _describe_workstation(
 
 
 def _translate_selected(
-    name: str, config: Json, workstation: Workstation, notes: list[str], given: argparse.Namespace
+    name: str, config: Json, workstation: Workstation, notes: list[str], args: argparse.Namespace
 ) -> Stack:
     """The selected services. Adds to `notes`."""
     stack, findings = translate(name, config, workstation)
-    named = {service_name(name, key) for key in given.services or config["services"]}
+    named = {service_name(name, key) for key in args.services or config["services"]}
     for service in stack.services:
-        service.force = given.force_recreate and service.spec.name in named
-    chosen = named if given.no_deps else selection.with_dependencies(stack, named)
+        service.force = args.force_recreate and service.spec.name in named
+    chosen = named if args.no_deps else selection.with_dependencies(stack, named)
     for key in config["services"]:
         if service_name(name, key) not in chosen:
             findings.forget(f"services.{key}")
     if findings.data_loss:
-        entries = findings.data_loss + ([] if given.ignore_unsupported else findings.unsupported)
+        entries = findings.data_loss + ([] if args.ignore_unsupported else findings.unsupported)
         advice = "Change the file. --ignore-unsupported does not drop a writable mount, because its data would be lost"
         raise refusal(", because a swarm cannot apply these keys", entries, _with_path_advice(entries, advice))
-    if findings.unsupported and not given.ignore_unsupported:
+    if findings.unsupported and not args.ignore_unsupported:
         advice = "Change the file, or deploy without them: --ignore-unsupported"
         advice = _with_path_advice(findings.unsupported, advice)
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
     notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
-    stack.is_awaited = not given.detach
-    stack.allows_unknown_labels = given.allow_unknown_labels
+    stack.is_awaited = not args.detach
+    stack.allows_unknown_labels = args.allow_unknown_labels
     stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
     return selection.select_services(stack, chosen)
 

@@ -38,40 +38,40 @@ def main(words: Sequence[str]) -> str:
         help="a number (default: the last good one before this one)",
     )
     add_arguments(parser)
-    given = parse(parser, words)
-    with connect(given, changes=not given.dry_run) as client:
-        numbers = [] if given.revision is None else [given.revision]
-        given.name, numbers = project.stack_and_numbers(client, given.name, numbers)
+    args = parse(parser, words)
+    with connect(args, changes=not args.dry_run) as client:
+        numbers = [] if args.revision is None else [args.revision]
+        args.name, numbers = project.stack_and_numbers(client, args.name, numbers)
         if len(numbers) > 1:
             raise InvalidArgument("name at most one revision")
-        given.revision = numbers[0] if numbers else None
-        manager_info(client, given)
-        with hold_lock(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
-            history = history_of(client, given.name)
-            target = target_of(given.name, history.revisions, given.revision)
+        args.revision = numbers[0] if numbers else None
+        manager_info(client, args)
+        with hold_lock(client, args.name, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+            history = history_of(client, args.name)
+            target = target_of(args.name, history.revisions, args.revision)
             output.print_line(
                 f"revision {target.number}: {target.result}, {output.format_time(target.time)} {target.user}".rstrip()
             )
-            deployment = Deployment(client, given.name, lock, given)
+            deployment = Deployment(client, args.name, lock, args)
             planner = deployment.planner
             planner.rollback_to = target.number
             recorded = [spec for revision in reversed(history.revisions) for spec in revision.services]
             specs = target.services
-            if given.revision is None:
-                specs, notes = without_canaries(given.name, history, target)
+            if args.revision is None:
+                specs, notes = without_canaries(args.name, history, target)
                 planner.notes += notes
             else:
                 planner.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
             specs, notes = passwords.with_present_files(
-                specs, history.present, _fetch_secret_base_names(client, given.name), recorded
+                specs, history.present, _fetch_secret_base_names(client, args.name), recorded
             )
             planner.notes += notes
-            if given.revision is None:
-                planner.notes += updated_by_hand(given.name, history, target)
+            if args.revision is None:
+                planner.notes += updated_by_hand(args.name, history, target)
             keep_count = scaled_since(history, target)
-            if given.revision is None:  # the end of maintenance must not be undone with the release that followed it
+            if args.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
-            changes = planner.plan_return(specs, services_of(client, given.name), keep_count)
+            changes = planner.plan_return(specs, services_of(client, args.name), keep_count)
             return deployment.carry_out(changes, RevisionBody(commit=target.commit))
 
 

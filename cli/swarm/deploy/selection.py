@@ -23,7 +23,7 @@ def select_services(stack: Stack, names: Collection[str]) -> Stack:
     """With the networks, secrets and configs of these services."""
     after: dict[str, list[str]] = {}
     for service in stack.services:  # a dependency that is left out passes on its own
-        nearest = (found for name in service.after for found in ([name] if name in names else after[name]))
+        nearest = (dependency for name in service.after for dependency in ([name] if name in names else after[name]))
         after[service.spec.name] = list(dict.fromkeys(nearest))
     services = [
         replace(service, after=after[service.spec.name]) for service in stack.services if service.spec.name in names

@@ -49,8 +49,8 @@ def _decode_spec(spec: object) -> ServiceSpec:
 
 def services_of(client: Client, stack: str) -> dict[str, Deployed]:
     """By name, without the one-off tasks of `shoal run`."""
-    found = map(to_deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
-    return {service.spec.name: service for service in found if ONE_OFF not in service.spec.labels}
+    services = map(to_deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
+    return {service.spec.name: service for service in services if ONE_OFF not in service.spec.labels}
 
 
 def replicas_of(spec: ServiceSpec, current: Deployed | None) -> int:

@@ -36,15 +36,15 @@ _DOCTOR: Final = "if command -v shoal >/dev/null; then exec shoal doctor; else e
 Step = tuple[str, Callable[[], object]]
 
 
-def add(given: argparse.Namespace) -> str:
+def add(args: argparse.Namespace) -> str:
     with contextlib.ExitStack() as stack:
-        client = None if _is_first(given) else stack.enter_context(connect(given, changes=True))
+        client = None if _is_first(args) else stack.enter_context(connect(args, changes=True))
         if client is not None and not _fetch_swarm_info(client).control_available:
             raise NotInSwarm(f"{client.target.name} is not a swarm manager. To create a swarm, pass --new-swarm")
-        addition = _Addition(stack.enter_context(Host(given.destination)), client, given)
+        addition = _Addition(stack.enter_context(Host(args.destination)), client, args)
         steps = list(addition.steps())
         output.warn(*addition.warnings())
-        if not swarm.confirm([text for text, _ in steps], given):
+        if not swarm.confirm([text for text, _ in steps], args):
             return "dry run: nothing was changed"
         for text, step in steps:
             output.note(f"{addition.facts.hostname}: {text}")
@@ -52,12 +52,12 @@ def add(given: argparse.Namespace) -> str:
         return f"{addition.facts.hostname} is a {addition.role} of the swarm"
 
 
-def _is_first(given: argparse.Namespace) -> bool:
+def _is_first(args: argparse.Namespace) -> bool:
     """Whether the user has no swarm yet. A remote target that does not respond is an error instead."""
-    if given.new_swarm:
+    if args.new_swarm:
         return True
-    target = resolve(given.host, given.context)
-    if given.host or given.context or os.environ.get("DOCKER_HOST") or not target.is_local:
+    target = resolve(args.host, args.context)
+    if args.host or args.context or os.environ.get("DOCKER_HOST") or not target.is_local:
         return False
     if not os.path.exists(target.path):
         return True
@@ -109,35 +109,35 @@ def _port_state(hostname: str, port: int) -> str:
 class _Addition:
     """Its constructor and `steps` change nothing, and raise ShoalError for a host that cannot be added."""
 
-    def __init__(self, host: Host, client: Client | None, given: argparse.Namespace) -> None:
-        self._host, self._client, self._given = host, client, given
+    def __init__(self, host: Host, client: Client | None, args: argparse.Namespace) -> None:
+        self._host, self._client, self._args = host, client, args
         self._nodes = client.get("/nodes", list[NodeView]) if client is not None else []
         manager = next((address_of(member) for member in self._nodes if is_manager(member)), "")
         self.facts = facts.parse(host.run(facts.SCRIPT, SOCKET, manager, what="check the host"))
         self._wireguard = (client and _wireguard_of(client)) or WireGuardStatus()
-        self._encrypts = not given.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
-        self._change = WireGuardChange(enabled=True, subnet=given.wireguard_subnet, port=given.wireguard_port)
+        self._encrypts = not args.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
+        self._change = WireGuardChange(enabled=True, subnet=args.wireguard_subnet, port=args.wireguard_port)
         tunnel.check_choice(self._change, self._wireguard, is_new=client is None and self._encrypts)
-        self._tunnel_port = self._wireguard.port or given.wireguard_port or PORT
+        self._tunnel_port = self._wireguard.port or args.wireguard_port or PORT
         self._skew_s = abs(self.facts.time - time.time())
         self._node_id = self._fetch_node_id() if self.facts.has_socket else ""
         self._joined_paused = False
         self._offer: packages.Offer | None = None
         existing = self._manager.get("/swarm", SwarmView) if client is not None or self._node_id else None
-        self._pools = address_pools(given.default_addr_pool, existing)
+        self._pools = address_pools(args.default_addr_pool, existing)
         self._node = next((member for member in self._nodes if member.id == self._node_id), None)
         self._others = [member for member in self._nodes if member.id != self._node_id and address_of(member)]
         known = address_of(self._node) if self._node is not None else ""
-        if known and given.advertise_addr not in (None, "", known):
+        if known and args.advertise_addr not in (None, "", known):
             raise Conflict(f"{host.name} is already in the swarm with the address {known}. {self._new_address_hint()}")
-        self._address = known or given.advertise_addr or self.facts.source or self._own_address()
+        self._address = known or args.advertise_addr or self.facts.source or self._own_address()
         try:
             ip_address(self._address)
         except ValueError:
             raise InvalidArgument(f"{self._address} is not an IP address: pass --advertise-addr ADDRESS") from None
-        is_one = client is None or given.manager or (self._node is not None and self._node.spec["Role"] == "manager")
+        is_one = client is None or args.manager or (self._node is not None and self._node.spec["Role"] == "manager")
         self.role = "manager" if is_one else "worker"
-        self._promotes = given.manager and self._node is not None and not promotion.is_complete(self._node)
+        self._promotes = args.manager and self._node is not None and not promotion.is_complete(self._node)
 
     def _new_address_hint(self) -> str:
         assert self._node is not None
@@ -145,7 +145,7 @@ class _Addition:
             return f"To change that, run shoal node remove {name_of(self._node)}, and add it again"
         return (
             "It is the only manager, so the swarm's services and secrets are lost if it leaves. To keep them, restart "
-            f"its daemon with the setting swarm-default-advertise-addr={self._given.advertise_addr}"
+            f"its daemon with the setting swarm-default-advertise-addr={self._args.advertise_addr}"
         )
 
     def _own_address(self) -> str:
@@ -159,7 +159,7 @@ class _Addition:
         info = _fetch_swarm_info(self._host.daemon)
         if info.local_node_state == "inactive":
             return ""
-        if self._client is None and info.control_available and (info.nodes == 1 or not self._given.new_swarm):
+        if self._client is None and info.control_available and (info.nodes == 1 or not self._args.new_swarm):
             return info.node_id
         if any(member.id == info.node_id for member in self._nodes):
             return info.node_id
@@ -177,7 +177,7 @@ class _Addition:
                 f"{self._address} is public, and neither ufw nor firewalld is on. Overlay traffic is not "
                 "authenticated: run shoal wireguard on, or allow UDP port 4789 only between the nodes"
             )
-        advertised = _fetch_swarm_info(self._host.daemon).node_addr if self._promotes else self._given.advertise_addr
+        advertised = _fetch_swarm_info(self._host.daemon).node_addr if self._promotes else self._args.advertise_addr
         if advertised and facts.lacks_address(self.facts, advertised):
             yield (
                 f"{self._host.name} does not have its advertised address {advertised}. Unless that is forwarded to "
@@ -209,17 +209,17 @@ class _Addition:
         return "\n  ".join([f"its iptables rules refuse {', '.join(closed)}. {advice}", *commands])
 
     def steps(self) -> Iterator[Step]:
-        host, found = self._host, self.facts
-        if found.has_swarm_port and not self._node_id:
+        host, host_facts = self._host, self.facts
+        if host_facts.has_swarm_port and not self._node_id:
             raise Conflict(f"{host.name} already uses port 2377. If dockerd is in a swarm there, make it leave first")
         if self._client is None:
-            contexts.check(self._given.name, host.url)
+            contexts.check(self._args.name, host.url)
             self._encrypts &= (
                 not self._node_id or _fetch_swarm_info(host.daemon).nodes == 1
             )  # an existing swarm stays as it is
-        if self._encrypts and not found.has_wireguard:
+        if self._encrypts and not host_facts.has_wireguard:
             advice = "Pass --no-wireguard" if self._client is None else "This swarm needs it"
-            raise NotSupported(f"cannot add {host.name}: its kernel {found.kernel} has no WireGuard. {advice}")
+            raise NotSupported(f"cannot add {host.name}: its kernel {host_facts.kernel} has no WireGuard. {advice}")
         if self._encrypts and ":" in self._address and not self._node_id:
             advice = "Pass an IPv4 address with --advertise-addr"
             if self._client is None:
@@ -228,7 +228,7 @@ class _Addition:
         if self._encrypts and not self._node_id:
             subnet = self._wireguard.subnet or self._change.subnet or SUBNET
             checks_routes = self._wireguard.checks_routes or not self._wireguard.subnet
-            tunnel.check_subnet(subnet, host.name, host.ssh_client, found, checks_routes=checks_routes)
+            tunnel.check_subnet(subnet, host.name, host.ssh_client, host_facts, checks_routes=checks_routes)
         # A swarm of one needs none of these ports yet, and gets a warning instead.
         if (
             self._client is not None
@@ -239,9 +239,9 @@ class _Addition:
         if self._promotes and (refusal := self._describe_blocked_ports(["2377/tcp"])):
             raise Conflict(f"cannot promote {host.name}, and nothing was changed: {refusal}")
         yield from self._installation_steps()
-        if found.firewall:
+        if host_facts.firewall:
             public = f"80, 443 and {self._tunnel_port}/udp"
-            yield f"open ports {public} in {found.firewall}, and the swarm's ports for the other nodes", self._open
+            yield f"open ports {public} in {host_facts.firewall}, and the swarm's ports for the other nodes", self._open
         if guarded := swarm.with_firewalls(self._others):
             text = f"open the swarm's ports for {self._address} on {', '.join(map(name_of, guarded))}"
             yield text, lambda: swarm.change_firewalls(guarded, self._address, swarm.data_port(self._client))
@@ -262,21 +262,21 @@ class _Addition:
         if is_waiting or (self._encrypts and self._client is not None and not self._node_id):
             yield "let it take tasks", self._activate
         if self._client is None:
-            text = f"make the docker context {self._given.name} for it your current one"
-            yield text, lambda: contexts.use(self._given.name, host.url)
+            text = f"make the docker context {self._args.name} for it your current one"
+            yield text, lambda: contexts.use(self._args.name, host.url)
         yield "try ports 80 and 443 from here", self._try_web_ports
         yield "run shoal doctor", self._run_doctor
 
     def _installation_steps(self) -> Iterator[Step]:
-        host, found, file = self._host, self.facts, self._given.package
-        if not found.has_socket and not found.package:
-            if reasons := list(facts.find_obstacles(found)):
+        host, host_facts, file = self._host, self.facts, self._args.package
+        if not host_facts.has_socket and not host_facts.package:
+            if reasons := list(facts.find_obstacles(host_facts)):
                 raise InvalidArgument(f"cannot add {host.name}, and nothing was changed: {'; '.join(reasons)}")
-            package = packages.describe(file, host.name, found.architecture)
+            package = packages.describe(file, host.name, host_facts.architecture)
             yield f"install {package}, and HAProxy, busybox-static, rsync, bubblewrap, restic and wg", self._install
-        elif not found.has_socket:
+        elif not host_facts.has_socket:
             yield "start shoald", self._start
-        if self.role == "manager" and not found.has_docker and found.has_apt:
+        if self.role == "manager" and not host_facts.has_docker and host_facts.has_apt:
             yield "install the docker CLI, for clients over SSH", lambda: packages.install_docker_cli(host)
         if self.role == "manager" and host.user != "root":
             text = f"add {host.user} to the group docker, for clients over SSH"
@@ -287,7 +287,7 @@ class _Addition:
         return self._client or self._host.daemon
 
     def _install(self) -> None:
-        self._offer = packages.Offer(self._host, self._given.package)
+        self._offer = packages.Offer(self._host, self._args.package)
         builder = Manager("", self._host.name) if self.role == "manager" else None
         self._offer.install(managers_among(self._nodes), builder=builder)
         self._start()
@@ -332,7 +332,7 @@ class _Addition:
             self._offer.keep_build(Manager(self._node_id, self._host.name))
 
     def _promote(self) -> None:
-        promotion.promote(self._manager, self._node_id, self._host, self._given.timeout)
+        promotion.promote(self._manager, self._node_id, self._host, self._args.timeout)
 
     def _record(self) -> None:
         def list_missing() -> list[str]:
@@ -345,7 +345,7 @@ class _Addition:
         if self._joined_paused:  # for the next command, if this one is interrupted
             labels[RESTORE] = "active"
         swarm.update(self._manager, self._node_id, labels)
-        swarm.wait(list_missing, self._given.timeout)
+        swarm.wait(list_missing, self._args.timeout)
         node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
         # An earlier run may have ended between the join and this label. But so may a user have paused the node.
         if node.spec["Availability"] == "pause" and RESTORE not in labels_of(node):
@@ -360,7 +360,7 @@ class _Addition:
     def _encrypt(self) -> None:
         if self._client is not None:
             find_fault = tunnel.find_fault if self._joined_paused else tunnel.find_lasting_fault
-            if fault := find_fault(self._client, self._node_id, self._given.timeout):
+            if fault := find_fault(self._client, self._node_id, self._args.timeout):
                 raise self._without_tunnel(fault)
         elif _wireguard_of(self._manager) is None:
             output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
@@ -377,7 +377,7 @@ class _Addition:
         node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
         shares_address = self._address in map(address_of, self._others)
         guarded = [] if shares_address else swarm.with_firewalls(self._others)
-        undo_join(self._manager, node, self._host, guarded, self._given.timeout)
+        undo_join(self._manager, node, self._host, guarded, self._args.timeout)
         return Conflict(f"WireGuard does not work on {name}, so it has left the swarm again: {reason}")
 
     def _activate(self) -> None:

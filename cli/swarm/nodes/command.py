@@ -30,14 +30,14 @@ def _parser() -> Parser:
 
     def command(name: str, run: Callable[[argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
         description = f"{purpose[0].upper()}{purpose[1:]}."
-        made: Parser = commands.add_parser(name, help=purpose, description=description, examples=examples)
-        made.set_defaults(run=run)
-        made.add_argument("--dry-run", action="store_true", help="only show the plan")
-        made.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+        subparser: Parser = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        subparser.set_defaults(run=run)
+        subparser.add_argument("--dry-run", action="store_true", help="only show the plan")
+        subparser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
         limit = f"time limit for each wait (default {TIMEOUT_S})"
-        made.add_argument("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=limit)
-        made.add_target()
-        return made
+        subparser.add_argument("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=limit)
+        subparser.add_target()
+        return subparser
 
     listing = commands.add_parser("ls", help="list the nodes", description="List the nodes.", examples=["", "--json"])
     listing.set_defaults(run=list_nodes, timeout=TIMEOUT_S)
@@ -78,15 +78,15 @@ def _parser() -> Parser:
 
 
 def main(words: Sequence[str]) -> str:
-    given = _parser().parse(words)
-    if given.timeout <= 0:
-        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
-    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.+-]+", name := getattr(given, "name", "shoal")):
+    args = _parser().parse(words)
+    if args.timeout <= 0:
+        raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.+-]+", name := getattr(args, "name", "shoal")):
         raise InvalidArgument(f"invalid --name {name!r}: use two or more letters, digits, . _ + and -")
-    if getattr(given, "package", None) is not None:
-        given.package = packages.checked_file(given.package)
+    if getattr(args, "package", None) is not None:
+        args.package = packages.checked_file(args.package)
     try:
-        text: str = given.run(given)
+        text: str = args.run(args)
     except KeyboardInterrupt:
         output.warn("interrupted: a node may be left drained or half set up. Run the same command again to finish")
         raise

@@ -50,7 +50,7 @@ while data := daemon.recv(65536):
 def parse_destination(text: str) -> str:
     """`[USER@]HOST[:PORT]`. It may come from a node's label. Raises InvalidArgument."""
     text = text.removeprefix("ssh://")
-    if not (found := _DESTINATION.fullmatch(text)) or int((found[3] or ":22")[1:]) not in range(1, 1 << 16):
+    if not (match := _DESTINATION.fullmatch(text)) or int((match[3] or ":22")[1:]) not in range(1, 1 << 16):
         raise InvalidArgument(f"invalid SSH address {text!r}: use USER@HOST or USER@HOST:PORT")
     return text
 

@@ -10,11 +10,11 @@ from cli import output
 from cli.swarm.common.connection import connect
 
 
-def list_nodes(given: argparse.Namespace) -> str:
-    with connect(given, changes=False) as client:
-        found = sorted(client.get("/nodes", list[NodeView]), key=lambda node: node.shown_name)
-        if given.json:
-            return output.as_json(found)
+def list_nodes(args: argparse.Namespace) -> str:
+    with connect(args, changes=False) as client:
+        nodes = sorted(client.get("/nodes", list[NodeView]), key=lambda node: node.shown_name)
+        if args.json:
+            return output.as_json(nodes)
         wanted = client.get("/tasks", list[TaskView], filters={"desired-state": ["running"]})
     counts = Counter(task.node_id for task in wanted if task.status.state == "running")
     cells = [
@@ -27,7 +27,7 @@ def list_nodes(given: argparse.Namespace) -> str:
             node.description.engine.engine_version,
             str(counts[node.id]),
         )
-        for node in found
+        for node in nodes
     ]
     return output.format_table([("NODE", "ROLE", "STATE", "AVAILABILITY", "ADDRESS", "VERSION", "TASKS"), *cells])
 

@@ -20,25 +20,25 @@ from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
 
 
-def remove(given: argparse.Namespace) -> str:
+def remove(args: argparse.Namespace) -> str:
     with contextlib.ExitStack() as stack:
-        client = stack.enter_context(connect(given, changes=True))
+        client = stack.enter_context(connect(args, changes=True))
         state = call_with_retries(lambda: swarm.read(client))
-        node = state.node(given.node)
+        node = state.node(args.node)
         name, is_up = name_of(node), node.status.state == "ready"
-        _check(state, node, client.get("/info", SystemInfo).swarm.node_id, force=given.force)
+        _check(state, node, client.get("/info", SystemInfo).swarm.node_id, force=args.force)
         quorum.check(state.nodes, [node], removes=True)
         host = _log_in(stack, node) if is_up else None
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id not in (node.id, ""):
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
         others = [other for other in state.nodes if other.id != node.id]
         guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
-        if not swarm.confirm(_plan(state, node, guarded), given):
+        if not swarm.confirm(_plan(state, node, guarded), args):
             return "dry run: nothing was changed"
         earlier_logs = _unused_logs(host) if host is not None else set()
         if is_up:
-            _drain(client, state, node, given)
-        _take_out(client, node, host, guarded, given.timeout)
+            _drain(client, state, node, args)
+        _take_out(client, node, host, guarded, args.timeout)
         if host is not None:
             _delete_raft_logs(host, name, earlier_logs)
         elif is_manager(node):
@@ -115,15 +115,15 @@ def _delete_raft_logs(host: Host, name: str, earlier: Collection[str]) -> None:
         )
 
 
-def _drain(client: Client, before: State, node: NodeView, given: argparse.Namespace) -> None:
+def _drain(client: Client, before: State, node: NodeView, args: argparse.Namespace) -> None:
     """Raises Conflict at the time limit, after giving the node its availability back."""
     output.note(f"{name_of(node)}: draining")
     swarm.update(client, node.id, Availability="drain")
     try:
-        swarm.wait(lambda: _pending_drain_steps(swarm.read(client), before, node, force=given.force), given.timeout)
+        swarm.wait(lambda: _pending_drain_steps(swarm.read(client), before, node, force=args.force), args.timeout)
     except Conflict as error:
         swarm.update(client, node.id, Availability=(availability := node.spec["Availability"]))
-        advice = "" if given.force else " --force does not wait for services."
+        advice = "" if args.force else " --force does not wait for services."
         raise Conflict(
             f"{error.message}\n{name_of(node)} stays in the swarm, with the availability {availability}.{advice}"
         ) from None

@@ -26,24 +26,24 @@ _MARKER: Final = "/run/shoal-reboot"
 """The reboot removes it."""
 
 
-def upgrade(given: argparse.Namespace) -> str:
+def upgrade(args: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
-        if given.dry_run:  # a real run checks each host's offer, which may come from its apt sources
-            planned = given.package.version if given.package else packages.own_version()
-            check_plan(state.nodes, state.order_workers_first(given.nodes), planned)
+        if args.dry_run:  # a real run checks each host's offer, which may come from its apt sources
+            planned = args.package.version if args.package else packages.own_version()
+            check_plan(state.nodes, state.order_workers_first(args.nodes), planned)
         version = node.description.engine.engine_version
-        package = packages.describe(given.package, name_of(node), node.description.platform.architecture)
+        package = packages.describe(args.package, name_of(node), node.description.platform.architecture)
         return f"upgrade {name_of(node)} from {version} to {package}"
 
     asked: set[Manager] = set()
-    return _roll(given, plan, lambda turn: turn.upgrade(asked), "upgraded")
+    return _roll(args, plan, lambda turn: turn.upgrade(asked), "upgraded")
 
 
-def reboot(given: argparse.Namespace) -> str:
+def reboot(args: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
         drain = state.needs_drain(node)
         action = "drain and reboot" if drain else "reboot"
-        condition = " if it needs that" if given.if_required else ""
+        condition = " if it needs that" if args.if_required else ""
         parts = [f"{action} {name_of(node)}{condition}"]
         # A drain starts replicated tasks elsewhere, unless they have volumes here.
         stopped = [
@@ -55,7 +55,7 @@ def reboot(given: argparse.Namespace) -> str:
             parts.append(f"{', '.join(stopped)} will be down meanwhile")
         if drain:
             parts += state.drain_warnings(node)
-        if not given.ignore_majority:
+        if not args.ignore_majority:
             parts += [f"first wait for more {members}" for members in state.find_needed_members(node)]
         if state.loses_quorum(node):
             parts.append("the swarm cannot be changed meanwhile")
@@ -63,15 +63,15 @@ def reboot(given: argparse.Namespace) -> str:
             parts.append(f"{', '.join(unprotected)} may start on another node with empty volumes (see shoal.volumes)")
         return "; ".join(parts)
 
-    return _roll(given, plan, _Turn.reboot, "rebooted")
+    return _roll(args, plan, _Turn.reboot, "rebooted")
 
 
 def _roll(
-    given: argparse.Namespace, plan: Callable[[State, NodeView], str], act: Callable[[_Turn], bool], done: str
+    args: argparse.Namespace, plan: Callable[[State, NodeView], str], act: Callable[[_Turn], bool], done: str
 ) -> str:
-    with connect(given, changes=True) as client:
+    with connect(args, changes=True) as client:
         state = call_with_retries(lambda: swarm.read(client))
-        nodes = state.order_workers_first(given.nodes)
+        nodes = state.order_workers_first(args.nodes)
         for node in nodes:
             ssh_of(node)
             state.check_quorum(node)
@@ -81,7 +81,7 @@ def _roll(
                     f"or remove it: shoal node remove {node.id}"
                 )
         quorum.check(state.nodes, nodes, removes=False)
-        if not swarm.confirm([plan(state, member) for member in nodes], given):
+        if not swarm.confirm([plan(state, member) for member in nodes], args):
             return "dry run: nothing was changed"
         left, count = [member.id for member in nodes], 0
         while left:
@@ -91,7 +91,7 @@ def _roll(
             try:
                 state.check_quorum(node)
                 with Host(ssh_of(node)) as host:
-                    count += act(_Turn(client, state, node, host, given))
+                    count += act(_Turn(client, state, node, host, args))
             except ShoalError as error:
                 message = f"stopped at {name_of(node)}: {error.message}"
                 if left:
@@ -103,8 +103,8 @@ def _roll(
 class _Turn:
     """The work on one node. `upgrade` and `reboot` return whether it was necessary."""
 
-    def __init__(self, client: Client, before: State, node: NodeView, host: Host, given: argparse.Namespace) -> None:
-        self._client, self._before, self._node, self._host, self._given = client, before, node, host, given
+    def __init__(self, client: Client, before: State, node: NodeView, host: Host, args: argparse.Namespace) -> None:
+        self._client, self._before, self._node, self._host, self._args = client, before, node, host, args
         self._name = name_of(node)
         self._unlock_key = ""
         if is_manager(node):
@@ -117,7 +117,7 @@ class _Turn:
             raise InvalidArgument(
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
             )
-        offer = packages.Offer(self._host, self._given.package)
+        offer = packages.Offer(self._host, self._args.package)
         version = offer.version
         if version == installed and not offer.has_changes and is_build_of(version, self._fetch_info().shoal_version):
             output.print_line(f"{self._name}: already has {version}")
@@ -145,9 +145,7 @@ class _Turn:
             return Manager(self._node.id, self._host.name)
         platform = self._node.description.platform
         alike = [
-            node
-            for node in self._before.order_workers_first(self._given.nodes)
-            if node.description.platform == platform
+            node for node in self._before.order_workers_first(self._args.nodes) if node.description.platform == platform
         ]
         for manager in managers_among(alike):
             if manager not in asked:
@@ -157,7 +155,7 @@ class _Turn:
 
     def reboot(self) -> bool:
         interrupted = labels_of(self._node).get(RESTORE)
-        required = not self._given.if_required or self._host.attempt_script(NEEDS_REBOOT).returncode == 0
+        required = not self._args.if_required or self._host.attempt_script(NEEDS_REBOOT).returncode == 0
         availability = interrupted or self._node.spec["Availability"]
         if required:
             self._await_majority()
@@ -168,7 +166,7 @@ class _Turn:
             self._host.run(f"touch {_MARKER}", what="prepare the reboot")
             with contextlib.suppress(Unavailable):  # the connection may end first
                 self._host.run("systemctl reboot", what="reboot")
-            swarm.wait(self._missing_reboot, self._given.timeout)
+            swarm.wait(self._missing_reboot, self._args.timeout)
             self._await_node()
         if required or interrupted:
             swarm.update(self._client, self._node.id, {RESTORE: ""}, Availability=availability)
@@ -177,22 +175,22 @@ class _Turn:
         return required
 
     def _await_majority(self) -> None:
-        if not self._given.ignore_majority:
+        if not self._args.ignore_majority:
             try:
-                swarm.wait(lambda: swarm.read(self._client).find_needed_members(self._node), self._given.timeout)
+                swarm.wait(lambda: swarm.read(self._client).find_needed_members(self._node), self._args.timeout)
             except Conflict as error:
                 raise Conflict(f"{error.message}. If they are broken anyway, pass --ignore-majority") from None
 
     def _prepare(self, availability: str) -> None:
         """Without a drain, the host's shutdown takes its tasks out of the load balancers."""
         # The managers would hold a drain back for the majority's sake.
-        is_held = self._given.ignore_majority and self._before.find_needed_members(self._node)
+        is_held = self._args.ignore_majority and self._before.find_needed_members(self._node)
         if is_held or not self._before.needs_drain(self._node):
             return
         output.note(f"{self._name}: draining")
         swarm.update(self._client, self._node.id, {RESTORE: availability}, Availability="drain")
         swarm.wait(
-            lambda: [f"{len(left)} tasks to leave"] if (left := self._fetch_task_ids()) else [], self._given.timeout
+            lambda: [f"{len(left)} tasks to leave"] if (left := self._fetch_task_ids()) else [], self._args.timeout
         )
 
     def _missing_reboot(self) -> list[str]:
@@ -210,7 +208,7 @@ class _Turn:
             elif is_manager(self._node):
                 self._host.daemon.get("/nodes", list[NodeView])  # fails until it has caught up with a leader
 
-        swarm.wait(list_missing, self._given.timeout)
+        swarm.wait(list_missing, self._args.timeout)
 
     def _await_health(self) -> None:
         """The managers' view can be older than the restart, so the node's own containers have to confirm it."""
@@ -227,7 +225,7 @@ class _Turn:
                 yield f"{len(absent)} tasks of {self._name}"
 
         self._await_node()
-        swarm.wait(list_missing, self._given.timeout)
+        swarm.wait(list_missing, self._args.timeout)
 
     def _fetch_task_ids(self) -> set[str]:
         return {task.id for task in swarm.read(self._client).tasks if task.node_id == self._node.id}

@@ -69,14 +69,14 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
     def node(self, name: str) -> NodeView:
         """By ID, host name, or a prefix of an ID. Raises NotFound or InvalidArgument."""
-        found = [node for node in self.nodes if name in (node.id, name_of(node))]
-        if not found and len(name) >= SHORT_ID:  # a mistyped host name must not select a node
-            found = [node for node in self.nodes if node.id.startswith(name)]
-        if not found:
+        matches = [node for node in self.nodes if name in (node.id, name_of(node))]
+        if not matches and len(name) >= SHORT_ID:  # a mistyped host name must not select a node
+            matches = [node for node in self.nodes if node.id.startswith(name)]
+        if not matches:
             raise NotFound(f"node {name} not found{suggest_similar(name, map(name_of, self.nodes))}")
-        if found[1:]:
-            raise InvalidArgument(f"{len(found)} nodes are named {name}: use the ID that docker node ls shows")
-        return found[0]
+        if matches[1:]:
+            raise InvalidArgument(f"{len(matches)} nodes are named {name}: use the ID that docker node ls shows")
+        return matches[0]
 
     def order_workers_first(self, names: Sequence[str]) -> list[NodeView]:
         """These nodes, or all: the workers first, and the leader last."""

@@ -74,12 +74,12 @@ def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
         poll.pause()
 
 
-def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
+def confirm(plan: Iterable[str], args: argparse.Namespace) -> bool:
     """Prints the plan. False for a dry run. Raises Cancelled or InvalidArgument without consent."""
     for line in ("Plan:", *(f"  {step}" for step in plan)):
         output.print_line(line)
-    if given.dry_run or given.yes:
-        return not given.dry_run
+    if args.dry_run or args.yes:
+        return not args.dry_run
     if not sys.stdin.isatty():
         raise InvalidArgument("nothing was changed: without a terminal, pass --yes")
     if not prompt.confirm():

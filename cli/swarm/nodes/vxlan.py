@@ -85,8 +85,8 @@ def _data_path_address(host: Host) -> str:
     accept overlay traffic."""
     root = host.daemon.get("/info", SystemInfo).docker_root_dir
     state = host.run('cat "$1/swarm/state.json"', root, what="read the node's addresses")
-    found = re.search(r'"data_path_addr": *"([^"]*)"', state)
-    return found[1] if found else ""
+    match = re.search(r'"data_path_addr": *"([^"]*)"', state)
+    return match[1] if match else ""
 
 
 def _exchange_probes(host: Host, other: Host, address: str, port: int) -> tuple[bool, bool]:

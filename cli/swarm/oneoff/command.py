@@ -62,16 +62,16 @@ def _parser() -> Parser:
 def main(words: Sequence[str]) -> NoReturn:
     """Exits with the command's status."""
     at = words.index("--") if "--" in words else len(words)
-    given = _parser().parse(words[:at])
-    given.command += words[at + 1 :]
-    run_and_exit(_run, given)
+    args = _parser().parse(words[:at])
+    args.command += words[at + 1 :]
+    run_and_exit(_run, args)
 
 
-def run_and_exit(run: Callable[[Client, argparse.Namespace], int], given: argparse.Namespace) -> NoReturn:
+def run_and_exit(run: Callable[[Client, argparse.Namespace], int], args: argparse.Namespace) -> NoReturn:
     """Exits with the status that `run` returns, or with `FAILED` after an error."""
     try:
-        with terminal.exiting_on_signals(), connect(given, changes=True) as client:
-            status = run(client, given)
+        with terminal.exiting_on_signals(), connect(args, changes=True) as client:
+            status = run(client, args)
     except ShoalError as error:
         output.print_error(error.message)
         status = FAILED
@@ -80,30 +80,30 @@ def run_and_exit(run: Callable[[Client, argparse.Namespace], int], given: argpar
     raise SystemExit(status)
 
 
-def _run(client: Client, given: argparse.Namespace) -> int:
-    if given.entrypoint == "" and not given.command:
+def _run(client: Client, args: argparse.Namespace) -> int:
+    if args.entrypoint == "" and not args.command:
         raise InvalidArgument("an empty --entrypoint needs a command")
-    view = client.get(service_path(project.full_name(client, given.service)), ServiceView)
+    view = client.get(service_path(project.full_name(client, args.service)), ServiceView)
     service = to_deployed(view)
     container = service.spec.task_template.container_spec
     build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")
     named = local_image(client, container.image) if build else None
     protection = livedata.Protection()
-    if not given.write:
-        protection = livedata.plan_protection(client, service, given.command, given.entrypoint)
+    if not args.write:
+        protection = livedata.plan_protection(client, service, args.command, args.entrypoint)
     output.warn(protection.warning)
     overrides = Overrides(
         read_only=list(protection.read_only),
         image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
-        args=given.command,
-        entrypoint=given.entrypoint,
-        env=[parse_variable(assignment) for assignment in given.env],
-        user=given.user,
-        workdir=given.workdir,
-        tty=terminal.has_terminal() and not given.no_tty,
+        args=args.command,
+        entrypoint=args.entrypoint,
+        env=[parse_variable(assignment) for assignment in args.env],
+        user=args.user,
+        workdir=args.workdir,
+        tty=terminal.has_terminal() and not args.no_tty,
     )
     spec = make_one_off_spec(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
-    headers = auth_header(container.image) if given.with_registry_auth else {}
+    headers = auth_header(container.image) if args.with_registry_auth else {}
     leftovers.remove_abandoned(client, time.time_ns())
     try:
         identifier = client.post("/services/create", ServiceCreated, spec, headers, localImage=bool(build)).id

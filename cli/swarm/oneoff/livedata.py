@@ -76,17 +76,17 @@ def protection_beside(
     """For a service that runs with the arguments `own`. Scripts rely on commands that write, so only one that is sure
     to start a second database server loses that right."""
     paths = sorted(written_sources_by_path(spec))
-    given = [entrypoint, *command] if entrypoint else list(command)
+    requested_command = [entrypoint, *command] if entrypoint else list(command)
     # The command is the one that the service runs already.
     repeats = (entrypoint is None and not command) or (
-        bool(own) and _strip_program_directory(given) == _strip_program_directory(own)
+        bool(own) and _strip_program_directory(requested_command) == _strip_program_directory(own)
     )
     runs_server = starts_server([*spec.task_template.container_spec.command, *own]) or starts_server(own)
     runs_server = runs_server or repository_of(spec.task_template) in _IMAGES
     is_database = runs_server or _has_labels_of_database(spec)
     # The entrypoint of a database image starts the server if its first argument is an option.
     only_options = entrypoint is None and bool(command) and command[0].startswith("-")
-    if starts_server(given) or (repeats and is_database) or (only_options and runs_server):
+    if starts_server(requested_command) or (repeats and is_database) or (only_options and runs_server):
         return Protection(
             paths,
             f"{', '.join(paths)} is read-only, because {spec.name} is using it, and a second writer can corrupt a "

@@ -47,7 +47,7 @@ def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, n
     if overrides.entrypoint is not None:
         words = [*filter(None, [overrides.entrypoint]), *overrides.args]
         command, args = words[:1], words[1:]
-    variables = {each.partition("=")[0]: each for each in (*container.env, *overrides.env)}
+    variables = {variable.partition("=")[0]: variable for variable in (*container.env, *overrides.env)}
     own = {ONE_OFF: "True"} | {name: value for name, value in service.labels.items() if name == STACK}
     container = replace(
         container,
@@ -75,7 +75,7 @@ def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, n
         placement=Placement(constraints=[f"node.id=={node_id}"]) if node_id else task.placement,
         networks=[replace(attachment, aliases=[]) for attachment in task.networks],
     )
-    overridden = {secretenv.PREFIX + each.partition("=")[0] for each in overrides.env}
+    overridden = {secretenv.PREFIX + variable.partition("=")[0] for variable in overrides.env}
     inherited = {
         name: value
         for name, value in service.labels.items()

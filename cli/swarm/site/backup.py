@@ -39,9 +39,9 @@ def warn_about(report: SiteReport) -> None:
     output.warn(*(f"{what}. Hint: {hint}" for what, hint in protection.find_warnings(report)))
 
 
-def show_status(client: Client, given: argparse.Namespace) -> str:
+def show_status(client: Client, args: argparse.Namespace) -> str:
     report, now = report_of(client), time.time_ns()
-    if given.json:
+    if args.json:
         return output.as_json(report)
     warn_about(report)
     if not report.repository:
@@ -64,32 +64,32 @@ def show_status(client: Client, given: argparse.Namespace) -> str:
     return f"{output.format_table(rows)}\n\n{missing_table}"
 
 
-def configure(client: Client, given: argparse.Namespace) -> str:
+def configure(client: Client, args: argparse.Namespace) -> str:
     body = SiteSettingsBody(
-        repository=given.repository,
-        credentials=content_of(given.credentials, "--credentials"),
-        keep=given.keep,
-        new_repository=given.new_repository,
+        repository=args.repository,
+        credentials=content_of(args.credentials, "--credentials"),
+        keep=args.keep,
+        new_repository=args.new_repository,
     )
-    if not report_of(client).repository and not (given.repository and given.credentials and given.key_file):
+    if not report_of(client).repository and not (args.repository and args.credentials and args.key_file):
         raise InvalidArgument("the first setup needs --repository, --credentials and --key-file")
-    if given.key_file is not None:
-        if not given.key_file.exists():
-            create_key(given.key_file)
-            output.note(f"a new key is in {given.key_file}")
-        body.key = content_of(given.key_file, "--key-file")
-        _confirm_key(given)
+    if args.key_file is not None:
+        if not args.key_file.exists():
+            create_key(args.key_file)
+            output.note(f"a new key is in {args.key_file}")
+        body.key = content_of(args.key_file, "--key-file")
+        _confirm_key(args)
     with show_elapsed_time("opening the repository"), client.timeout(None):
         client.request("POST", "/swarm/site", body)
-    return _await_backup(client, given.timeout)
+    return _await_backup(client, args.timeout)
 
 
-def _confirm_key(given: argparse.Namespace) -> None:
+def _confirm_key(args: argparse.Namespace) -> None:
     output.note(
-        f"Keep copies of {given.key_file} and of the credentials outside the swarm, for example in a password manager. "
+        f"Keep copies of {args.key_file} and of the credentials outside the swarm, for example in a password manager. "
         "Shoal never shows them again, and without them nobody can restore the site."
     )
-    if given.yes:
+    if args.yes:
         return
     if not sys.stdin.isatty():
         raise InvalidArgument("the swarm was not changed: store the key, and run the command again with --yes")
@@ -98,14 +98,14 @@ def _confirm_key(given: argparse.Namespace) -> None:
         raise Cancelled("the swarm was not changed")
 
 
-def turn_off(client: Client, given: argparse.Namespace) -> str:
+def turn_off(client: Client, args: argparse.Namespace) -> str:
     client.request("DELETE", "/swarm/site")
     return "the site is no longer backed up; the repository keeps its snapshots"
 
 
-def back_up(client: Client, given: argparse.Namespace) -> str:
-    client.request("POST", "/swarm/site/backup", check=given.check)
-    return _await_backup(client, given.timeout)
+def back_up(client: Client, args: argparse.Namespace) -> str:
+    client.request("POST", "/swarm/site/backup", check=args.check)
+    return _await_backup(client, args.timeout)
 
 
 def _await_backup(client: Client, timeout_s: float) -> str:
@@ -143,35 +143,33 @@ def _describe_failure(report: SiteReport) -> str:
     return ""
 
 
-def list_snapshots(client: Client, given: argparse.Namespace) -> str:
+def list_snapshots(client: Client, args: argparse.Namespace) -> str:
     source = SiteSource(
-        repository=given.repository,
-        credentials=content_of(given.credentials, "--credentials"),
-        key=content_of(given.key_file, "--key-file"),
+        repository=args.repository,
+        credentials=content_of(args.credentials, "--credentials"),
+        key=content_of(args.key_file, "--key-file"),
     )
     with client.timeout(None):
-        found = client.post("/swarm/site/snapshots", list[SiteSnapshotView], source)
-    if given.json:
-        return output.as_json(found)
+        snapshots = client.post("/swarm/site/snapshots", list[SiteSnapshotView], source)
+    if args.json:
+        return output.as_json(snapshots)
     rows = [("SNAPSHOT", "TIME", "SWARM", "TERM", "RESTORED FROM", "SERVICES")]
-    for snapshot in found:
+    for snapshot in snapshots:
         services = "" if snapshot.services is None else str(snapshot.services)
         moment = output.format_time(snapshot.time)
         rows.append((snapshot.id, moment, snapshot.swarm, str(snapshot.term), snapshot.restored_from, services))
     return output.format_table(rows)
 
 
-def forget(client: Client, given: argparse.Namespace) -> str:
+def forget(client: Client, args: argparse.Namespace) -> str:
     with show_elapsed_time("reading the repository"), client.timeout(None):
-        plan = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm, dry_run=True))
-    step = (
-        f"remove for good the snapshots of swarm {given.swarm}: {plan.states} of the state, {plan.volumes} of volumes"
-    )
+        plan = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=args.swarm, dry_run=True))
+    step = f"remove for good the snapshots of swarm {args.swarm}: {plan.states} of the state, {plan.volumes} of volumes"
     kept = [f"keep snapshot {snapshot}, which has {', '.join(names)}" for snapshot, names in plan.kept.items()]
-    if not confirm(map(output.make_printable, [step, *kept]), given):
+    if not confirm(map(output.make_printable, [step, *kept]), args):
         return "dry run: nothing was changed"
     with show_elapsed_time("removing the snapshots"), client.timeout(None):
-        removed = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm))
+        removed = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=args.swarm))
     if removed.kept:
         output.note(
             "the kept snapshots may be the only backups of their data. If you do not need it, run with the site's "

@@ -30,10 +30,10 @@ def _parser() -> Parser:
 
     def command(name: str, run: Run, purpose: str, *examples: str) -> Parser:
         description = f"{purpose[0].upper()}{purpose[1:]}."
-        made: Parser = commands.add_parser(name, help=purpose, description=description, examples=examples)
-        made.set_defaults(run=run)
-        made.add_target(nested=True)
-        return made
+        subparser: Parser = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        subparser.set_defaults(run=run)
+        subparser.add_target(nested=True)
+        return subparser
 
     status = command("status", backup.show_status, "show the last backup, and the data that has none (default)", "")
     setting = command(
@@ -101,9 +101,9 @@ def _add_restore(parser: Parser) -> None:
 
 
 def main(words: Sequence[str]) -> str:
-    given = _parser().parse(words)
-    if getattr(given, "timeout", TIMEOUT_S) <= 0:
-        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
-    with connect(given, changes=given.run not in (backup.show_status, backup.list_snapshots)) as client:
-        text: str = given.run(client, given)
+    args = _parser().parse(words)
+    if getattr(args, "timeout", TIMEOUT_S) <= 0:
+        raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
+    with connect(args, changes=args.run not in (backup.show_status, backup.list_snapshots)) as client:
+        text: str = args.run(client, args)
     return text

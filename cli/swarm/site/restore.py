@@ -37,21 +37,21 @@ _REHEARSAL: Final = (
 )
 
 
-def restore(client: Client, given: argparse.Namespace) -> str:
-    if not (given.rehearsal or given.take_over or given.dry_run):
+def restore(client: Client, args: argparse.Namespace) -> str:
+    if not (args.rehearsal or args.take_over or args.dry_run):
         raise InvalidArgument("pass --take-over if the old swarm is gone, or --rehearsal if it may still run")
     body = SiteRestoreBody(
-        repository=given.repository,
-        credentials=content_of(given.credentials, "--credentials"),
-        key=content_of(given.key_file, "--key-file"),
-        snapshot=given.snapshot,
-        nodes=_parse_node_pairs(given.node),
-        allow_empty_volumes=given.allow_empty_volumes,
+        repository=args.repository,
+        credentials=content_of(args.credentials, "--credentials"),
+        key=content_of(args.key_file, "--key-file"),
+        snapshot=args.snapshot,
+        nodes=_parse_node_pairs(args.node),
+        allow_empty_volumes=args.allow_empty_volumes,
         dry_run=True,
     )
     with show_elapsed_time("reading the repository"), client.timeout(None):
         plan = client.post("/swarm/site/restore", SiteRestoreView, body)
-    if not confirm(list(_plan_lines(plan, given, time.time_ns())), given):
+    if not confirm(list(_plan_lines(plan, args, time.time_ns())), args):
         return "dry run: nothing was changed"
     body.snapshot = plan.snapshot.id  # the one that the user has confirmed, even if there is a newer one by now
     body.dry_run = False
@@ -61,13 +61,13 @@ def restore(client: Client, given: argparse.Namespace) -> str:
         for row in result.data:
             if row.snapshot and row.state == PRESENT:
                 output.print_line(f"restored {row.name} on {row.node}")
-        if given.take_over:
+        if args.take_over:
             with client.timeout(None):
                 client.request("POST", "/swarm/site/take-over")
         is_rehearsal = report_of(client).rehearsal
         names = [name for name in result.starting if not (is_rehearsal and name in result.suspended)]
         with show_elapsed_time("starting the services"):
-            failures = result.blocked | _await_services(client, names, given.timeout)
+            failures = result.blocked | _await_services(client, names, args.timeout)
     except KeyboardInterrupt:
         output.warn("interrupted: run the same command again to finish the restore")
         raise
@@ -78,15 +78,15 @@ def restore(client: Client, given: argparse.Namespace) -> str:
     return f"the site is restored from snapshot {result.snapshot.id}, and its services run"
 
 
-def take_over(client: Client, given: argparse.Namespace) -> str:
+def take_over(client: Client, args: argparse.Namespace) -> str:
     report = report_of(client)
     if report.rehearsal or report.replaced_by:
         steps = [_DECLARE, "write backups to the site's repositories, send alerts, and order certificates"]
         if report.replaced_by:
             steps.append(f"keep this swarm's data, without what swarm {report.replaced_by} has written")
-        confirm(steps, given)
+        confirm(steps, args)
     with client.timeout(None):
-        client.request("POST", "/swarm/site/take-over", force=int(given.force))
+        client.request("POST", "/swarm/site/take-over", force=int(args.force))
     return _TAKEN_OVER
 
 
@@ -100,7 +100,7 @@ def _parse_node_pairs(pairs: Sequence[str]) -> dict[str, str]:
     return nodes
 
 
-def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> Iterator[str]:
+def _plan_lines(plan: SiteRestoreView, args: argparse.Namespace, now: int) -> Iterator[str]:
     snapshot = plan.snapshot
     taken = f"{format_age(snapshot.time, now)} old ({output.format_time(snapshot.time)})"
     yield f"restore the state from snapshot {snapshot.id}, {taken}"
@@ -109,12 +109,12 @@ def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> I
     for node in plan.nodes:
         yield f"retire node {node.old}: {node.new} takes its place and its labels"
     for row in plan.data:
-        yield _data_line(row, now, allow_empty=given.allow_empty_volumes)
+        yield _data_line(row, now, allow_empty=args.allow_empty_volumes)
     yield from (f"note: {note}" for note in plan.notes)
     yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.blocked.items()))
-    if given.take_over:
+    if args.take_over:
         yield _DECLARE
-    elif given.rehearsal:
+    elif args.rehearsal:
         yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.suspended.items()))
         for row in plan.data:
             if row.state == PRESENT and row.name.startswith("/"):

@@ -43,8 +43,8 @@ def list_stacks(words: Sequence[str]) -> str:
     parser = Parser("ls", "List the stacks, with their tasks and addresses.", ["", "--json"])
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per stack")
     parser.add_target()
-    given = parser.parse(words)
-    with connect(given, changes=False) as client:
+    args = parser.parse(words)
+    with connect(args, changes=False) as client:
         services = client.get("/services", list[SpecView])
         reports = client.get("/swarm/status", list[ServiceReport])
     stack_of = {service.id: (service.spec.get("Labels") or {}).get(STACK_LABEL, "") for service in services}
@@ -59,7 +59,7 @@ def list_stacks(words: Sequence[str]) -> str:
             row.desired_tasks += report.desired_tasks
         if report.http is not None:
             row.urls = [*row.urls, *report.http.urls[:1]]
-    if given.json:
+    if args.json:
         return output.as_json(list(rows.values()))
     if not rows:
         return f"the swarm has no stacks: {output.program} deploy creates one"
@@ -81,15 +81,15 @@ def list_tasks(words: Sequence[str]) -> str:
     parser.add_argument("-a", "--all", action="store_true", help="also list earlier tasks, with their errors")
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per task")
     parser.add_target()
-    given = parser.parse(words)
-    with connect(given, changes=False) as client:
-        name = project.deployed_stack_here(client) if given.name is None else project.full_name(client, given.name)
-        is_swarm = given.name is None and not name
+    args = parser.parse(words)
+    with connect(args, changes=False) as client:
+        name = project.deployed_stack_here(client) if args.name is None else project.full_name(client, args.name)
+        is_swarm = args.name is None and not name
         services = client.get("/services", list[ServiceView]) if is_swarm else services_named(client, name)
-        found = client.get("/tasks", list[TaskView], filters={} if is_swarm else {"service": [s.id for s in services]})
+        tasks = client.get("/tasks", list[TaskView], filters={} if is_swarm else {"service": [s.id for s in services]})
         nodes = client.get("/nodes", list[NodeView])
-    rows = task_rows(services, found if given.all else _select_current_tasks(found), nodes)
-    if given.json:
+    rows = task_rows(services, tasks if args.all else _select_current_tasks(tasks), nodes)
+    if args.json:
         return output.as_json(rows)
     now = time.time_ns()
     cells = [
@@ -98,10 +98,10 @@ def list_tasks(words: Sequence[str]) -> str:
     return output.format_table([("TASK", "NODE", "STATE", "SINCE", "ERROR"), *cells])
 
 
-def _select_current_tasks(found: Sequence[TaskView]) -> list[TaskView]:
+def _select_current_tasks(tasks: Sequence[TaskView]) -> list[TaskView]:
     """Those that run or should run. A replica that has neither shows its last task, which says why."""
     by_replica: dict[tuple[object, object], list[TaskView]] = {}
-    for task in sorted(found, key=lambda task: parse_time(task.created_at)):
+    for task in sorted(tasks, key=lambda task: parse_time(task.created_at)):
         by_replica.setdefault((task.service_id, task.slot or task.node_id), []).append(task)
     present = []
     for history in by_replica.values():
@@ -114,11 +114,11 @@ def _select_current_tasks(found: Sequence[TaskView]) -> list[TaskView]:
     return present
 
 
-def task_rows(services: Sequence[ServiceView], found: Sequence[TaskView], nodes: Sequence[NodeView]) -> list[TaskRow]:
+def task_rows(services: Sequence[ServiceView], tasks: Sequence[TaskView], nodes: Sequence[NodeView]) -> list[TaskRow]:
     """By service and replica, the newest task first."""
     names = {service.id: str(service.spec["Name"]) for service in services}
     hosts = {node.id: node.shown_name for node in nodes}
-    known = [task for task in found if task.service_id in names]
+    known = [task for task in tasks if task.service_id in names]
     known.sort(key=lambda task: (names[task.service_id or ""], task.slot or 0, -parse_time(task.created_at)))
     return [
         TaskRow(

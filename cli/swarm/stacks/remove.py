@@ -47,41 +47,43 @@ def remove_stack(words: Sequence[str]) -> str:
     add_consent(parser)
     add("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=f"for each wait (default {TIMEOUT_S})")
     parser.add_target()
-    given = parser.parse(words)
+    args = parser.parse(words)
     with (
-        connect(given, changes=not given.dry_run) as client,
-        hold_lock(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock,
+        connect(args, changes=not args.dry_run) as client,
+        hold_lock(client, args.name, timeout_s=args.timeout, dry_run=args.dry_run) as lock,
     ):
-        return _remove_stack(client, lock, given)
+        return _remove_stack(client, lock, args)
 
 
-def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
-    name = given.name
+def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
+    name = args.name
     objects = list(_list_objects(client, name))
-    listing = client.get("/swarm/volumes", SwarmVolumes, size=int(given.volumes))
-    services = {found.name for found in objects if found.kind == "service"}
+    listing = client.get("/swarm/volumes", SwarmVolumes, size=int(args.volumes))
+    services = {stack_object.name for stack_object in objects if stack_object.kind == "service"}
     own, kept = volumes_of_stack(listing.volumes, name, services, _external_volumes(client, name))
-    volumes = own if given.volumes else []
+    volumes = own if args.volumes else []
     if not objects and not volumes:
         hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
         raise NotFound(f"stack {name} not found: {hint}")
     _require_confirmed(client, name)
     _check_removable(client, name, services)
-    plan = [f"remove {found.kind} {found.name}" for found in objects] + [_describe_deletion(row) for row in volumes]
-    if given.volumes:
+    plan = [f"remove {stack_object.kind} {stack_object.name}" for stack_object in objects] + [
+        _describe_deletion(row) for row in volumes
+    ]
+    if args.volumes:
         plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
         plan += _other_copies(own, listing.volumes)
         output.warn(*listing.warnings)
-    given.yes = given.yes or not volumes  # only data needs consent
-    if not confirm(plan, given):
+    args.yes = args.yes or not volumes  # only data needs consent
+    if not confirm(plan, args):
         return "dry run: nothing was removed"
     lock.confirm()
-    left = _remove_all(client, name, objects, volumes, given.timeout)
-    if given.volumes and listing.warnings:
+    left = _remove_all(client, name, objects, volumes, args.timeout)
+    if args.volumes and listing.warnings:
         left.append("any volumes on the nodes that did not respond")
     if left:
         raise Conflict("\n  ".join([f"removed {name}, except for:", *left]))
-    if given.volumes:
+    if args.volumes:
         # Otherwise the next deployment would look for the data that the history names.
         lock.release()  # the managers clear no history during a deployment
         call_with_retries(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
@@ -101,9 +103,9 @@ def _remove_all(
 ) -> list[str]:
     """Returns what stays, each with the reason. One object that stays does not keep the others."""
     left = []
-    for position, found in enumerate(objects):
+    for position, stack_object in enumerate(objects):
         try:
-            left.append(_remove_object(client, found))
+            left.append(_remove_object(client, stack_object))
         except (ShoalError, KeyboardInterrupt) as error:
             rest = [f"{other.kind} {other.name}" for other in objects[position:]]
             raise _incomplete_removal_error(
@@ -212,22 +214,22 @@ def _list_objects(client: Client, name: str) -> Iterator[_Object]:
     """In the order of their removal: services use all the others."""
     filters = {"label": [f"{STACK_LABEL}={name}"]}
     for kind in ("service", "secret", "config"):
-        for found in client.get(f"/{kind}s", list[SpecView], filters=filters):
-            yield _Object(kind, found.spec["Name"], found.id)
+        for view in client.get(f"/{kind}s", list[SpecView], filters=filters):
+            yield _Object(kind, view.spec["Name"], view.id)
     for network in client.get("/networks", list[Network], filters=filters):
         yield _Object("network", network.name, network.id)
 
 
-def _remove_object(client: Client, found: _Object) -> str:
+def _remove_object(client: Client, stack_object: _Object) -> str:
     """Why it stays; empty if it is gone. A service of another stack may use it."""
     try:
-        call_with_retries(lambda: client.request("DELETE", f"/{found.kind}s/{segment(found.id)}"))
+        call_with_retries(lambda: client.request("DELETE", f"/{stack_object.kind}s/{segment(stack_object.id)}"))
     except NotFound:
         return ""
     except (Conflict, Forbidden, InvalidArgument) as error:
-        if found.kind == "service":
+        if stack_object.kind == "service":
             raise  # it still needs everything else
-        return f"{found.kind} {found.name}: {error.message}"
+        return f"{stack_object.kind} {stack_object.name}: {error.message}"
     return ""
 
 
@@ -252,14 +254,14 @@ def _describe_deletion(row: SwarmVolume) -> str:
     return f"delete volume {row.name} on {row.node} and all its data{size}"
 
 
-def remove_volumes(client: Client, given: argparse.Namespace) -> str:
+def remove_volumes(client: Client, args: argparse.Namespace) -> str:
     listing = client.get("/swarm/volumes", SwarmVolumes, size=1)
     output.warn(*listing.warnings)
-    rows = [row for row in listing.volumes if row.name in given.names and row.driver != "bind"]
-    rows = [row for row in rows if given.node in ("", row.node, row.node_id)]
-    for name in given.names:
+    rows = [row for row in listing.volumes if row.name in args.names and row.driver != "bind"]
+    rows = [row for row in rows if args.node in ("", row.node, row.node_id)]
+    for name in args.names:
         if not any(row.name == name for row in rows):
-            where = f" on node {given.node}" if given.node else ""
+            where = f" on node {args.node}" if args.node else ""
             raise NotFound(f"volume {name} not found{where}: {output.program} volume ls lists the volumes")
     for row in rows:
         if _services_using(row):
@@ -267,7 +269,7 @@ def remove_volumes(client: Client, given: argparse.Namespace) -> str:
                 f"nothing was removed: {min(_services_using(row))} uses volume {row.name} on {row.node}. Remove that "
                 "service first, or choose another copy with --node"
             )
-    if not confirm(map(_describe_deletion, rows), given):
+    if not confirm(map(_describe_deletion, rows), args):
         return "dry run: nothing was removed"
     for row in rows:
         _remove_volume(client, row)

@@ -50,9 +50,9 @@ def scale(words: Sequence[str]) -> str:
     parser.add_argument("counts", nargs="+", metavar="SERVICE=COUNT", help="in a project, web stands for STACK_web")
     dataplan.add_arguments(parser, changes_mounts=False)
     _add_arguments(parser)
-    given = dataplan.parse(parser, words)
-    pairs = [_name_and_count(text) for text in given.counts]
-    with connect(given, changes=True) as client:
+    args = dataplan.parse(parser, words)
+    pairs = [_name_and_count(text) for text in args.counts]
+    with connect(args, changes=True) as client:
         # All names are checked before the first change.
         wanted = [(service_named(client, project.full_name(client, name)), count) for name, count in pairs]
         for service, _ in wanted:
@@ -60,16 +60,16 @@ def scale(words: Sequence[str]) -> str:
                 raise InvalidArgument(f"cannot scale {service.spec['Name']}: it is a global service or a job")
         # For a service that is named twice, the last count applies.
         wanted = list({service.id: (service, count) for service, count in wanted}.values())
-        _check_data(client, wanted, given)
+        _check_data(client, wanted, args)
         sent = {}
         # A service that stops goes first, because one that starts may take over its data.
         for service, count in sorted(wanted, key=lambda pair: pair[1] > 0):
             change = _with_replicas(count)
             sent[service.spec["Name"]] = _update(client, service.id, change, replaces_tasks=False)
-        return _finish(client, sent, given, "scaled")
+        return _finish(client, sent, args, "scaled")
 
 
-def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], given: argparse.Namespace) -> None:
+def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], args: argparse.Namespace) -> None:
     """Raises InvalidArgument for counts that a deployment would refuse. Scaling down needs no check."""
     growing = [
         service.spec for service, count in wanted if count > service.spec["Mode"]["Replicated"].get("Replicas", 1)
@@ -81,8 +81,8 @@ def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], given
     stack = (with_mounts[0].get("Labels") or {}).get(STACK_LABEL) or with_mounts[0]["Name"]
     request = DataRequest(
         counts={service.spec["Name"]: count for service, count in wanted},
-        allow_empty=given.allow_empty_volumes,
-        allow_empty_volumes=given.empty_volumes,
+        allow_empty=args.allow_empty_volumes,
+        allow_empty_volumes=args.empty_volumes,
     )
     try:
         plan = dataplan.request_plan(client, stack, request)
@@ -108,9 +108,9 @@ def restart(words: Sequence[str]) -> str:
         "names", nargs="*", metavar=f"{STACK}|{SERVICE}", help="default: the stack of this directory's Compose file"
     )
     _add_arguments(parser)
-    given = parser.parse(words)
-    with connect(given, changes=True) as client:
-        names = [project.full_name(client, name) for name in given.names or [None]]
+    args = parser.parse(words)
+    with connect(args, changes=True) as client:
+        names = [project.full_name(client, name) for name in args.names or [None]]
         services = {service.spec["Name"]: service for name in names for service in services_named(client, name)}
         skipped = sorted(name for name, service in services.items() if _runs_once(service.spec))
         if len(skipped) == len(services):
@@ -128,7 +128,7 @@ def restart(words: Sequence[str]) -> str:
             change = _with_force_update(service.spec["TaskTemplate"].get("ForceUpdate", 0) + 1)
             sent[name] = _update(client, service.id, change, replaces_tasks=True)
             _promote_restart(client, service, sent[name])
-        return _finish(client, sent, given, "restarted")
+        return _finish(client, sent, args, "restarted")
 
 
 def _refuse_waiting_canary(client: Client, service: ServiceView) -> None:
@@ -208,11 +208,11 @@ def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, 
     return call_with_retries(send)
 
 
-def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace, verb: str) -> str:
+def _finish(client: Client, sent: Mapping[str, _Sent], args: argparse.Namespace, verb: str) -> str:
     """Raises InvalidArgument with the reason of each service that has failed, or is not ready in time."""
-    if given.detach:
+    if args.detach:
         return f"submitted; {output.program} status shows the progress"
-    poll, width = Poll(given.timeout), max(map(len, sent))
+    poll, width = Poll(args.timeout), max(map(len, sent))
     states = dict.fromkeys(sent, Progress(Phase.WORKING, ""))
     since = dict.fromkeys(sent, 0.0)
     with Display(sys.stdout) as display:
@@ -237,7 +237,7 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
                 break
             poll.pause()
     if failed or waiting:
-        what = f"not {verb}" if failed else f"not {verb} after {given.timeout} s; that continues in the background"
+        what = f"not {verb}" if failed else f"not {verb} after {args.timeout} s; that continues in the background"
         raise InvalidArgument(
             "\n".join([f"{what}:", *(_format_reason(name, states[name]) for name in (*failed, *waiting))])
         )

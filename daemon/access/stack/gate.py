@@ -149,7 +149,7 @@ class ScopeGate:
         """What the running stacks have beyond a scope without grants."""
         check_stacks(stacks)
         owner = Ownership(await self._manager().current_view(), Scope("", stacks))
-        images, found = ScopedImages(lambda: owner, self._index, self._registries), StackNeeds()
+        images, collected = ScopedImages(lambda: owner, self._index, self._registries), StackNeeds()
         objects: list[Service | SwarmNetwork | Secret | Config] = [
             *owner.view.all(Service),
             *owner.view.all(SwarmNetwork),
@@ -170,10 +170,10 @@ class ScopeGate:
                 needs = {need for need in needs if not need.text.startswith("label:shoal.")}
                 needs.update(new_name(owner, stored.spec.name))
             if withheld := sorted(need.text for need in needs if not need.is_grantable or equals_root(need.text)):
-                found.withheld[stored.spec.name] = withheld
+                collected.withheld[stored.spec.name] = withheld
             elif needs:
-                found.grants[stored.spec.name] = sorted(need.text for need in needs)
-        return found
+                collected.grants[stored.spec.name] = sorted(need.text for need in needs)
+        return collected
 
 
 def _describe(request: web.Request, route: Route) -> str:

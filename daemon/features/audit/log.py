@@ -67,10 +67,10 @@ class AuditLog:
             await run_with_timeout(CLOSE_S, self._copies.send(self._service.nodes()))
 
     def find(self, kind: str, ref: str) -> Target:
-        found = targets.find_in_engine(self._containers, kind, ref)
-        if found is None and (nodes := self._service.nodes()) is not None:
-            found = targets.find_in_swarm(nodes.view, kind, ref)
-        return found or Target(ref)
+        target = targets.find_in_engine(self._containers, kind, ref)
+        if target is None and (nodes := self._service.nodes()) is not None:
+            target = targets.find_in_swarm(nodes.view, kind, ref)
+        return target or Target(ref)
 
     def record(self, entry: AuditEntry, node_id: str = "") -> None:
         _stamp_entry(entry)

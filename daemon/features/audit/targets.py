@@ -54,5 +54,5 @@ def find_in_swarm(view: View, kind: str, ref: str) -> Target | None:
     return None
 
 
-def _to_target(found: Service | SwarmNetwork | Secret | Config) -> Target:
-    return Target(found.spec.name, found.id, stack=found.spec.labels.get(STACK_LABEL, ""))
+def _to_target(swarm_object: Service | SwarmNetwork | Secret | Config) -> Target:
+    return Target(swarm_object.spec.name, swarm_object.id, stack=swarm_object.spec.labels.get(STACK_LABEL, ""))

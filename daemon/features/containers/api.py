@@ -89,9 +89,9 @@ class SwarmWideApi:
         if known is not None or (route.method, route.path) in OF_TASKS_ONLY or (here.found and len(ref) >= 12):
             return known
         search = ContainerSearch(nodes, self._logged)
-        found = await search.look_up(lookup)
-        exact = [node for node, container in found if container.exact]
-        owners = exact or [node for node, _ in found]
+        lookup_result = await search.look_up(lookup)
+        exact = [node for node, container in lookup_result if container.exact]
+        owners = exact or [node for node, _ in lookup_result]
         if len(owners) > 1 or (owners and here.found and not exact):
             names = [*([nodes.own_name] if here.found and not exact else []), *(owner.shown_name for owner in owners)]
             raise Conflict(f"{ref} matches containers on several nodes ({', '.join(names)}): use the container's ID")

@@ -100,4 +100,4 @@ def _last_known(task: Task, nodes: Nodes) -> Row:
 
 
 def _quote_for_header(message: str) -> str:
-    return '"' + "".join(each if " " <= each <= "~" and each not in '"\\' else "?" for each in message[:300]) + '"'
+    return '"' + "".join(char if " " <= char <= "~" and char not in '"\\' else "?" for char in message[:300]) + '"'

@@ -41,7 +41,9 @@ class SwarmListeners:
                 return await stream.receive(NodeListeners)
 
         responses = await ask_all(nodes.view.all(Node), ask)
-        return [NodeListeners(node=node.shown_name, listeners=found.listeners) for node, found in responses.results]
+        return [
+            NodeListeners(node=node.shown_name, listeners=response.listeners) for node, response in responses.results
+        ]
 
     async def _list_own_listeners(self) -> NodeListeners:
         listeners = await self._engine.networks.host_listeners()

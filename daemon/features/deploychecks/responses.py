@@ -98,9 +98,9 @@ async def _fetch_status(address: str, url: str) -> int:
     try:
         headers = f"Host: {parts.netloc}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\nConnection: close\r\n"
         writer.write(f"GET {parts.path}/ HTTP/1.1\r\n{headers}\r\n".encode())
-        found = _STATUS_LINE.match(await reader.readline())
+        match = _STATUS_LINE.match(await reader.readline())
     finally:
         writer.transport.abort()
-    if found is None:
+    if match is None:
         raise ValueError("it has closed the connection")
-    return int(found[1])
+    return int(match[1])

@@ -199,11 +199,11 @@ class Database:
     def events(self) -> list[EventMessage]:
         """The oldest first."""
         rows = self._db.execute("SELECT data FROM events ORDER BY number DESC LIMIT ?", (HISTORY_MESSAGES,)).fetchall()
-        found = []
+        events = []
         for (data,) in reversed(rows):
             with suppress(msgspec.DecodeError):
-                found.append(msgspec.json.decode(data, type=EventMessage))
-        return found
+                events.append(msgspec.json.decode(data, type=EventMessage))
+        return events
 
     def usages(self, query: RatesQuery) -> dict[int, Usage]:
         """For every step in which the node has measured, even if the service did not run here."""
@@ -212,15 +212,15 @@ class Database:
             "WHERE step = ? AND time >= ? AND subject IN (?, ?) ORDER BY time, subject",
             (query.step_s, query.start_s, NODE, query.service_id),
         )
-        found: dict[int, Usage] = {}
+        usages: dict[int, Usage] = {}
         for time, subject, seconds, *totals in rows:
-            measured_s = found[time].seconds if time in found else seconds
-            found[time] = Usage(measured_s, *totals) if subject == query.service_id else Usage(measured_s)
-        return found
+            measured_s = usages[time].seconds if time in usages else seconds
+            usages[time] = Usage(measured_s, *totals) if subject == query.service_id else Usage(measured_s)
+        return usages
 
     def _query_entries(self, statement: str, *values: object) -> list[TimelineEntry]:
-        found = []
+        entries = []
         for (data,) in self._db.execute(statement, values).fetchall():
             with suppress(msgspec.DecodeError):
-                found.append(msgspec.msgpack.decode(data, type=TimelineEntry))
-        return found
+                entries.append(msgspec.msgpack.decode(data, type=TimelineEntry))
+        return entries

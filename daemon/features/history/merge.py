@@ -62,8 +62,8 @@ def merge_entries(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
             same[-1] = replace(latest, time_ns=same[-1].time_ns, severity=severity)
         else:
             same.append(entry)
-    found = [*others.values(), *(entry for same in problems.values() for entry in same)]
-    return sorted(found, key=lambda entry: (entry.time_ns, entry.key), reverse=True)
+    merged = [*others.values(), *(entry for same in problems.values() for entry in same)]
+    return sorted(merged, key=lambda entry: (entry.time_ns, entry.key), reverse=True)
 
 
 def _merge_service_records(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:

@@ -74,9 +74,9 @@ class SwarmHistory:
         nodes, now_s = self._service.require_nodes(), self._clock.now_ns() // NS
         asked = nodes.view.all(Node)
         if node:
-            if (found := _node_named(nodes, node)) is None:
+            if (named_node := _node_named(nodes, node)) is None:
                 raise NotFound(f"node {node} not found")
-            asked = [found]
+            asked = [named_node]
         service_id = await self._service_id(nodes, service) if service else usage.NODE
         query = usage.query_of(service_id, since_ns // NS or now_s - DEFAULT_RATES_S, now_s)
         pages, missing = await self._ask_all(nodes, asked, HistoryQuery(rates=query))

@@ -103,10 +103,10 @@ class HistoryStore:
 
     async def events(self) -> list[EventMessage]:
         """Empty if there are none, or they cannot be read."""
-        found: list[EventMessage] = []
+        events: list[EventMessage] = []
         if self._path.exists():
-            await self._try(lambda database: found.extend(database.events()))
-        return found
+            await self._try(lambda database: events.extend(database.events()))
+        return events
 
     async def read(self, query: HistoryQuery) -> HistoryPage:
         """Raises Internal."""

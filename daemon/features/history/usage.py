@@ -28,10 +28,10 @@ def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
     """By service ID, and for `NODE`. Counters that are new or have fallen have started from zero."""
     seconds = now.monotonic_s - before.monotonic_s
     host_cpu_s = max(0, now.host.cpu_ns - before.host.cpu_ns) / 1e9
-    found = {NODE: Usage(seconds, host_cpu_s, now.host.memory_bytes * seconds)}
+    usages = {NODE: Usage(seconds, host_cpu_s, now.host.memory_bytes * seconds)}
 
     def add(subject: str, usage: Usage) -> None:
-        found[subject] = Usage._make(map(sum, zip(found.get(subject, Usage(seconds)), usage, strict=True)))
+        usages[subject] = Usage._make(map(sum, zip(usages.get(subject, Usage(seconds)), usage, strict=True)))
 
     for container, (service_id, sample) in now.containers.items():
         earlier = before.containers[container][1].cpu_ns if container in before.containers else 0
@@ -45,7 +45,7 @@ def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
                 new = Usage(requests=counts.requests - last.requests, errors=counts.errors - last.errors)
                 add(service_id, new)
                 add(NODE, new)
-    return found
+    return usages
 
 
 def query_of(service_id: str, since_s: int, now_s: int) -> RatesQuery:

@@ -62,7 +62,7 @@ class HostChecks:
 
     async def _check(self, member: SwarmMember) -> list[HostFinding]:
         containers = self._engine.containers
-        found = [
+        findings = [
             *await asyncio.to_thread(self._of_kernel),
             *await asyncio.to_thread(
                 self._meter.collect_findings, containers.running_records(), list(containers.host_kills)
@@ -72,13 +72,13 @@ class HostChecks:
             *self._of_engine(),
         ]
         if member.manager is not None:
-            found += rules.slow_disk(member.manager.raft.slow_write_s())
+            findings += rules.slow_disk(member.manager.raft.slow_write_s())
         if (clock := member.agent.clock) is not None:
-            found += rules.check_clock(clock.ahead_s, clock.round_trip_s)
-        return found
+            findings += rules.check_clock(clock.ahead_s, clock.round_trip_s)
+        return findings
 
     def _of_kernel(self) -> list[HostFinding]:
-        found = [
+        findings = [
             *rules.check_network(
                 forwarding=read_text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
                 connections=read_number("/proc/sys/net/netfilter/nf_conntrack_count"),
@@ -88,8 +88,8 @@ class HostChecks:
             *rules.open_files(*openfiles.read_usage(os.getpid())),
         ]
         with suppress(OSError):
-            found += rules.check_inodes(str(self._data_root), _measure_space(str(self._data_root)))
-        return found
+            findings += rules.check_inodes(str(self._data_root), _measure_space(str(self._data_root)))
+        return findings
 
     async def _of_other_disks(self) -> list[HostFinding]:
         """The file systems to which running containers write, through volumes and bind mounts."""
@@ -101,7 +101,7 @@ class HostChecks:
         }
         mounts = rules.writable_mounts(await asyncio.to_thread(read_text, "/proc/self/mountinfo")) if users else {}
         seen = {"", mounts.get(rules.mount_point_of(os.path.abspath(self._data_root), mounts), "")}
-        found: list[HostFinding] = []
+        findings: list[HostFinding] = []
         for path, user in sorted(users.items()):
             mount_point = rules.mount_point_of(path, mounts)
             if (device := mounts.get(mount_point, "")) in seen:
@@ -110,10 +110,10 @@ class HostChecks:
             if not pathcalls.is_in_progress(path):
                 with suppress(OSError, Unavailable):  # also TimeoutError
                     async with asyncio.timeout(DISK_S):
-                        found += rules.other_disk(
+                        findings += rules.other_disk(
                             mount_point, user, await pathcalls.run(path, partial(_measure_space, path))
                         )
-        return found
+        return findings
 
     def _of_engine(self) -> Iterator[HostFinding]:
         yield from rules.restored_settings(self._engine.networks.restored_settings, time.monotonic())
@@ -134,6 +134,6 @@ class HostChecks:
 
 
 def _measure_space(path: str) -> Space:
-    found = os.statvfs(path)
-    used = found.f_blocks - found.f_bfree
-    return Space(used * found.f_frsize, (used + found.f_bavail) * found.f_frsize, found.f_files, found.f_favail)
+    stats = os.statvfs(path)
+    used = stats.f_blocks - stats.f_bfree
+    return Space(used * stats.f_frsize, (used + stats.f_bavail) * stats.f_frsize, stats.f_files, stats.f_favail)

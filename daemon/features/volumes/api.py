@@ -95,13 +95,13 @@ class VolumeApi:
             node, node_id = socket.gethostname(), self._node_id
             rows = [SwarmVolume(name=v.name, node_id=node_id, node=node, driver=v.driver, size=v.size) for v in here]
             return SwarmVolumes(volumes=sorted(rows, key=lambda volume: volume.name))
-        found = find_service(view, service) if service else None
+        named_service = find_service(view, service) if service else None
         # Without sizes, the store alone knows enough about the volumes of one service.
-        node_ids = [] if found is not None and not sizes else [node.id for node in view.all(Node)]
+        node_ids = [] if named_service is not None and not sizes else [node.id for node in view.all(Node)]
         inventories, warnings = await self._fetch_inventories(view, node_ids, Query(sizes=sizes))
         rows = listing.list_volumes(view, inventories)
-        if found is not None:
-            name = found.spec.name
+        if named_service is not None:
+            name = named_service.spec.name
             rows = [row for row in rows if any(name in (slot, slot.rpartition(".")[0]) for slot in row.slots)]
         return SwarmVolumes(volumes=rows, warnings=warnings)
 
@@ -110,10 +110,10 @@ class VolumeApi:
         if not 0 < len(body.paths) <= PATHS_MAX or not all(path[:1] == "/" and "\0" not in path for path in body.paths):
             raise InvalidArgument(f"Paths: must be 1 to {PATHS_MAX} absolute paths")
         view = await self._manager().current_view()
-        found, warnings = await self._fetch_inventories(
+        inventories, warnings = await self._fetch_inventories(
             view, [node.id for node in view.all(Node)], Query(paths=body.paths)
         )
-        return SwarmVolumes(volumes=survey.directory_rows(view, found), warnings=warnings)
+        return SwarmVolumes(volumes=survey.directory_rows(view, inventories), warnings=warnings)
 
     async def data_plan(self, stack: str, request: DataRequest) -> DataPlan:
         view = await self._manager().current_view()
@@ -179,12 +179,12 @@ class VolumeApi:
     async def list_locations(self, stack: str) -> Locations:
         manager = self._manager()
         view = await manager.current_view()
-        found = [
+        locations = [
             Location(name=record.name, service=record.service, node_id=record.node_id, shared=record.shared)
             for record in view.all(DataLocation)
             if record.stack == stack and record.removed is None
         ]
-        return Locations(stack=stack, locations=found)
+        return Locations(stack=stack, locations=locations)
 
     async def record_locations(self, body: Locations) -> Locations:
         manager = self._manager()
@@ -233,12 +233,12 @@ class VolumeApi:
 
     async def _find_filled_paths(self, view: View, paths: Collection[str]) -> dict[str, list[VolumeInfo]]:
         node_ids = [node.id for node in view.all(Node) if is_ready(node)]
-        found, _ = await self._fetch_inventories(view, node_ids, Query(paths=sorted(paths)))
-        return found
+        inventories, _ = await self._fetch_inventories(view, node_ids, Query(paths=sorted(paths)))
+        return inventories
 
     async def _node_with_directories(self, view: View, body: BackupBody, chosen: str) -> str:
         """For a restore after the loss of a node: one to which the user has copied the service's directories."""
-        sets = [found for found, slot in snapshotchoice.sets_of(view, body.name) if body.slot in (0, slot)]
+        sets = [volume_set for volume_set, slot in snapshotchoice.sets_of(view, body.name) if body.slot in (0, slot)]
         if len(sets) != 1 or is_ready(view.get(Node, sets[0].node_id)):
             return chosen
         needed = directories_left_behind(view, sets[0], chosen)
@@ -251,9 +251,9 @@ class VolumeApi:
         return complete[0] if len(complete) == 1 else chosen
 
     async def transfer(self, transfer_id: str) -> TransferView:
-        if (found := listing.find_transfer(await self._manager().current_view(), transfer_id)) is None:
+        if (transfer := listing.find_transfer(await self._manager().current_view(), transfer_id)) is None:
             raise NotFound(f"no such transfer: {transfer_id}")
-        return found
+        return transfer
 
     # --- backups ------------------------------------------------------------------------------------------------
 
@@ -292,10 +292,12 @@ class VolumeApi:
         ]
 
     async def _list_snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
-        found = (await self._ask(view, node_id, Query(repository=_resolve_repository(view, body)))).snapshots
+        snapshots = (await self._ask(view, node_id, Query(repository=_resolve_repository(view, body)))).snapshots
         names = snapshotchoice.backup_names(view, body.name)
         return [
-            snapshot for snapshot in found if not body.name or snapshotchoice.slot_of(snapshot, body, names) is not None
+            snapshot
+            for snapshot in snapshots
+            if not body.name or snapshotchoice.slot_of(snapshot, body, names) is not None
         ]
 
     def _chosen_node(self, view: View | None, body: BackupBody) -> str:
@@ -315,7 +317,7 @@ class VolumeApi:
         if ready:
             return ready[0]
         # The data is lost, so a restore needs a node on which the service can run.
-        sets = [found for found, slot in snapshotchoice.sets_of(view, body.name) if body.slot in (0, slot)]
+        sets = [volume_set for volume_set, slot in snapshotchoice.sets_of(view, body.name) if body.slot in (0, slot)]
         suitable = serving_nodes(view, sets[0])[0] if service is not None and sets else []
         return suitable[0] if suitable and self._node_id not in suitable else self._node_id
 

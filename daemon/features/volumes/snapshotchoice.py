@@ -20,7 +20,10 @@ MANUAL: Final = "manual"
 def sets_of(view: View, service: str) -> list[tuple[VolumeSet, int]]:
     """The service's sets, each with the slot."""
     return [
-        (found, member.slot) for found in view.all(VolumeSet) for member in found.members if member.service == service
+        (volume_set, member.slot)
+        for volume_set in view.all(VolumeSet)
+        for member in volume_set.members
+        if member.service == service
     ]
 
 
@@ -28,7 +31,7 @@ def backup_names(view: View | None, service: str) -> set[str]:
     """The names under which the service's volumes may have been backed up: its own, and its names before a rename."""
     if view is None:
         return {service}
-    members = {member.service for found, _ in sets_of(view, service) for member in found.members}
+    members = {member.service for volume_set, _ in sets_of(view, service) for member in volume_set.members}
     return {service} | {name for name in members if view.service_named(name) is None}
 
 
@@ -46,12 +49,12 @@ def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[S
     if service is None:
         return []
     names = backup_names(view, body.name)
-    found = []
+    selected = []
     for snapshot in snapshots:
         slot = slot_of(snapshot, body, names)
         if slot and is_scaled_away(service, slot):
-            found.append(snapshot)
-    return found
+            selected.append(snapshot)
+    return selected
 
 
 def choose_member(view: View, snapshots: Sequence[Snapshot], body: BackupBody) -> int:

@@ -34,10 +34,10 @@ def places_to_survey(view: View, stack: str, request: DataRequest) -> tuple[list
     return list(dict.fromkeys(names)), [name for name in subdirectories if not is_path(name) and "\0" not in name]
 
 
-def directory_rows(view: View, found: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
+def directory_rows(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
     return [
         SwarmVolume(name=info.name, node_id=node_id, node=view.node_name(node_id), driver=info.driver, path=info.path)
-        for node_id, directories in sorted(found.items())
+        for node_id, directories in sorted(inventories.items())
         for info in directories
     ]
 

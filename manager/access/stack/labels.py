@@ -60,8 +60,8 @@ def of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
         elif named.before == httplabels.DNS or any(_needs_of_secret(owner, stack, named)):
             yield Need(f"label:{named.label}={labels[named.label]}")
     for name, _ in dependson.parse_dependencies(labels):
-        if found := owner.view.service_named(f"{stack}_{name}") or owner.view.service_named(name):
-            yield from references.needs_of_service(owner, found.spec.name)
+        if service := owner.view.service_named(f"{stack}_{name}") or owner.view.service_named(name):
+            yield from references.needs_of_service(owner, service.spec.name)
 
 
 def _needs_of_secret(owner: Ownership, stack: str, named: Reference) -> Iterator[Need]:

@@ -45,7 +45,7 @@ def mounts_of(spec: ServiceSpec) -> list[Mount]:
     values = {"Service.Name": spec.name, "Task.Name": spec.name + ".{{.Task.Slot}}.{{.Task.ID}}"}
 
     def fill_placeholders(text: str) -> str:
-        return FIXED_PLACEHOLDER.sub(lambda found: values.get(found[1], found[0]), text)
+        return FIXED_PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
 
     mounts = []
     for mount in spec.task_template.container_spec.mounts:

@@ -24,9 +24,9 @@ def needs_of_dependency(owner: Ownership, kind: Kind, name: str, identifier: str
     named = owner.view.dependency_named(kind, name)
     if named is None:
         yield from new_name(owner, name)
-    for found in (named, owner.view.get_dependency(kind, identifier)):
-        if found is not None and not owner.owns(found.spec.labels):
-            yield Need(f"{kind}:{found.spec.name}")
+    for dependency in (named, owner.view.get_dependency(kind, identifier)):
+        if dependency is not None and not owner.owns(dependency.spec.labels):
+            yield Need(f"{kind}:{dependency.spec.name}")
 
 
 def needs_of_versions(owner: Ownership, kind: Kind, name: str) -> Iterator[Need]:
@@ -39,18 +39,18 @@ def needs_of_versions(owner: Ownership, kind: Kind, name: str) -> Iterator[Need]
 
 
 def needs_of_service(owner: Ownership, name: str) -> Iterator[Need]:
-    found = owner.view.service_named(name)
-    is_own = owner.may_name(name) if found is None else owner.owns(found.spec.labels)
+    service = owner.view.service_named(name)
+    is_own = owner.may_name(name) if service is None else owner.owns(service.spec.labels)
     if not is_own:
         yield Need(f"service:{name}")
 
 
 def needs_of_network(owner: Ownership, target: str) -> Iterator[Need]:
-    found = _find_network(owner, target)
-    if found is not None:
+    network = _find_network(owner, target)
+    if network is not None:
         # A network of the nodes, such as a macvlan, reaches beyond the swarm, whoever has created it.
-        if found.spec.of_nodes or not owner.owns(found.spec.labels):
-            yield Need(f"network:{found.spec.name}")
+        if network.spec.of_nodes or not owner.owns(network.spec.labels):
+            yield Need(f"network:{network.spec.name}")
     elif target == "host":
         yield Need("network:host")
     elif target != "bridge":  # a task without a network is on the bridge too
@@ -59,28 +59,28 @@ def needs_of_network(owner: Ownership, target: str) -> Iterator[Need]:
 
 def needs_of_aliases(owner: Ownership, attachment: NetworkAttachmentConfig) -> Iterator[Need]:
     """On a network with services or containers of others, an alias could take the traffic for one of their names."""
-    found = _find_network(owner, attachment.target)
-    if found is None:
+    network = _find_network(owner, attachment.target)
+    if network is None:
         return
     present: set[str] = set()
-    if owner.owns(found.spec.labels):
-        has_containers = any(other.network_id == found.id for other in owner.view.all(Attachment))
-        if not has_containers and not any(_find_attachments(other.spec, found) for other in owner.other_services):
+    if owner.owns(network.spec.labels):
+        has_containers = any(other.network_id == network.id for other in owner.view.all(Attachment))
+        if not has_containers and not any(_find_attachments(other.spec, network) for other in owner.other_services):
             return
         # Not those of revisions, which may have aliases that were never in effect.
         for spec in (stored.spec for stored in owner.view.all(Service) if owner.owns(stored.spec.labels)):
-            for own in _find_attachments(spec, found):
+            for own in _find_attachments(spec, network):
                 present |= {*own.aliases, spec.task_template.container_spec.hostname}
     for alias in attachment.aliases:
         if "{{" in FIXED_PLACEHOLDER.sub("", alias):
-            yield ungrantable_need(f"the host name {alias} on the shared network {found.spec.name}")
+            yield ungrantable_need(f"the host name {alias} on the shared network {network.spec.name}")
         elif alias not in present and any(needs_of_service(owner, alias)):
-            yield Need(f"alias:{found.spec.name}:{alias}")
+            yield Need(f"alias:{network.spec.name}:{alias}")
 
 
 def _find_network(owner: Ownership, target: str) -> SwarmNetwork | None:
     return owner.view.get(SwarmNetwork, target) or owner.view.network_named(target)
 
 
-def _find_attachments(spec: ServiceSpec, found: SwarmNetwork) -> list[NetworkAttachmentConfig]:
-    return [attachment for attachment in spec.task_template.networks if attachment.target == found.id]
+def _find_attachments(spec: ServiceSpec, network: SwarmNetwork) -> list[NetworkAttachmentConfig]:
+    return [attachment for attachment in spec.task_template.networks if attachment.target == network.id]

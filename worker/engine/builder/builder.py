@@ -130,7 +130,7 @@ class Builder:
         except InvalidArgument as error:
             expected = "\"until\" filter expects a duration (e.g., '24h') or a timestamp"
             raise InvalidArgument(f"failed to prune build cache: {expected}: {error.message}") from None
-        found = {
+        candidates = {
             record.id: record
             for record in await self.records()
             if matches_filters(record, filters)
@@ -139,11 +139,11 @@ class Builder:
         }
         if limits != CacheLimits():
             free = (await self._tools.disk.run(shutil.disk_usage, self._data_root)).free
-            found = {record.id: record for record in select_over_limit(found.values(), limits, free)}
-        gone, freed = await self._store.forget_steps(found), 0
+            candidates = {record.id: record for record in select_over_limit(candidates.values(), limits, free)}
+        gone, freed = await self._store.forget_steps(candidates), 0
         for cache in self._caches:
-            removed = await cache.remove(found)
-            freed += sum(found[each].size for each in removed)
+            removed = await cache.remove(candidates)
+            freed += sum(candidates[record_id].size for record_id in removed)
             gone += removed
         self._events.publish("builder", "prune", "", {"reclaimed": str(freed)})
         return BuildPruneReport(caches_deleted=gone or None, space_reclaimed=freed)
@@ -152,10 +152,10 @@ class Builder:
         """Cached steps and files that later builds can use."""
         if self._tools.limits is not None:  # a prune needs this list too
             raise self._tools.limits.scope.refusal("access to the cache of all builds")
-        found = list_steps(self._store.index)
+        records = list_steps(self._store.index)
         for cache in self._caches:
-            found += await cache.records()
-        return found
+            records += await cache.records()
+        return records
 
     async def solve(self, request: BuildRequest, client: Client) -> Built:
         """A build by BuildKit's protocol. Raises BuildFailed where lines of the Dockerfile are to blame, and the errors
@@ -236,8 +236,8 @@ def _command_words(command: list[str] | str | None) -> list[str]:
 
 def _image_config(config: ContainerConfig) -> dict[str, Any]:
     """The configuration of a container, in the form of an image."""
-    found = msgspec.to_builtins(config)
-    return {key: value for key, value in found.items() if value or key not in MAY_LACK}
+    fields = msgspec.to_builtins(config)
+    return {key: value for key, value in fields.items() if value or key not in MAY_LACK}
 
 
 def _merge_config(config: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:

@@ -107,16 +107,18 @@ def matches_filters(record: CacheRecord, filters: Mapping[str, Sequence[str]]) -
 def select_over_limit(records: Collection[CacheRecord], limits: CacheLimits, free: int) -> list[CacheRecord]:
     """The records to remove, so that the others keep within the limits: the longest unused first. What shares its bytes
     with images wins nothing back, and stays. `free`: the disk's free bytes."""
-    own = sorted((each for each in records if not each.shared), key=lambda each: each.last_used_at or each.created_at)
-    total = sum(each.size for each in own)
+    own = sorted(
+        (record for record in records if not record.shared), key=lambda entry: entry.last_used_at or entry.created_at
+    )
+    total = sum(entry.size for entry in own)
     missing = max(0, limits.free - free)
     keep = min(limits.most or total, total - missing) if limits.most or limits.free else 0
     keep, going = max(keep, limits.reserved), []
-    for each in own:
+    for entry in own:
         if total <= keep:
             break
-        total -= each.size
-        going.append(each)
+        total -= entry.size
+        going.append(entry)
     return going
 
 

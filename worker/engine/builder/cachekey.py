@@ -31,7 +31,7 @@ _COPY = (
 """The order of a copy's fields."""
 _SECRET_KINDS = {"secret": (1, "secretOpt"), "ssh": (2, "SSHOpt")}
 """Mounts of what the client hands over. BuildKit's keys don't cover its content, and so don't those of this engine."""
-_ESCAPED = {each: f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
+_ESCAPED = {char: f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"}
 
 
 class Files(msgspec.Struct, frozen=True):
@@ -79,7 +79,7 @@ def base_image(chain: str, manifests: Sequence[str], platform: Platform) -> File
         for digest in manifests
     ]
     known = [*map(digest_of, about), chain]
-    return Files(tuple(Key(digest_of(f"buildkit.source.v0:{each}".encode())) for each in known if each))
+    return Files(tuple(Key(digest_of(f"buildkit.source.v0:{digest}".encode())) for digest in known if digest))
 
 
 def run(
@@ -102,8 +102,8 @@ def run(
         return UNKNOWN
     inputs = [[Link(key, _ALL) for key in files.keys]]
     inputs += [
-        _links_of_source(each, _selector_digest([make_absolute(path) for path in each.sources]))
-        for each in (mounted or {}).values()
+        _links_of_source(origin, _selector_digest([make_absolute(path) for path in origin.sources]))
+        for origin in (mounted or {}).values()
     ]
     positions = {origin: number for number, origin in enumerate(mounted or {}, 1)}
     described = [_mount(mount, positions) for mount in sort_mounts(mounts) if mount.target]
@@ -152,14 +152,14 @@ def _mount(mount: MountRequest, positions: Mapping[str, int]) -> dict[str, Any]:
     about: dict[str, Any] = {"input": _NONE, "dest": mount.target}
     if mount.kind in _SECRET_KINDS:
         kind, name = _SECRET_KINDS[mount.kind]
-        given = {
+        options = {
             "ID": mount.id if mount.id != DEFAULT_AGENT else "",
             "uid": mount.uid,
             "gid": mount.gid,
             "mode": mount.mode,
             "optional": not mount.required,
         }
-        return {**about, "mountType": kind, name: _omit_empty(given)}
+        return {**about, "mountType": kind, name: _omit_empty(options)}
     about["output"] = _NONE
     if mount.kind == "tmpfs":
         return {**about, "mountType": 4, "TmpfsOpt": _omit_empty({"size": mount.size})}
@@ -205,22 +205,22 @@ def copy(
         own = copy(Files(), copied, destination, chown=chown, unpack=unpack)
         merge = {"Type": "buildkit.merge.v0", "Merge": {"inputs": [{}, {"input": 1}]}}
         return _make_keys(_encode_go_json(merge), [_links_to_all(files), _links_to_all(own)]) if own.known else UNKNOWN
-    names = [posixpath.basename(make_absolute(source)) for each in copied for source in each.sources]
+    names = [posixpath.basename(make_absolute(source)) for origin in copied for source in origin.sources]
     below = 0 if files.keys else _NONE
     inputs = [_links_to_all(files)] if files.keys else []
-    for each in copied:
-        paths = sorted((make_absolute(source) for source in each.sources), reverse=True)
-        inputs.append(_links_of_source(each, _selector_digest(paths)))
+    for origin in copied:
+        paths = sorted((make_absolute(source) for source in origin.sources), reverse=True)
+        inputs.append(_links_of_source(origin, _selector_digest(paths)))
     # BuildKit's keys don't tell apart `/a/x` and `/b/x` of the stage's own base, or the order of two files `x`.
     if len(set(names)) < len(names) or not all(inputs) or _has_common_key(inputs):
         return UNKNOWN
     exact = int(chmod, 8) if chmod and not chmod.strip("01234567") else None
     look = {"mode": _NONE if not chmod else exact or 0, "modeStr": chmod if exact is None else ""}
-    found = {"followSymlink": True, "dirCopyContents": True, "allowWildcard": True, "allowEmptyWildcard": True}
+    options = {"followSymlink": True, "dirCopyContents": True, "allowWildcard": True, "allowEmptyWildcard": True}
     actions: list[dict[str, Any]] = []
     positions: list[list[int]] = []
-    for position, each in enumerate(copied, len(inputs) - len(copied)):
-        for source in each.sources:
+    for position, origin in enumerate(copied, len(inputs) - len(copied)):
+        for source in origin.sources:
             about: dict[str, Any] = {
                 "src": posixpath.basename(make_absolute(source)) or "/",
                 "dest": destination,
@@ -228,7 +228,7 @@ def copy(
                 "createDestPath": True,
                 "timestamp": _NONE,
                 **look,
-                **({} if each.plain else {**found, "attemptUnpackDockerCompatibility": unpack}),
+                **({} if origin.plain else {**options, "attemptUnpackDockerCompatibility": unpack}),
             }
             actions.append({name: about[name] for name in _COPY if name in about})
             positions.append([len(inputs) + len(positions) - 1 if positions else below, position, _NONE])
@@ -263,12 +263,12 @@ def _encode_owner(text: str, below: int) -> dict[str, Any] | None:
     """`user:group`. BuildKit looks names up in the files below."""
     if not text:
         return None
-    found = {}
+    owner = {}
     for kind, name in zip(("user", "group"), text.split(":", 1), strict=False):
         number = 0 if name == "root" else parse_whole_number(name)
         named = _omit_empty({"name": name, "input": below})
-        found[kind] = {"User": _omit_empty({"byId": number}) if number is not None else {"byName": named}}
-    return found
+        owner[kind] = {"User": _omit_empty({"byId": number}) if number is not None else {"byName": named}}
+    return owner
 
 
 def _file_operation(actions: Sequence[Mapping[str, Any]], positions: Sequence[Sequence[int]]) -> bytes:
@@ -292,4 +292,4 @@ def _encode_go_json(about: Mapping[str, Any]) -> bytes:
     """As Go writes it."""
     fields = {key: value for key, value in about.items() if value or key != "Variant"}
     text = json.dumps(fields, separators=(",", ":"), ensure_ascii=False)
-    return "".join(_ESCAPED.get(each, each) for each in text).encode("utf-8", "surrogateescape")
+    return "".join(_ESCAPED.get(char, char) for char in text).encode("utf-8", "surrogateescape")

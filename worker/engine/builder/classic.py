@@ -136,13 +136,13 @@ async def _solve(tools: Tools, request: BuildRequest, context: Context, pins: In
 
 def _find_cache_sources(tools: Tools, named: Sequence[str]) -> list[str]:
     """Images to be used as cache; absent images are passed over."""
-    index, found = tools.store.index, []
+    index, sources = tools.store.index, []
     for name in named:
         try:
-            found.append(index.get(name))
+            sources.append(index.get(name))
         except (InvalidArgument, NotFound) as error:
             log.info("no cache from an image that is not here image=%r reason=%s", name, error)
-    return found
+    return sources
 
 
 def _parse_tag(text: str) -> Reference:

@@ -110,9 +110,9 @@ def take_dockerfile(files: Path, name: str) -> str:
     if ignore is not None:
         ignored = Ignored(ignore.splitlines())
         with directory_fd(files) as root:
-            for each in (path.strip("/"), IGNORE_FILE):
-                if ignored(each):
-                    _remove(root, each)
+            for file_name in (path.strip("/"), IGNORE_FILE):
+                if ignored(file_name):
+                    _remove(root, file_name)
     return text
 
 

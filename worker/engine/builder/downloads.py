@@ -88,8 +88,8 @@ def _describe_error(error: Exception) -> str:
 def _choose_file_name(requested: URL, response: aiohttp.ClientResponse) -> str:
     """The name in the requested address. Without one, the server's name, or that of the address after redirects."""
     disposition = response.content_disposition
-    said = (disposition.filename or "") if disposition is not None else ""
-    for text in (requested.path, said, response.url.path):
+    suggested = (disposition.filename or "") if disposition is not None else ""
+    for text in (requested.path, suggested, response.url.path):
         name = posixpath.basename(text)
         if name not in ("", ".", "..") and "\0" not in name:
             return name

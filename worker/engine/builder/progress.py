@@ -145,7 +145,7 @@ class StepReporter:
         self._where = f"{position} " if position is not None else ""
         self._known = ""
         self._name = f"{name} " if name else ""
-        self._total = sum(each.name in _SHOWN for each in instructions)
+        self._total = sum(instruction.name in _SHOWN for instruction in instructions)
         self._begun = 0
         self._step: Step | None = None
         self.last: Step | None = None

@@ -94,7 +94,7 @@ async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: 
                 tmpfs={"/tmp": "exec"},
             )
             async with job.runner.run(scanner.id, command, _Listener(step)):
-                found = await tools.disk.run(_read, target, name)
+                attestations = await tools.disk.run(_read, target, name)
     except CommandFailed as error:
         step.mark_failed(error.message)
         raise InvalidArgument(f"scanner {name} ended with exit code {error.code}") from error
@@ -102,12 +102,12 @@ async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: 
         step.mark_failed(error.message)
         raise
     step.mark_done()
-    return found
+    return attestations
 
 
 def _read(directory: Path, scanner: str) -> list[Attestation]:
     """The scanner's statements. It may have put links in the directory, which lead nowhere else."""
-    top, found = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), []
+    top, attestations = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), []
     try:
         for name in sorted(entry for entry in Root(top).names() if entry.endswith(_SUFFIX)):
             with open_file(top, name) as file:
@@ -122,11 +122,11 @@ def _read(directory: Path, scanner: str) -> list[Attestation]:
                 raise InvalidArgument(
                     f"bundle entry {statement.kind[:80]} does not match required predicate type {_DOCUMENT}"
                 )
-            found.append(Attestation(_DOCUMENT, bytes(statement.predicate), name))
+            attestations.append(Attestation(_DOCUMENT, bytes(statement.predicate), name))
     except OSError as error:
         raise InvalidArgument(f"scanner {scanner}: failed to read its output: {error.strerror}") from error
     finally:
         os.close(top)
-    if not found:
+    if not attestations:
         raise InvalidArgument(f"scanner {scanner} wrote no {_SUFFIX} file")
-    return found
+    return attestations

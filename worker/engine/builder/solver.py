@@ -152,14 +152,14 @@ def _each_platform(request: BuildRequest, client: Client) -> list[BuildRequest]:
     """A request for each platform. Raises InvalidArgument."""
     if not request.platforms:
         return [request]
-    found: dict[str, BuildRequest] = {}
+    requests: dict[str, BuildRequest] = {}
     for text in request.platforms:
         platform = wanted_platform(text) or HOST
         name = str(platform.usual)
-        if name in found:
+        if name in requests:
             client.warn(f'Duplicate platform result requested "{name}"')
-        found[name] = replace(request, platform=name, platforms=())
-    return list(found.values())
+        requests[name] = replace(request, platform=name, platforms=())
+    return list(requests.values())
 
 
 def _predefined_arguments(todo: Plan, request: BuildRequest) -> dict[str, str]:
@@ -188,12 +188,12 @@ async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
         last = await build(job, parts[0].stages, lambda stage: _make_reporter(client, job, stage, {}), at_once=True)
         return [await _apply_source_date(job, last)]
     attestations: set[str] = set()
-    made: dict[str, str] = {}
+    step_images: dict[str, str] = {}
     quiet = replace(job.checks, skipped=frozenset({"all"}))
 
     async def one(number: int, part: _Part) -> str:
         checks = quiet if number else job.checks  # the platforms share their warnings
-        own = replace(job, request=part.request, arguments=part.arguments, made=made, checks=checks)
+        own = replace(job, request=part.request, arguments=part.arguments, made=step_images, checks=checks)
         last = await build(
             own,
             part.stages,

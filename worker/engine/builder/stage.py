@@ -193,8 +193,8 @@ class StageBuild:
 
     def _resolve_platform(self) -> Platform | None:
         """The platform of the stage: that of FROM, or else of the whole build."""
-        found = wanted_platform(own_platform(self._stage, self._job.arguments) or self._job.request.platform)
-        return found.usual if found is not None and not self._job.classic else found
+        platform = wanted_platform(own_platform(self._stage, self._job.arguments) or self._job.request.platform)
+        return platform.usual if platform is not None and not self._job.classic else platform
 
     def _from_scratch(self) -> list[Instruction]:
         self._layers.files = Files(known=self._job.keyed)
@@ -235,14 +235,14 @@ class StageBuild:
         layers, disk = self._layers, self._job.tools.disk
         files = await self._job.contexts.get(name)
         async with contextlib.AsyncExitStack() as stack:
-            found = await disk.run(
+            matches = await disk.run(
                 sources.find_sources, open_on_stack(stack, files), ".", what="FROM", unpack=False, from_context=True
             )
-            command = layers.nop_command(f"{NOP}FROM {sources.combined_digest(found)}")
+            command = layers.nop_command(f"{NOP}FROM {sources.combined_digest(matches)}")
             async with layers.turn(command) as done:
                 if not done:
                     async with layers.root() as root:
-                        await disk.run(copystep.copy_all, root, found, "/", FileAttrs())
+                        await disk.run(copystep.copy_all, root, matches, "/", FileAttrs())
                         await layers.commit_root(command, root)
         return []
 

@@ -130,7 +130,7 @@ class _Pieces:
             came = await self._call.receive()
             if not came:
                 return b""
-            self._rest = b"".join(each.data for each in came)
+            self._rest = b"".join(message.data for message in came)
         end = n if n >= 0 else len(self._rest)
         data, self._rest = self._rest[:end], self._rest[end:]
         return data

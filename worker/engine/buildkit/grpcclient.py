@@ -153,9 +153,9 @@ class Call(Generic[Send, M]):
         """Received messages, at least one; an empty list after the end of the call. Raises error kinds."""
         while True:
             self._came.clear()
-            if found := _take_messages(self._exchange.came):
+            if messages := _take_messages(self._exchange.came):
                 await asyncio.sleep(0)
-                return [decode(self._kind, data) for data in found]
+                return [decode(self._kind, data) for data in messages]
             if self._exchange.ended:
                 _check(self._exchange)
                 return []
@@ -166,7 +166,7 @@ class Call(Generic[Send, M]):
     async def send(self, *messages: Send, last: bool = False) -> None:
         """`last`: nothing follows. Raises error kinds; Upstream when the other side has ended the call."""
         encoded = [encode(message) for message in messages]
-        body = memoryview(b"".join(part for each in encoded for part in (_length_prefix(each), each)))
+        body = memoryview(b"".join(part for payload in encoded for part in (_length_prefix(payload), payload)))
         async with self._sending:
             while body or last:
                 if self._exchange.ended:
@@ -194,10 +194,10 @@ def _length_prefix(message: bytes) -> bytes:
 
 def _take_messages(came: bytearray) -> list[bytes]:
     """Remove complete messages from the received bytes. Raises Upstream."""
-    found: list[bytes] = []
+    messages: list[bytes] = []
     at = 0
     with memoryview(came) as whole:
-        while len(whole) - at >= _PREFIX_BYTES and len(found) < MESSAGES_AT_ONCE:
+        while len(whole) - at >= _PREFIX_BYTES and len(messages) < MESSAGES_AT_ONCE:
             start = at + _PREFIX_BYTES
             size = int.from_bytes(whole[at + 1 : start], "big")
             if whole[at] or size > MESSAGE_BYTES_MAX:
@@ -205,9 +205,9 @@ def _take_messages(came: bytearray) -> list[bytes]:
             if start + size > len(whole):
                 break
             at = start + size
-            found.append(bytes(whole[start:at]))
+            messages.append(bytes(whole[start:at]))
     del came[:at]
-    return found
+    return messages
 
 
 def _check(exchange: Exchange) -> None:

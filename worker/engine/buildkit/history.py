@@ -147,7 +147,7 @@ class History:
 
     def _find_oldest_removable(self) -> str:
         """The first record that may go; "" for none."""
-        gone = (ref for ref, each in self._entries.items() if each.record.completed and not each.record.pinned)
+        gone = (ref for ref, entry in self._entries.items() if entry.record.completed and not entry.record.pinned)
         return next(gone, "")
 
     def _remove(self, ref: str) -> None:

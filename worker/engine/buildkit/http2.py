@@ -208,12 +208,12 @@ class Frames:
             return
         self._headers = None
         try:
-            found = {str(name): str(value) for name, value in self._decoder.decode(bytes(block))}
+            headers = {str(name): str(value) for name, value in self._decoder.decode(bytes(block))}
         except HPACKError as error:
             raise Broken(f"headers can't be read: {error}") from None
         exchange = self._exchanges.get(number)
         if exchange is not None:
-            exchange.said |= found
+            exchange.said |= headers
             exchange.ended |= bool(first & _END_STREAM)
 
     def _apply_settings(self, body: bytes) -> None:

@@ -61,8 +61,8 @@ def read(
         shm_size=_parse_number("shm-size", options.get("shm-size", "")),
         network_mode="" if network in SANDBOXES else network,
         host_network=host_network,
-        extra_hosts=[_parse_host(each) for each in _split_words(options.get("add-hosts", ""))],
-        ulimits=[_parse_ulimit(each) for each in _split_words(options.get("ulimit", ""))],
+        extra_hosts=[_parse_host(entry) for entry in _split_words(options.get("add-hosts", ""))],
+        ulimits=[_parse_ulimit(entry) for entry in _split_words(options.get("ulimit", ""))],
     )
     check(request)
     return request
@@ -161,22 +161,22 @@ class _Caches(NamedTuple):
 
 def _parse_caches(options: Mapping[str, str]) -> _Caches:
     text = options.get("cache-imports", "")
-    found = _Caches(_split_words(options.get("cache-from", "")), {}, [], [])
+    caches = _Caches(_split_words(options.get("cache-from", "")), {}, [], [])
     try:
         entries = json.loads(text) if text else []
         for entry in entries or []:
             attributes = entry.get("Attrs") or {}
             if entry.get("Type") == "registry" and attributes.get("ref"):
-                found.images.append(attributes["ref"])
+                caches.images.append(attributes["ref"])
             elif entry.get("Type") == "local" and attributes.get("src") and attributes.get("digest"):
-                found.directories[str(attributes["src"])] = str(attributes["digest"])
+                caches.directories[str(attributes["src"])] = str(attributes["digest"])
             elif entry.get("Type") == "gha":
-                found.services.append({str(key): str(value) for key, value in attributes.items()})
+                caches.services.append({str(key): str(value) for key, value in attributes.items()})
             else:
-                found.others.append(str(entry.get("Type")))
+                caches.others.append(str(entry.get("Type")))
     except (ValueError, TypeError, AttributeError):
         raise InvalidArgument(f"invalid cache-imports: {text[:200]!r}") from None
-    return found
+    return caches
 
 
 def _with_prefix(options: Mapping[str, str], prefix: str) -> dict[str, str]:
@@ -205,7 +205,7 @@ def _parse_limit(text: str, value: str) -> int:
 
 
 def _parse_number(name: str, text: str) -> int:
-    found = parse_whole_number(text) if text else 0
-    if found is None:
+    number = parse_whole_number(text) if text else 0
+    if number is None:
         raise InvalidArgument(f"invalid value for {name}: {text[:40]!r} is not a whole number")
-    return found
+    return number

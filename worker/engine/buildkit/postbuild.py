@@ -50,8 +50,8 @@ class ByRequest:
             if output.type not in ("", "cacheonly")
         ]
         with self._running.register(name):
-            made = await self._solve_with_progress(name, session_id, request, exporters, report)
-        image = made.get("containerimage.config.digest")
+            metadata = await self._solve_with_progress(name, session_id, request, exporters, report)
+        image = metadata.get("containerimage.config.digest")
         if image and request.quiet:
             report({"stream": f"{image}\n"})
         if image and any(exporter.type == _STORE for exporter in exporters):

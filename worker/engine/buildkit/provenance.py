@@ -56,7 +56,7 @@ def parse_options(options: Mapping[str, str]) -> ProvenanceOptions:
     buildx asks every build for a provenance that is `inline-only`, unless told otherwise. An image gets a provenance
     only when somebody asks for one, so this is not a request.
     """
-    found = ProvenanceOptions()
+    parsed = ProvenanceOptions()
     for key, text in options.items():
         if not key.startswith(_PREFIX):
             continue
@@ -64,28 +64,28 @@ def parse_options(options: Mapping[str, str]) -> ProvenanceOptions:
         if fields.get("disabled") == "true":
             continue
         if kind == "sbom":
-            found = replace(found, scanner=fields.get("generator") or DEFAULT_SCANNER)
+            parsed = replace(parsed, scanner=fields.get("generator") or DEFAULT_SCANNER)
         elif kind != "provenance":
             raise InvalidArgument(f'unknown attestation type "{kind[:40]}"')
         elif fields.get("inline-only") != "true":
-            found = _parse_provenance(found, fields)
-    return found
+            parsed = _parse_provenance(parsed, fields)
+    return parsed
 
 
-def _parse_provenance(found: ProvenanceOptions, fields: Mapping[str, str]) -> ProvenanceOptions:
+def _parse_provenance(parsed: ProvenanceOptions, fields: Mapping[str, str]) -> ProvenanceOptions:
     mode, version = fields.get("mode") or "max", fields.get("version") or "v0.2"
     if mode not in ("min", "max"):
         raise InvalidArgument(f'invalid mode "{mode[:40]}"')
     if version not in _KINDS:
         raise InvalidArgument(f"invalid provenance SLSA version: {version[:40]}")
     return replace(
-        found,
+        parsed,
         provenance=True,
         whole=mode == "max",
         version=version,
         builder=fields.get("builder-id", ""),
         reproducible=fields.get("reproducible") == "true",
-        file=_check_file_name(fields.get("filename") or found.file),
+        file=_check_file_name(fields.get("filename") or parsed.file),
     )
 
 
@@ -140,7 +140,7 @@ def build_provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attest
         *(Material(address, "sha256", digest) for address, digest in taken.files.items()),
     ]
     own = sorted(name for name, source in story.locations.items() if not _is_elsewhere(source))
-    complete = not own and set(story.locations.values()) <= {each.uri for each in materials}
+    complete = not own and set(story.locations.values()) <= {material.uri for material in materials}
     hermetic = complete and not taken.network
     vcs = {key.removeprefix("vcs:"): value for key, value in story.options.items() if key.startswith("vcs:") and value}
     about: dict[str, Any] = {"vcs": vcs} if vcs else {}
@@ -149,8 +149,8 @@ def build_provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attest
         about["source"] = {"infos": [{"filename": story.source.filename, "language": "Dockerfile", "data": data}]}
     parameters, nothing_left_out = _build_parameters(options, story, own)
     start = _start(story, materials)
-    times = [rfc3339nano(each) for each in (story.started_ns, story.finished_ns)]
-    described = [each.as_json() for each in materials]
+    times = [rfc3339nano(time_ns) for time_ns in (story.started_ns, story.finished_ns)]
+    described = [material.as_json() for material in materials]
     if options.version == "v1":
         predicate: dict[str, Any] = {
             "buildDefinition": {
@@ -212,17 +212,22 @@ def _build_parameters(
     )
     requested = {"secrets": story.taken.secrets, "ssh": story.taken.agents} if provenance_options.whole else {}
     groups = {
-        name: [{"id": each, **({} if required else {"optional": True})} for each, required in sorted(ids.items())]
+        name: [
+            {"id": identifier, **({} if required else {"optional": True})}
+            for identifier, required in sorted(ids.items())
+        ]
         for name, ids in requested.items()
         if ids
     }
-    found = {
+    parameters = {
         "frontend": story.frontend,
         **({"args": shown} if shown else {}),
         **groups,
-        **({"locals": [{"name": each} for each in own]} if own else {}),
+        **({"locals": [{"name": entry} for entry in own]} if own else {}),
     }
-    return found, provenance_options.whole or (shown == options and not story.taken.secrets and not story.taken.agents)
+    return parameters, provenance_options.whole or (
+        shown == options and not story.taken.secrets and not story.taken.agents
+    )
 
 
 def _is_elsewhere(path: str) -> bool:
@@ -233,9 +238,9 @@ def _is_elsewhere(path: str) -> bool:
 def _start(story: BuildMetadata, materials: Sequence[Material]) -> dict[str, Any]:
     """The file that the build began with, and its address."""
     address = story.locations.get(CONTEXT, "")
-    found: dict[str, Any] = {}
+    config_source: dict[str, Any] = {}
     if _is_elsewhere(address):
-        digests = {each.uri: {each.algorithm: each.digest} for each in materials}
-        found = {"uri": address, **({"digest": digests[address]} if address in digests else {})}
+        digests = {material.uri: {material.algorithm: material.digest} for material in materials}
+        config_source = {"uri": address, **({"digest": digests[address]} if address in digests else {})}
     path = story.source.filename if story.source is not None else story.options.get("filename", "")
-    return {**found, "path": path} if path else found
+    return {**config_source, "path": path} if path else config_source

@@ -99,8 +99,8 @@ class Server:
 
     async def _serve_session(self, requests: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> None:
         """A session inside a call, instead of a connection of its own."""
-        said = dict(context.invocation_metadata())
-        names = (said.get(f"x-docker-expose-session-{name}", "") for name in ("uuid", "sharedkey"))
+        metadata = dict(context.invocation_metadata())
+        names = (metadata.get(f"x-docker-expose-session-{name}", "") for name in ("uuid", "sharedkey"))
         try:
             await self._sessions.serve(_CallStream(context), *names)
         except ShoalError as error:
@@ -115,8 +115,8 @@ class _CallStream:
 
     async def read(self) -> bytes:
         while (data := await self._context.read()) is not grpc.aio.EOF:
-            if found := decode(BytesMessage, data).data:
-                return found
+            if payload := decode(BytesMessage, data).data:
+                return payload
         return b""
 
     async def write(self, data: bytes) -> None:

@@ -202,7 +202,9 @@ class Service:
     async def ping(self) -> Pong:
         known = [Capability(id=name, enabled=True) for name in CAPABILITIES]
         return Pong(
-            frontend=known, graph=[Capability(id=each, enabled=True) for each in _OUTPUTS], workers=[self._worker]
+            frontend=known,
+            graph=[Capability(id=capability, enabled=True) for capability in _OUTPUTS],
+            workers=[self._worker],
         )
 
     async def bridge_solve(self, ref: str, request: BridgeSolve) -> BridgeSolved:
@@ -223,8 +225,8 @@ class Service:
         """The response for the client, who gives it back as a whole."""
         config = self._images.store.config_bytes
         if not built.platforms:
-            made = Ref(id=build.register_image(built.image), definition=definition_of(built.image))
-            return Result(ref=made, metadata={CONFIG: await config(built.image)})
+            image_ref = Ref(id=build.register_image(built.image), definition=definition_of(built.image))
+            return Result(ref=image_ref, metadata={CONFIG: await config(built.image)})
         refs = {name: Ref(id=build.register_image(image, name), definition=definition_of(image))
                 for name, image in built.platforms.items()}  # fmt: skip
         metadata = {f"{CONFIG}/{name}": await config(image) for name, image in built.platforms.items()}
@@ -340,7 +342,7 @@ def _given_back(build: Build, returned: ReturnRequest) -> Built | None:
         if ref.id not in build.images:
             raise InvalidArgument(f"no such ref: {ref.id[:64]}")
     chosen = {ref.id for ref in refs}
-    images = [made for ref, made in build.images.items() if ref in chosen]  # in the order of the request
+    images = [entry for ref, entry in build.images.items() if ref in chosen]  # in the order of the request
     platforms = {platform: image for image, platform in images if platform}
     if len(images) > 1 and not platforms:
         raise InvalidArgument("the client gives back several images, but not for several platforms")

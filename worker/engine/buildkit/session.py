@@ -39,17 +39,17 @@ class Session:
 
     async def ask(self, method: str, request: Message, kind: type[M]) -> M:
         """Send one request. Raises NotFound, NotSupported, Cancelled (the client has gone), Upstream."""
-        found: list[M] = []
+        responses: list[M] = []
         try:
             async with asyncio.timeout(RESPONSE_S), self._connection.call(method, kind) as call:
                 await call.send(request, last=True)
                 while more := await call.receive():
-                    found += more
+                    responses += more
         except TimeoutError:
             raise Upstream(f"the client did not answer within {RESPONSE_S:g} s") from None
-        if len(found) != 1:
+        if len(responses) != 1:
             raise Upstream("the client sent no response")
-        return found[0]
+        return responses[0]
 
     async def greet(self) -> None:
         """Wait until the client serves, whatever he answers."""
@@ -107,13 +107,13 @@ class Sessions:
 def _to_metadata(options: Mapping[str, Sequence[str]]) -> list[tuple[str, str]]:
     """Options as gRPC headers. Headers allow printable ASCII only, so if one value of a key has other characters, all
     values of the key are escaped."""
-    found: list[tuple[str, str]] = []
+    metadata: list[tuple[str, str]] = []
     for key, values in options.items():
         plain = all(value.isascii() and value.isprintable() for value in values)
-        found += [(key, value if plain else urllib.parse.quote_plus(_to_bytes(value))) for value in values]
+        metadata += [(key, value if plain else urllib.parse.quote_plus(_to_bytes(value))) for value in values]
         if not plain:
-            found.append((f"{key}-encoded", "1"))
-    return found
+            metadata.append((f"{key}-encoded", "1"))
+    return metadata
 
 
 def _to_bytes(text: str) -> bytes:

@@ -182,12 +182,12 @@ async def login(session: Session, registry: str) -> AuthConfig | None:
     """The client's login for a registry: a user and password, or an identity token."""
     host = _HUB_HOST if registry == DEFAULT_DOMAIN else registry
     try:
-        found = await session.ask(CREDENTIALS, CredentialsRequest(host=host), Credentials)
+        credentials = await session.ask(CREDENTIALS, CredentialsRequest(host=host), Credentials)
     except (NotFound, NotSupported):
         return None
-    if found.username:
-        return AuthConfig(username=found.username, password=found.secret, serveraddress=registry)
-    return AuthConfig(identitytoken=found.secret, serveraddress=registry) if found.secret else None
+    if credentials.username:
+        return AuthConfig(username=credentials.username, password=credentials.secret, serveraddress=registry)
+    return AuthConfig(identitytoken=credentials.secret, serveraddress=registry) if credentials.secret else None
 
 
 def _read(files: Path, path: str) -> bytes | None:
@@ -208,8 +208,8 @@ def _check_syntax(dockerfile: bytes) -> None:
     except ValueError:
         return  # the builder will report the error in the Dockerfile
     for number, line in enumerate(text.splitlines(), 1):
-        found = _SYNTAX.fullmatch(line)
-        if found is not None and not is_built_in(found[1]):
-            raise BuildFailed(f"syntax={found[1]}: only docker/dockerfile is offered, which is built in", number)
-        if found is not None or not re.match(r"\s*#\s*\w+\s*=", line):
+        match = _SYNTAX.fullmatch(line)
+        if match is not None and not is_built_in(match[1]):
+            raise BuildFailed(f"syntax={match[1]}: only docker/dockerfile is offered, which is built in", number)
+        if match is not None or not re.match(r"\s*#\s*\w+\s*=", line):
             return

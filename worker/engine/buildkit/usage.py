@@ -61,9 +61,9 @@ class Usage:
         until = {"until": [f"{request.keep_ns}ns"]} if request.keep_ns else {}
         limits = CacheLimits(reserved=request.reserved_bytes, most=request.most_bytes, free=request.free_bytes)
         report = await self._cache.prune({**filters, **until}, every=request.all, limits=limits)
-        for each in report.caches_deleted or ():
-            if each in records:
-                yield _to_usage_record(records[each])
+        for cache_id in report.caches_deleted or ():
+            if cache_id in records:
+                yield _to_usage_record(records[cache_id])
 
 
 def _to_usage_record(record: CacheRecord) -> UsageRecord:
@@ -82,11 +82,11 @@ def _to_usage_record(record: CacheRecord) -> UsageRecord:
 
 def _parse_filters(texts: Sequence[str]) -> dict[str, list[str]]:
     """Parse filters such as `type==regular,id~=abc,shared`. buildx writes a user's `type=regular` in this form."""
-    found: dict[str, list[str]] = {}
+    filters: dict[str, list[str]] = {}
     for text in ",".join(texts).split(","):
         name, _, value = text.replace("~=", "==").partition("==")
         if name and name not in _NAMES:
             raise InvalidArgument(f"invalid filter {text!r}")
         if name:
-            found.setdefault(name, []).extend([value] if value else [])
-    return found
+            filters.setdefault(name, []).extend([value] if value else [])
+    return filters

@@ -113,10 +113,10 @@ def _is_free(path: Path) -> bool:
     """Nothing is there but remains: a dead socket, the empty directory that a bind once made, or the empty file that is
     made for the socket in a container with the host's /var/run."""
     try:
-        found = path.stat()
-        if stat.S_ISREG(found.st_mode):
-            return found.st_size == 0
-        return stat.S_ISSOCK(found.st_mode) or not os.listdir(path)
+        path_stat = path.stat()
+        if stat.S_ISREG(path_stat.st_mode):
+            return path_stat.st_size == 0
+        return stat.S_ISSOCK(path_stat.st_mode) or not os.listdir(path)
     except FileNotFoundError:
         return True
     except OSError:

@@ -14,17 +14,19 @@ def seen_networks(record: ContainerRecord, sandbox: Sandbox | None, networks: Ne
     """As users see the container's networks, by name."""
     if record.config.network_disabled:
         return {}
-    found = networks_of(record, sandbox)
+    endpoints = networks_of(record, sandbox)
     if sandbox is not None:
-        return found
+        return endpoints
     names = [record.name, short_id(record.id), record.config.hostname]
-    return networks.stopped_endpoints(found, names, ran=record.started_ns > 0)
+    return networks.stopped_endpoints(endpoints, names, ran=record.started_ns > 0)
 
 
 def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, EndpointSettings]:
     """The real endpoints while the container runs, the requested endpoints (without addresses) otherwise."""
     if sandbox is not None:
-        return {name: _as_shown(record.endpoints.get(name), made, name) for name, made in sandbox.endpoints.items()}
+        return {
+            name: _as_shown(record.endpoints.get(name), endpoint, name) for name, endpoint in sandbox.endpoints.items()
+        }
     mode = record.host_config.network_mode
     if record.config.network_disabled or mode.startswith("container:"):
         return {}
@@ -35,8 +37,8 @@ def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, E
     return {name: requested.get(name, EndpointSettings()), **requested}
 
 
-def _as_shown(settings: EndpointSettings | None, made: EndpointSettings, network: str) -> EndpointSettings:
+def _as_shown(settings: EndpointSettings | None, endpoint: EndpointSettings, network: str) -> EndpointSettings:
     """On `host` and `none` a container's endpoint settings have no effect, and are shown as they were given."""
     if settings is None or network not in ("host", "none"):
-        return made
-    return replace(settings, network_id=made.network_id, endpoint_id=made.endpoint_id)
+        return endpoint
+    return replace(settings, network_id=endpoint.network_id, endpoint_id=endpoint.endpoint_id)

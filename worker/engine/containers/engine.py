@@ -142,9 +142,9 @@ class Containers:
         """The names of running containers whose log driver is this plugin."""
         deps = self._deps
         return [
-            each.record.name
-            for each in deps.store.all()
-            if each.running and deps.plugins.driver_name(each.record.host_config.log_config.type) == driver
+            container.record.name
+            for container in deps.store.all()
+            if container.running and deps.plugins.driver_name(container.record.host_config.log_config.type) == driver
         ]
 
     def set_fence(self, ref: str, lease: Path, grace_s: float) -> None:
@@ -157,10 +157,10 @@ class Containers:
         return self._deps.layout.upper(self.get(ref).id)
 
     def records(self) -> list[ContainerRecord]:
-        return [each.record for each in self._deps.store.all()]
+        return [container.record for container in self._deps.store.all()]
 
     def running_records(self) -> list[ContainerRecord]:
-        return [each.record for each in self._deps.store.all() if each.running]
+        return [container.record for container in self._deps.store.all() if container.running]
 
     def unsent_logs(self) -> list[tuple[ContainerRecord, str]]:
         """See `LogShipper.unsent`."""
@@ -171,7 +171,9 @@ class Containers:
 
     def states(self) -> Counter[str]:
         """How many containers are in each state."""
-        return Counter(each.record.status.value for each in self._deps.store.all() if not each.record.hidden)
+        return Counter(
+            container.record.status.value for container in self._deps.store.all() if not container.record.hidden
+        )
 
     def has_terminal(self, ref: str) -> bool:
         """The output of a container with a terminal is one stream, without frames."""

@@ -161,16 +161,16 @@ class ContainerStore:
     def all(self) -> list[Container]:
         """Newest first."""
         if self._newest_first is None:
-            found = self._containers.values()
-            self._newest_first = sorted(found, key=lambda container: container.record.created_ns, reverse=True)
+            containers = self._containers.values()
+            self._newest_first = sorted(containers, key=lambda container: container.record.created_ns, reverse=True)
         return list(self._newest_first)
 
     def get(self, ref: str) -> Container:
         """By id, name, `container/alias` of a link, or unique prefix of an id. Raises NotFound; InvalidArgument for an
         ambiguous prefix."""
-        found = self._find_by_id_or_name(ref) or self._find_link_target(ref)
-        if found is not None:
-            return found
+        container = self._find_by_id_or_name(ref) or self._find_link_target(ref)
+        if container is not None:
+            return container
         matches = with_prefix(ref, self._containers)
         if len(matches) > 1:
             raise InvalidArgument(f"Multiple IDs found with provided prefix: {ref}")
@@ -180,13 +180,13 @@ class ContainerStore:
 
     def network_owner(self, ref: str) -> Container:
         """The container whose network the container has: another one with the mode `container:`. Raises as `get`."""
-        found = self.get(ref)
+        owner = self.get(ref)
         seen = set()
         # Containers that were created before the one that they name can form a circle. None of them can start.
-        while (mode := found.record.host_config.network_mode).startswith("container:") and found.id not in seen:
-            seen.add(found.id)
-            found = self.get(mode.removeprefix("container:"))
-        return found
+        while (mode := owner.record.host_config.network_mode).startswith("container:") and owner.id not in seen:
+            seen.add(owner.id)
+            owner = self.get(mode.removeprefix("container:"))
+        return owner
 
     def _find_by_id_or_name(self, ref: str) -> Container | None:
         return self._containers.get(ref) or self._containers.get(self._names.get(ref.removeprefix("/"), ""))

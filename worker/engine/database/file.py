@@ -65,14 +65,14 @@ def is_damage(error: sqlite3.Error) -> bool:
 
 def check_integrity(db: sqlite3.Connection) -> str:
     """The fault in the file's structure; empty: none. Raises sqlite3.Error."""
-    [(found,)] = db.execute("PRAGMA quick_check(1)").fetchall()
-    return "" if found == "ok" else str(found)
+    [(verdict,)] = db.execute("PRAGMA quick_check(1)").fetchall()
+    return "" if verdict == "ok" else str(verdict)
 
 
 def read_sequence(db: sqlite3.Connection) -> int:
     """The number of the last lasting write; 0 for a file of an earlier release."""
-    found = db.execute("SELECT value FROM record WHERE kind=? AND key=?", (_OWN, _SEQUENCE)).fetchone()
-    return int(found[0]) if found is not None else 0
+    row = db.execute("SELECT value FROM record WHERE kind=? AND key=?", (_OWN, _SEQUENCE)).fetchone()
+    return int(row[0]) if row is not None else 0
 
 
 def write(db: sqlite3.Connection, changes: Iterable[Change], number: int, *, synced: bool) -> None:
@@ -117,13 +117,13 @@ def list_tables(db: sqlite3.Connection) -> set[str]:
 
 def salvage(path: Path) -> list[tuple[str, str, bytes]]:
     """The readable records of a damaged file: all before the damage, and all after the damage."""
-    found: dict[tuple[str, str], bytes] = {}
+    salvaged: dict[tuple[str, str], bytes] = {}
     for order in ("kind, key", "kind DESC, key DESC"):
         with suppress(sqlite3.Error), closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as db:
             for kind, key, value in db.execute(f"SELECT kind, key, value FROM record ORDER BY {order}"):
                 if isinstance(kind, str) and isinstance(key, str) and isinstance(value, bytes) and kind != _OWN:
-                    found[kind, key] = value
-    return [(kind, key, value) for (kind, key), value in found.items()]
+                    salvaged[kind, key] = value
+    return [(kind, key, value) for (kind, key), value in salvaged.items()]
 
 
 def set_aside(path: Path, name: str) -> Sequence[Path]:

@@ -129,13 +129,13 @@ class Mirror:
     def get(self, table: str, key: str) -> bytes | None:
         """The record in its file; None if the file can't be read."""
         table_files = self.files_of(table)
-        found = None if table_files is None else read(_path_of(table_files, key))
-        return found.value if found is not None and (found.table, found.key) == (table, key) else None
+        document = None if table_files is None else read(_path_of(table_files, key))
+        return document.value if document is not None and (document.table, document.key) == (table, key) else None
 
     def tables(self) -> list[str]:
         """Every table with a location for files."""
-        found = {entry.name for entry in self._root.iterdir() if entry.is_dir()} if self._root.is_dir() else set()
-        return sorted(found | {table for table, table_files in self._table_files.items() if table_files is not None})
+        names = {entry.name for entry in self._root.iterdir() if entry.is_dir()} if self._root.is_dir() else set()
+        return sorted(names | {table for table, table_files in self._table_files.items() if table_files is not None})
 
     def every(self) -> Iterator[Copy | Path]:
         """All records with a file; the path of an unreadable file."""
@@ -145,8 +145,8 @@ class Mirror:
     def of(self, table: str) -> Iterator[Copy | Path]:
         """The records of a table with a file; the path of an unreadable file."""
         for path in self._list_files(table):
-            found = read(path)
-            yield path if found is None or found.table != table else found
+            document = read(path)
+            yield path if document is None or document.table != table else document
 
     def _list_files(self, table: str) -> list[Path]:
         table_files = self.files_of(table)

@@ -184,11 +184,11 @@ class Records:
     async def strays(self, table: str, kind: type[T]) -> dict[str, T]:
         """Records found only in files of the records' own directories, by key. An operator may have put such a
         directory back, or a crash has interrupted its removal."""
-        found: dict[str, T] = {}
+        strays: dict[str, T] = {}
         for copy in await self._pool.run(self._writer.strays, table):
             with contextlib.suppress(*_UNREADABLE):
-                found[copy.key] = _decoder_for(kind).decode(copy.value)
-        return found
+                strays[copy.key] = _decoder_for(kind).decode(copy.value)
+        return strays
 
     async def close(self) -> None:
         """Close the file; later calls fail."""

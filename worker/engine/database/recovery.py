@@ -110,11 +110,11 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
     kept = database.set_aside(path, aside_name(path, reason).name)
     unreadable: list[str] = []
     rows: dict[tuple[str, str], bytes] = {}
-    for each in copies.every():
-        if isinstance(each, Copy):
-            rows[each.table, each.key] = each.value
+    for document in copies.every():
+        if isinstance(document, Copy):
+            rows[document.table, document.key] = document.value
         else:
-            unreadable.append(str(each))
+            unreadable.append(str(document))
     lasting = sum(1 for table, _ in rows if copies.is_persistent(table))
     whole = position is not None and position.complete and lasting == position.count and not unreadable
     whole = whole and (before is None or before.whole)  # records lost earlier are still missing
@@ -122,14 +122,14 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
         for table, key, value in database.salvage(kept[0]):
             rows.setdefault((table, key), value)
     _build(path, rows, position.sequence if position is not None else 0)
-    found = dict(Counter(table for table, _ in rows))
+    counts = dict(Counter(table for table, _ in rows))
     log.error(
         "records rebuilt from their second copies file=%s reason=%s%s kept=%s found=%s%s",
         path,
         reason,
         f" ({detail})" if detail else "",
         kept[0] if kept else "nothing",
-        " ".join(f"{table}:{number}" for table, number in sorted(found.items())) or "nothing",
+        " ".join(f"{table}:{number}" for table, number in sorted(counts.items())) or "nothing",
         "" if whole else " (something may be missing: nothing unknown is removed, see `shoal recover`)",
     )
     return Recovery(
@@ -138,7 +138,7 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
         reason=reason,
         detail=detail,
         kept=str(kept[0]) if kept else "",
-        found=found,
+        found=counts,
         unreadable=unreadable,
         whole=whole,
     )

@@ -68,17 +68,17 @@ class Spool:
             log.warning("late changes of records are in memory only path=%s reason=%s", self._path, error)
 
     def _take(self, waiting: Iterable[Waiting]) -> None:
-        for each in waiting:
-            table, key, _ = each.change
-            self._waiting[table, key] = each
+        for entry in waiting:
+            table, key, _ = entry.change
+            self._waiting[table, key] = entry
 
     def over(self, table: str, rows: list[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
         """The records of a table after the late changes."""
         if not self._waiting:
             return rows
-        found: dict[str, bytes | None] = dict(rows)
-        found |= {key: value for (kind, key, value), _ in self._waiting.values() if kind == table}
-        return [(key, value) for key, value in sorted(found.items()) if value is not None]
+        merged: dict[str, bytes | None] = dict(rows)
+        merged |= {key: value for (kind, key, value), _ in self._waiting.values() if kind == table}
+        return [(key, value) for key, value in sorted(merged.items()) if value is not None]
 
     def mark_written(self) -> None:
         """The database has all changes."""

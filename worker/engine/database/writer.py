@@ -94,8 +94,8 @@ class Writer:
         waiting = self._late.all()
         try:
             faultpoint.fail_record()
-            synced = not fleeting or not all(each.fleeting for each in waiting)
-            self._commit([*(each.change for each in waiting), *changes], synced=synced)
+            synced = not fleeting or not all(entry.fleeting for entry in waiting)
+            self._commit([*(entry.change for entry in waiting), *changes], synced=synced)
         except sqlite3.Error as error:
             if not late or not diskerrors.is_disk_failure(error):
                 words = diskerrors.describe(error) if diskerrors.is_disk_failure(error) else f"{self._path}: {error}"
@@ -105,8 +105,8 @@ class Writer:
             self._late.keep(changes, self._sequence, fleeting=fleeting)
             return False
         faultpoint.reach_records(tables, "after")
-        for each in waiting:
-            self._filing.queue_changes([each.change], fleeting=each.fleeting)
+        for entry in waiting:
+            self._filing.queue_changes([entry.change], fleeting=entry.fleeting)
         self._filing.queue_changes(changes, fleeting=fleeting)
         if waiting:
             self._late.mark_written()

@@ -104,7 +104,7 @@ class EventBus:
     def restore(self, messages: Iterable[EventMessage]) -> None:
         """Swarm events from before a restart, the oldest first. Call before the first one is published."""
         now = self.clock.now_ns()
-        self._history["swarm"].extend(each for each in messages if each.time_ns < now)
+        self._history["swarm"].extend(message for message in messages if message.time_ns < now)
 
     def mute(self, container_id: str) -> None:
         """Emit no events for a container, neither of its networks and volumes, until `unmute`."""
@@ -154,7 +154,7 @@ class EventBus:
         subscription = Subscription(self, until_ns, filters or {}, whole_names)
         replay = since_ns is not None or (until_ns is not None and until_ns < self.clock.now_ns())
         if replay:
-            for message in heapq.merge(*self._history.values(), key=lambda each: each.time_ns):
+            for message in heapq.merge(*self._history.values(), key=lambda message: message.time_ns):
                 if message.time_ns >= (since_ns or 0):
                     subscription.offer(message)
         self._subscribers.add(subscription)

@@ -89,7 +89,7 @@ class _Changes:
         return item
 
     def _read_xattrs(self, of: int | str) -> dict[str, str]:
-        found: dict[str, str] = {}
+        xattrs: dict[str, str] = {}
         followed = isinstance(of, int)
         try:
             for name in os.listxattr(of, follow_symlinks=followed):
@@ -97,23 +97,23 @@ class _Changes:
                     continue
                 if name.startswith(_COPIED_XATTRS):
                     value = os.getxattr(of, name, follow_symlinks=followed)
-                    found[f"SCHILY.xattr.{name}"] = value.decode("utf-8", "surrogateescape")
+                    xattrs[f"SCHILY.xattr.{name}"] = value.decode("utf-8", "surrogateescape")
                 else:
                     self.layer.whole = False
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.ENODATA, errno.ENOTSUP):
                 raise
             return {}
-        return found
+        return xattrs
 
 
 def _find_empty_paths(root: int, paths: Sequence[str]) -> set[str]:
     """The paths of empty files, and of directories with bare paths alone. `paths`: deepest first."""
-    found: set[str] = set()
+    empty: set[str] = set()
     for path in paths:
-        if _is_bare(root, path, found):
-            found.add(path)
-    return found
+        if _is_bare(root, path, empty):
+            empty.add(path)
+    return empty
 
 
 def _is_bare(root: int, path: str, bare: set[str]) -> bool:

@@ -96,7 +96,7 @@ def is_in_progress(path: str | Path) -> bool:
 
 def list_stalled() -> list[StalledPath]:
     """The paths that are not responding, by name."""
-    waits = {path: max(each) for path, each in _wait_times().items()}
+    waits = {path: max(waits) for path, waits in _wait_times().items()}
     return [StalledPath(path=path, seconds=int(waits[path])) for path in sorted(waits) if waits[path] >= STALLED_S]
 
 

@@ -121,17 +121,17 @@ class TarWriter:
         name. A member that was replaced after the listing is looked at again.
         """
         try:
-            found = _open_file(directory, base) if is_file else None
-            if found is None:
+            opened = _open_file(directory, base) if is_file else None
+            if opened is None:
                 info = os.stat(base, dir_fd=directory, follow_symlinks=False)
                 if not stat.S_ISREG(info.st_mode):
                     return self._write_special(directory, base, name, info)
-                found = _open_file(directory, base)
+                opened = _open_file(directory, base)
         except VANISHED:
             return False
-        if found is None:  # the file was replaced with another kind of entry once more
+        if opened is None:  # the file was replaced with another kind of entry once more
             return False
-        fd, info = found
+        fd, info = opened
         try:
             yield from self._write_file(fd, name, info)
         finally:

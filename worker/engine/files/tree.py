@@ -281,11 +281,11 @@ def _copy_file(
                     write_all(writer, data)
                     if len(data) < chunk:
                         break
-            made = os.fstat(writer)
-            if (made.st_uid, made.st_gid) != look.owner:
+            target_stat = os.fstat(writer)
+            if (target_stat.st_uid, target_stat.st_gid) != look.owner:
                 os.fchown(writer, *look.owner)  # takes some bits away
                 os.fchmod(writer, look.mode)
-            elif stat.S_IMODE(made.st_mode) != look.mode:
+            elif stat.S_IMODE(target_stat.st_mode) != look.mode:
                 os.fchmod(writer, look.mode)
             copy_xattrs(reader, writer)
             os.utime(writer, ns=look.times)

@@ -33,22 +33,24 @@ class CacheCollector:
     async def _apply(self, rule: CacheRule) -> None:
         store = self._store
         disk = await store.disk.run(shutil.disk_usage, store.layers.root)
-        found, before = await self._builder.records(), store.now_ns() - rule.unused_for_ns
+        cache_records, before = await self._builder.records(), store.now_ns() - rule.unused_for_ns
         steps = removable_steps(store.index, store.pins)
         records = [
             replace(record, shared=False)
-            for record in found
+            for record in cache_records
             if (record.id in steps or not record.shared) and not record.in_use
         ]
-        records = [each for each in records if matches_filters(each, rule.filters) and _last_use(each) <= before]
+        records = [
+            record for record in records if matches_filters(record, rule.filters) and _last_use(record) <= before
+        ]
         limits = default_limits(disk.total) if rule.limits is None else rule.limits
         going = records if limits == CacheLimits() else select_over_limit(records, limits, disk.free)
-        for image in with_descendants(store.index, [each.id for each in going if each.id in steps]):
+        for image in with_descendants(store.index, [record.id for record in going if record.id in steps]):
             await self._remove_step(image)
-        if files := [each.id for each in going if each.id not in steps]:
+        if files := [record.id for record in going if record.id not in steps]:
             await self._builder.prune({"id": files}, every=False, limits=CacheLimits())
         if going:
-            log.info("removed build cache records=%d bytes=%d", len(going), sum(each.size for each in going))
+            log.info("removed build cache records=%d bytes=%d", len(going), sum(record.size for record in going))
             await store.unpacker.wait_for_deletions()
 
     async def _remove_step(self, image: str) -> None:

@@ -58,29 +58,29 @@ def removable_steps(index: Index, in_use: Collection[str]) -> set[str]:
         in_use: images that a running build uses.
     """
     named = {*index.references.values(), *index.other_platform_images()}
-    found = {
+    removable = {
         record.id
         for record in index.visible_images()
         if record.cache_only and record.id not in named and record.id not in in_use and not index.holds.get(record.id)
     }
-    for image in index.images.keys() - found:
-        while (image := index.images[image].parent) in found:
-            found.remove(image)
-    return found
+    for image in index.images.keys() - removable:
+        while (image := index.images[image].parent) in removable:
+            removable.remove(image)
+    return removable
 
 
 def with_descendants(index: Index, images: Collection[str]) -> list[str]:
     """These images and all that were built on them, each before its parent."""
-    found, waiting = set[str](), [image for image in images if image in index.images]
+    reached, waiting = set[str](), [image for image in images if image in index.images]
     while waiting:
-        if (image := waiting.pop()) not in found:
-            found.add(image)
+        if (image := waiting.pop()) not in reached:
+            reached.add(image)
             waiting += index.children_of(image)
 
     def depth(image: str) -> int:
         count = 0
-        while (image := index.images[image].parent) in found:
+        while (image := index.images[image].parent) in reached:
             count += 1
         return count
 
-    return sorted(found, key=depth, reverse=True)
+    return sorted(reached, key=depth, reverse=True)

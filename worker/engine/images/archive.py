@@ -118,17 +118,17 @@ class Archive:
     def _find(self, name: str) -> Part | None:
         path = clean_path(name, name)
         for _ in range(_LINKS_MAX):
-            found = self._parts.get(path)
-            if found is not None or path not in self._links:
-                return found
+            part = self._parts.get(path)
+            if part is not None or path not in self._links:
+                return part
             path = self._links[path]
         raise InvalidArgument(f"invalid image archive: too many links at {name!r}")
 
     def _get(self, name: str) -> Part:
-        found = self._find(name)
-        if found is None:
+        part = self._find(name)
+        if part is None:
             raise InvalidArgument(f"invalid image archive: {name!r} is missing")
-        return found
+        return part
 
     def _read(self, name: str) -> bytes:
         part = self._get(name)
@@ -192,15 +192,15 @@ class Archive:
 
     def _list_documents(self, index: str, here: Sequence[Descriptor], image: Descriptor) -> tuple[str, ...]:
         """See `ArchivedImage.documents`. `here`: what the index names and the archive has."""
-        found, remaining = [self._get(index), self._get(self._blob_path(image.digest))], limits.STATEMENTS_MAX
-        for each in here:
-            if subject_of(each) == image.digest:
-                manifest = parse_manifest(self._read(self._blob_path(each.digest)))
-                parts = [each, *([manifest.config] if manifest.config is not None else []), *manifest.layers]
+        documents, remaining = [self._get(index), self._get(self._blob_path(image.digest))], limits.STATEMENTS_MAX
+        for descriptor in here:
+            if subject_of(descriptor) == image.digest:
+                manifest = parse_manifest(self._read(self._blob_path(descriptor.digest)))
+                parts = [descriptor, *([manifest.config] if manifest.config is not None else []), *manifest.layers]
                 files = [file for part in parts if (file := self._find(self._blob_path(part.digest))) is not None]
                 remaining -= sum(file.size for file in files)
-                found += files if remaining >= 0 else []
-        return tuple(part.digest for part in found)
+                documents += files if remaining >= 0 else []
+        return tuple(part.digest for part in documents)
 
     def _oci_image(self, manifest: Manifest, references: tuple[Reference, ...]) -> ArchivedImage:
         if manifest.config is None:

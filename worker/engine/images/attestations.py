@@ -57,7 +57,7 @@ def encode_statement(attestation: Attestation, subjects: Sequence[Subject]) -> b
         {
             "_type": _STATEMENT,
             "predicateType": attestation.kind,
-            "subject": [{"name": each.name, "digest": {"sha256": each.sha256}} for each in subjects],
+            "subject": [{"name": subject.name, "digest": {"sha256": subject.sha256}} for subject in subjects],
             "predicate": msgspec.Raw(attestation.predicate),
         }
     )
@@ -70,10 +70,10 @@ def attach(
     names = [package_url(reference, platform) for reference in references] or [_NAMELESS]
     subjects = [Subject(name, digest.removeprefix("sha256:")) for name in names]
     layers, blobs = [], {}
-    for each in attestations:
-        raw = encode_statement(each, subjects)
+    for attestation in attestations:
+        raw = encode_statement(attestation, subjects)
         blobs[digest_of(raw)] = raw
-        layers.append({**_make_descriptor(_LAYER, raw), "annotations": {"in-toto.io/predicate-type": each.kind}})
+        layers.append({**_make_descriptor(_LAYER, raw), "annotations": {"in-toto.io/predicate-type": attestation.kind}})
     diff_ids = [layer["digest"] for layer in layers]
     config = msgspec.json.encode({**_NOWHERE, "config": {}, "rootfs": {"type": "layers", "diff_ids": diff_ids}})
     blobs[digest_of(config)] = config
@@ -103,23 +103,23 @@ class _Statement(msgspec.Struct):
 
 def list_statements(attached: Attached) -> list[AttestationStatement]:
     """The statements of a manifest, as they are. Layers that are no statements are skipped."""
-    found = []
+    statements = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
         raw = attached.blobs[layer["digest"]]
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
             kind = msgspec.json.decode(raw, type=_Statement).kind
-            found.append(AttestationStatement(descriptor=layer, predicate_type=kind, statement=msgspec.Raw(raw)))
-    return found
+            statements.append(AttestationStatement(descriptor=layer, predicate_type=kind, statement=msgspec.Raw(raw)))
+    return statements
 
 
 def statements_in(attached: Attached) -> list[Attestation]:
     """The statements of a manifest, to write them again. Layers that are no statements are passed over."""
-    found = []
+    statements = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
             attestations = msgspec.json.decode(attached.blobs[layer["digest"]], type=_Statement)
-            found.append(Attestation(attestations.kind, bytes(attestations.predicate), ""))
-    return found
+            statements.append(Attestation(attestations.kind, bytes(attestations.predicate), ""))
+    return statements
 
 
 def _make_descriptor(kind: str, raw: bytes) -> dict[str, Any]:

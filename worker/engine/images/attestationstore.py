@@ -60,26 +60,26 @@ class StatementStore(msgspec.Struct, frozen=True):
         self, pins: Ingestion, attestations: Mapping[str, Sequence[Attestation]]
     ) -> dict[str, tuple[StatementRecord, ...]]:
         """The records for a name. `attestations`: by image. The blobs are safe until the ingestion ends."""
-        found: dict[str, tuple[StatementRecord, ...]] = {}
+        by_image: dict[str, tuple[StatementRecord, ...]] = {}
         for image, some in attestations.items():
-            blobs = [await pins.put(each.predicate) for each in some]
-            found[image] = tuple(
-                StatementRecord(kind=each.kind, predicate=blob, file=each.file)
-                for each, blob in zip(some, blobs, strict=True)
+            blobs = [await pins.put(attestation.predicate) for attestation in some]
+            by_image[image] = tuple(
+                StatementRecord(kind=attestation.kind, predicate=blob, file=attestation.file)
+                for attestation, blob in zip(some, blobs, strict=True)
             )
-        return found
+        return by_image
 
     async def _read(self, statements: Mapping[str, Sequence[StatementRecord]]) -> dict[str, list[Attestation]]:
-        found: dict[str, list[Attestation]] = {}
+        by_image: dict[str, list[Attestation]] = {}
         for image, some in statements.items():
-            for each in some:
+            for statement in some:
                 try:
-                    predicate = await self.disk.run(self.blobs.read, each.predicate)
+                    predicate = await self.disk.run(self.blobs.read, statement.predicate)
                 except FileNotFoundError:  # an older release removes what it does not know
-                    log.warning("attestation is missing image=%s kind=%s", image, each.kind)
+                    log.warning("attestation is missing image=%s kind=%s", image, statement.kind)
                     continue
-                found.setdefault(image, []).append(Attestation(each.kind, predicate, each.file))
-        return found
+                by_image.setdefault(image, []).append(Attestation(statement.kind, predicate, statement.file))
+        return by_image
 
     async def resolve_tag(self, name: ReferenceRecord) -> TagTarget:
         """All that a name stands for."""

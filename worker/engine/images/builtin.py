@@ -80,9 +80,9 @@ async def _list_applets(binary: Path) -> list[str]:
 
 async def ensure_busybox(store: ImageStore, binary: Path) -> str | None:
     """Register `busybox:latest`, unless the name is taken. Returns the image id, or None if it cannot be added."""
-    found = store.index.find(REFERENCE)
-    if found is not None:
-        return found
+    existing = store.index.find(REFERENCE)
+    if existing is not None:
+        return existing
     try:
         return await add_busybox(store, binary, REFERENCE)
     except FileNotFoundError:

@@ -90,13 +90,13 @@ def parse_settings(config: Mapping[str, Any], what: str) -> dict[str, Any]:
         raw = msgspec.json.encode(config)
     except RecursionError as error:
         raise InvalidArgument(f"invalid {what}: {error}") from error
-    found = msgspec.to_builtins(documents.decode(raw, Settings, what))
+    settings = msgspec.to_builtins(documents.decode(raw, Settings, what))
     for command in _COMMANDS:
-        if isinstance(found[command], str):
-            found[command] = [found[command]]
-    found["StopSignal"] = str(found["StopSignal"])
-    given = {key.casefold() for key in config}
-    return {key: value for key, value in found.items() if key.casefold() in given}
+        if isinstance(settings[command], str):
+            settings[command] = [settings[command]]
+    settings["StopSignal"] = str(settings["StopSignal"])
+    present_keys = {key.casefold() for key in config}
+    return {key: value for key, value in settings.items() if key.casefold() in present_keys}
 
 
 def readable_settings(config: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:

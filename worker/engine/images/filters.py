@@ -30,8 +30,8 @@ def make_matcher(index: Index, filters: Mapping[str, Sequence[str]], name: str, 
 
     def select_references(record: ImageRecord, references: Sequence[Reference]) -> Sequence[Reference] | None:
         config = index.configs[record.id]
-        made = created_ns(config)
-        if any(made >= limit for limit in before) or any(made <= limit for limit in since):
+        created = created_ns(config)
+        if any(created >= limit for limit in before) or any(created <= limit for limit in since):
             return None
         if not matches_labels(filters.get("label", ()), labels_of(config)):
             return None

@@ -71,7 +71,9 @@ def _write_archive(images: Sequence[SavedImage], several: Mapping[Reference | No
                 "Config": _blob_path(image.id),
                 "RepoTags": [one.familiar() for one in image.references] or None,
                 "Layers": [_blob_path(layer["digest"]) for layer in layers],
-                "LayerSources": {each.diff_id: layer for (each, _), layer in zip(image.layers, layers, strict=True)},
+                "LayerSources": {
+                    record.diff_id: layer for (record, _), layer in zip(image.layers, layers, strict=True)
+                },
                 **({"Parent": image.parent} if image.parent else {}),
             }
         )
@@ -95,10 +97,10 @@ def _write_platforms(
     manifests: list[Mapping[str, Any]] = []
     attached: list[Mapping[str, Any]] = []
     for platform, image in several.images.items():
-        found = yield from _write_blobs(image, written)
-        digest, where = found["digest"], parse_platform(platform)
+        descriptor = yield from _write_blobs(image, written)
+        digest, where = descriptor["digest"], parse_platform(platform)
         came = several.origin.images.get(image.id) if several.origin is not None else None
-        manifests.append(entry_again(came, digest, found["size"], where))
+        manifests.append(entry_again(came, digest, descriptor["size"], where))
         for more in attestations_again(came, digest, names, where, several.attestations.get(image.id, ())):
             for raw in (*more.blobs.values(), more.manifest):
                 yield from _write_document(OCI_MANIFEST, raw, written)
@@ -142,7 +144,7 @@ def _write_document(kind: str, raw: bytes, written: set[str]) -> Generator[bytes
 def _describe_layers(image: SavedImage) -> list[dict[str, Any]]:
     """The layers in the form that they have in the archive."""
     if image.came is not None:
-        return [_make_descriptor(each.mediaType, each.digest, each.size) for each in image.came.layers]
+        return [_make_descriptor(layer.mediaType, layer.digest, layer.size) for layer in image.came.layers]
     return _describe_uncompressed(layer for layer, _ in image.layers)
 
 

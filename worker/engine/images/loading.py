@@ -46,13 +46,15 @@ class Loader:
                 images = await self._store.disk.run(lambda: list(archive.images()))
                 indexes = [
                     [image for _, image in same]
-                    for _, same in groupby(enumerate(images), lambda each: each[1].index or each[0])
+                    for _, same in groupby(
+                        enumerate(images), lambda index_images: index_images[1].index or index_images[0]
+                    )
                 ]
                 if platforms:
-                    indexes = [_select_for_platforms(each, platforms) for each in indexes]
-                loaded = [await self._load_index(each, early, progress, report) for each in indexes]
-                for each, identity in zip(indexes, loaded, strict=True):
-                    await self._store.set_parent(identity, each[0].parent)
+                    indexes = [_select_for_platforms(index_images, platforms) for index_images in indexes]
+                loaded = [await self._load_index(index_images, early, progress, report) for index_images in indexes]
+                for index_images, identity in zip(indexes, loaded, strict=True):
+                    await self._store.set_parent(identity, index_images[0].parent)
                 return loaded
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
@@ -75,8 +77,8 @@ class Loader:
         parts: dict[str, Part] = {}
         async with open_blocking_stream(body, "image-load") as came:
             reader = await came.thread.run(lambda: ArchiveReader(LayerReader(came.source, hashing=False)))
-            while (found := await came.thread.run(reader.next_file)) is not None:
-                path, member = found
+            while (next_file := await came.thread.run(reader.next_file)) is not None:
+                path, member = next_file
                 writer = store.blobs.writer()
                 try:
                     layer_like = await came.thread.run(reader.copy, writer)
@@ -106,12 +108,14 @@ class Loader:
         replaced = {reference: self._store.index.references.get(str(reference), "") for reference in references}
         async with self._store.ingest() as pins:
             names = references if len(images) == 1 else ()  # a name for several gets all of them at once
-            made = {image.platform: await self._load_one(image, names, pins, early, progress) for image in images}
-            loaded = choose_for_host(made) if len(made) > 1 else made[images[0].platform]
+            by_platform = {
+                image.platform: await self._load_one(image, names, pins, early, progress) for image in images
+            }
+            loaded = choose_for_host(by_platform) if len(by_platform) > 1 else by_platform[images[0].platform]
             if len(images) > 1:
                 documents = dict.fromkeys(digest for image in images for digest in image.documents)
                 behind = ReferenceRecord(
-                    image=loaded, platforms=made if len(made) > 1 else {}, documents=tuple(documents)
+                    image=loaded, platforms=by_platform if len(by_platform) > 1 else {}, documents=tuple(documents)
                 )
                 for reference in references:
                     await self._store.add_reference(reference, behind)
@@ -158,13 +162,15 @@ class Loader:
 
 def _select_for_platforms(images: Sequence[ArchivedImage], wanted: Sequence[Platform]) -> list[ArchivedImage]:
     """Raises NotFound if there is no image for any of them."""
-    found: list[ArchivedImage] = []
+    selected: list[ArchivedImage] = []
     for platform in wanted:
         with contextlib.suppress(NotFound):
-            found += [
-                image for image in _select_for_platform(images, platform) if not any(image is each for each in found)
+            selected += [
+                image
+                for image in _select_for_platform(images, platform)
+                if not any(image is other for other in selected)
             ]
-    return found or _select_for_platform(images, wanted[0])
+    return selected or _select_for_platform(images, wanted[0])
 
 
 def _select_for_platform(images: Sequence[ArchivedImage], wanted: Platform) -> list[ArchivedImage]:

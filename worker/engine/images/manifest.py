@@ -30,8 +30,8 @@ _FOREIGN = ("application/vnd.docker.image.rootfs.foreign", "application/vnd.oci.
 
 def platform_to_json(platform: Platform) -> dict[str, str]:
     """A platform as indexes have it."""
-    found = {"architecture": platform.architecture, "os": platform.os, "variant": platform.variant}
-    return {key: value for key, value in found.items() if value}
+    fields = {"architecture": platform.architecture, "os": platform.os, "variant": platform.variant}
+    return {key: value for key, value in fields.items() if value}
 
 
 class Descriptor(msgspec.Struct, kw_only=True):

@@ -25,7 +25,7 @@ class Manifests:
 
     def of(self, image: str, *, identity: bool = False) -> list[dict[str, Any]]:
         """An image that stands for a name comes with the name's other platforms."""
-        return [self._summarize_image(each, identity) for each in self._behind.get(image, {"": image}).values()]
+        return [self._summarize_image(image_id, identity) for image_id in self._behind.get(image, {"": image}).values()]
 
     def _summarize_image(self, image: str, with_identity: bool) -> dict[str, Any]:
         index, record = self._index, self._index.images[image]

@@ -108,7 +108,7 @@ class ReferenceRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     @property
     def blobs(self) -> set[str]:
         """What the name needs beside its images."""
-        return {*self.documents, *(each.predicate for some in self.statements.values() for each in some)}
+        return {*self.documents, *(statement.predicate for some in self.statements.values() for statement in some)}
 
 
 class HoldRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
@@ -160,9 +160,9 @@ def parse_config(raw: bytes) -> ImageConfig:
         raise InvalidArgument(f"{what} is larger than {limits.CONFIG_MAX} bytes")
     config = documents.decode(raw, ImageConfig, what)
     for part in ("config", "container_config"):
-        given = getattr(config, part)
-        if given is not None:
-            setattr(config, part, image_config.parse_settings(given, f"{what}: {part}"))
+        value = getattr(config, part)
+        if value is not None:
+            setattr(config, part, image_config.parse_settings(value, f"{what}: {part}"))
     _check_layers(config)
     return config
 
@@ -361,8 +361,8 @@ class Index:
 
     def digest_of(self, reference: Reference, image_id: str) -> str:
         """The digest by which a registry knows the image of a repository; "" for an image that no registry has."""
-        found = (references.parse(key) for key in self.references if "@" in key and image_id in self.images_of(key))
-        return next((each.digest for each in found if each.repository == reference.repository), "")
+        parsed = (references.parse(key) for key in self.references if "@" in key and image_id in self.images_of(key))
+        return next((candidate.digest for candidate in parsed if candidate.repository == reference.repository), "")
 
     def layers_of(self, image_id: str) -> list[LayerRecord]:
         """Lowest first."""
@@ -371,7 +371,7 @@ class Index:
     def tags_of(self, repository: Reference) -> list[Reference]:
         """All tags of a repository, sorted."""
         every = map(references.parse, sorted(self.references))
-        return [each for each in every if each.tag and each.repository == repository.repository]
+        return [candidate for candidate in every if candidate.tag and candidate.repository == repository.repository]
 
     def references_by_image(self) -> dict[str, list[Reference]]:
         """All names of all images, sorted; for views of many images."""
@@ -431,9 +431,9 @@ class Index:
                 raise
             reference = None
         if reference is not None:
-            found = self.references.get(str(reference))
-            if found is not None:
-                return found
+            named = self.references.get(str(reference))
+            if named is not None:
+                return named
         if references.is_id_prefix(text):
             prefix = "sha256:" + text.removeprefix("sha256:")
             matches = with_prefix(prefix, (record.id for record in self.visible_images()))
@@ -443,10 +443,10 @@ class Index:
 
     def get(self, text: str) -> str:
         """As `find`, but raises NotFound `No such image: NAME:TAG`."""
-        found = self.find(text)
-        if found is None:
+        record = self.find(text)
+        if record is None:
             raise no_such_image_error(text)
-        return found
+        return record
 
 
 def no_such_image_error(text: str) -> NotFound:

@@ -72,14 +72,14 @@ def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origi
         return None
     index = parse_manifest(raw)
     entries = msgspec.json.decode(raw)["manifests"]
-    found: dict[str, tuple[Mapping[str, Any], bytes]] = {}
+    by_image: dict[str, tuple[Mapping[str, Any], bytes]] = {}
     attestations: dict[str, list[Attached]] = {}
     for descriptor, named in zip(index.manifests, entries, strict=True):
         document = find(descriptor.digest)
         if document is None:
             continue
         if not (subject := subject_of(descriptor)):
-            found[descriptor.digest] = named, document
+            by_image[descriptor.digest] = named, document
             continue
         manifest = parse_manifest(document)
         parts = [*([manifest.config] if manifest.config is not None else []), *manifest.layers]
@@ -87,7 +87,7 @@ def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origi
         if all(part.digest in blobs for part in parts):
             attestations.setdefault(subject, []).append(Attached(blobs, document, named))
     images: dict[str, OriginalManifest] = {}
-    for digest, (named, document) in found.items():
+    for digest, (named, document) in by_image.items():
         manifest = parse_manifest(document)
         if manifest.config is not None:
             kind = manifest.mediaType or OCI_MANIFEST
@@ -106,7 +106,7 @@ def entry_again(came: OriginalManifest | None, digest: str, size: int, platform:
 
 def index_again(origin: Origin | None, entries: Sequence[Mapping[str, Any]]) -> tuple[bytes, str]:
     """An index of these entries, and its media type: the original index, if its entries are the same."""
-    if origin is not None and {each["digest"] for each in entries} == {each["digest"] for each in origin.entries}:
+    if origin is not None and {entry["digest"] for entry in entries} == {entry["digest"] for entry in origin.entries}:
         return origin.raw, origin.kind
     return index_of(entries), OCI_INDEX
 
@@ -123,5 +123,5 @@ def attestations_again(
     if came is not None and came.attestations and came.entry["digest"] == digest:
         return came.attestations
     if came is not None and not attestations:
-        attestations = [each for attached in came.attestations for each in statements_in(attached)]
+        attestations = [statement for attached in came.attestations for statement in statements_in(attached)]
     return [attach(digest, names, platform, attestations)] if attestations else ()

@@ -24,7 +24,7 @@ def image_for(index: Index, text: str, platform: str) -> str:
         images = index.platforms[name]
         own = ", ".join(images)
         best = choose_best(
-            {each: image for each, image in images.items() if wanted.takes(parse_platform(each))}, wanted
+            {candidate: image for candidate, image in images.items() if wanted.takes(parse_platform(candidate))}, wanted
         )
         if best is not None:
             return best

@@ -140,10 +140,10 @@ def wanted_platform(text: str) -> Platform | None:
     """The platform of a request; None for "". Raises InvalidArgument, also for systems other than Linux."""
     if not text:
         return None
-    found = parse_platform(text)
-    if found.os != "linux":
-        raise InvalidArgument(f"operating system is not supported: {found.os}; this engine runs linux images")
-    return found
+    platform = parse_platform(text)
+    if platform.os != "linux":
+        raise InvalidArgument(f"operating system is not supported: {platform.os}; this engine runs linux images")
+    return platform
 
 
 def describe_mismatch(name: str, requested: Platform, own: Platform) -> str:

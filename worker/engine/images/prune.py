@@ -17,7 +17,7 @@ def find_unused(index: Index, wanted: Pruning, *, tagged: bool) -> list[str]:
     """The images without containers and without images built on them; `tagged`: also images with a tag, and those that
     containers use but that have more names than one. Pure."""
     names, companions = index.references_by_image(), index.other_platform_images()
-    found = []
+    unused = []
     for record in index.visible_images():
         references = names.get(record.id, [])
         needed = index.holds.get(record.id) and not (tagged and len(references) > 1)
@@ -26,10 +26,10 @@ def find_unused(index: Index, wanted: Pruning, *, tagged: bool) -> list[str]:
         if not references and (record.id in companions or index.children_of(record.id)):
             continue  # a platform of a name, or a step of another image, removed together with these
         config = index.configs[record.id]
-        made = created_ns(config)
-        if (made or wanted.until_ns is None) and wanted.takes(made, labels_of(config)):
-            found.append(record.id)
-    return found
+        created = created_ns(config)
+        if (created or wanted.until_ns is None) and wanted.takes(created, labels_of(config)):
+            unused.append(record.id)
+    return unused
 
 
 class Pruner:

@@ -107,7 +107,9 @@ def plan_platform_removal(
                 f"{short_id(holder)}"
             )
     left = {platform: other for platform, other in before.items() if other != image}
-    attestations = {each: some for each, some in index.statements.get(str(named), {}).items() if each != image}
+    attestations = {
+        image_id: some for image_id, some in index.statements.get(str(named), {}).items() if image_id != image
+    }
     behind = ReferenceRecord(
         image=choose_for_host(left),
         platforms=left if len(left) > 1 else {},
@@ -115,8 +117,12 @@ def plan_platform_removal(
         documents=index.documents.get(str(named), ()),
     )
     same = [reference.parse(name) for name, images in index.platforms.items() if images == before]
-    changed = [each for each in same if each == named or (each.digest and each.repository == named.repository)]
-    named_otherwise = [each for each in index.references_of(image) if each not in changed]
+    changed = [
+        reference
+        for reference in same
+        if reference == named or (reference.digest and reference.repository == named.repository)
+    ]
+    named_otherwise = [reference for reference in index.references_of(image) if reference not in changed]
     needed = named_otherwise or image in index.other_platform_images(_keys_of(changed)) or index.children_of(image)
     return PlatformRemoval([(reference, behind) for reference in changed], [] if needed else [image])
 
@@ -129,12 +135,14 @@ def _find_unneeded_platforms(index: Index, plan: Removal, prune: bool) -> list[s
     """The images of other platforms that nobody needs without the removed names."""
     gone = _keys_of(plan.untag)
     stay = index.other_platform_images(gone)
-    found: list[str] = []
+    unneeded: list[str] = []
     for image in {image: None for name in gone for image in index.platforms.get(name, {}).values()}:
-        used = image in (plan.image, *plan.delete, *found) or image in stay or index.holds.get(image)
+        used = image in (plan.image, *plan.delete, *unneeded) or image in stay or index.holds.get(image)
         if not used and not index.children_of(image) and not index.references_of(image):
-            found += [each for each in _with_parents(index, image, prune) if each not in (*plan.delete, *found)]
-    return found
+            unneeded += [
+                image_id for image_id in _with_parents(index, image, prune) if image_id not in (*plan.delete, *unneeded)
+            ]
+    return unneeded
 
 
 def _with_digests(named: Reference, references: list[Reference]) -> list[Reference]:

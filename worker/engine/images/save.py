@@ -47,7 +47,7 @@ def parent_in_archive(index: Index, image: str, chosen: Container[str]) -> str:
     parent = index.images[image].parent
     if parent not in chosen or parent not in index.configs:
         return ""
-    own, below = (index.configs[each].history or [] for each in (image, parent))
+    own, below = (index.configs[candidate].history or [] for candidate in (image, parent))
     return parent if own[:-1] == below and len(own) == len(below) + 1 else ""
 
 

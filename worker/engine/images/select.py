@@ -17,15 +17,15 @@ def choose_images(index: Index, wanted: Sequence[str]) -> dict[str, list[Referen
     """
     if not wanted:
         raise InvalidArgument("no image is named")
-    found: dict[str, dict[Reference, None]] = {}
+    chosen: dict[str, dict[Reference, None]] = {}
     for text in wanted:
         reference = _parse_reference(text)
         tags = _matching_tags(index, reference) if reference is not None else []
         if not tags:
-            found.setdefault(_without_tag(index, text, reference), {})
+            chosen.setdefault(_without_tag(index, text, reference), {})
         for tag in tags:
-            found.setdefault(index.references[str(tag)], {})[tag] = None
-    return {image: list(tags) for image, tags in found.items()}
+            chosen.setdefault(index.references[str(tag)], {})[tag] = None
+    return {image: list(tags) for image, tags in chosen.items()}
 
 
 def _parse_reference(text: str) -> Reference | None:

@@ -62,24 +62,24 @@ class ImageService:
         """ "List Images"; see `views.list_images`."""
         now_ns = self.store.now_ns()
         index = self.store.index
-        found = views.list_images(index, filters, every=every, name=name, now_ns=now_ns, shared=shared)
+        summaries = views.list_images(index, filters, every=every, name=name, now_ns=now_ns, shared=shared)
         if manifests:
-            each = self._manifests()
-            found = [replace(image, manifests=each.of(image.id, identity=identity)) for image in found]
-        return [replace(image, containers=len(index.holds.get(image.id, ()))) for image in found]
+            all_manifests = self._manifests()
+            summaries = [replace(image, manifests=all_manifests.of(image.id, identity=identity)) for image in summaries]
+        return [replace(image, containers=len(index.holds.get(image.id, ()))) for image in summaries]
 
     def _manifests(self) -> Manifests:
         return Manifests(self.store.index, lambda image: self.store.blobs.path(image).stat().st_size)
 
     def inspect(self, name: str, platform: str = "", *, manifests: bool = False) -> ImageInspect:
         """ "Inspect an image". Raises NotFound."""
-        found = views.inspect_image(self.store.index, name, self.store.layers.path)
+        details = views.inspect_image(self.store.index, name, self.store.layers.path)
         if manifests:
-            found = replace(found, manifests=self._manifests().of(found.id))
-        if not platform or (image := image_for(self.store.index, name, platform)) == found.id:
-            return found
+            details = replace(details, manifests=self._manifests().of(details.id))
+        if not platform or (image := image_for(self.store.index, name, platform)) == details.id:
+            return details
         other = views.inspect_image(self.store.index, image, self.store.layers.path)
-        return replace(other, repo_tags=found.repo_tags, repo_digests=found.repo_digests)
+        return replace(other, repo_tags=details.repo_tags, repo_digests=details.repo_digests)
 
     def history(self, name: str, platform: str = "") -> Sequence[ImageHistoryItem]:
         """ "Get the history of an image". Raises NotFound."""
@@ -100,7 +100,7 @@ class ImageService:
             size = len(await self.store.config_bytes(image))
             digest = (came.entry if came is not None else described_manifest(image, size, layers))["digest"]
             if attached := attestations_again(came, digest, [reference], where, target.attestations.get(image, ())):
-                return [statement for each in attached for statement in list_statements(each)]
+                return [statement for manifest in attached for statement in list_statements(manifest)]
         return []
 
     async def tag(self, name: str, repository: str, tag: str) -> None:
@@ -166,24 +166,26 @@ class ImageService:
                     image,
                     references,
                     parent_in_archive(index, image, images),
-                    [found for tag in references or (None,) if (found := behind.get(tag)) is not None],
+                    [tag_target for tag in references or (None,) if (tag_target := behind.get(tag)) is not None],
                 )
                 for image, references in images.items()
             }
             if layout:
-                several = {tag: each for tag, each in behind.items() if each.is_index and len(only) != 1}
+                several = {tag: target for tag, target in behind.items() if target.is_index and len(only) != 1}
                 if only:
-                    several = {tag: each.with_only(selected) for tag, each in several.items()}
+                    several = {tag: target.with_only(selected) for tag, target in several.items()}
                 known = dict(saved)
-                for each in several.values():
-                    for image in each.images.values():
+                for target in several.values():
+                    for image in target.images.values():
                         if image not in known:
-                            known[image] = await self._pin_for_saving(pins, image, [], "", [each])
+                            known[image] = await self._pin_for_saving(pins, image, [], "", [target])
                 groups = {
                     tag: MultiManifest(
-                        {name: known[image] for name, image in each.images.items()}, each.attestations, each.origin
+                        {name: known[image] for name, image in target.images.items()},
+                        target.attestations,
+                        target.origin,
                     )
-                    for tag, each in several.items()
+                    for tag, target in several.items()
                 }
                 pieces = write_layout(list(saved.values()), groups)
             else:
@@ -209,8 +211,10 @@ class ImageService:
             pins.pin(layer.blob)
         raw = await self.store.config_bytes(image)
         blobs = [(layer, self.store.blobs.path(layer.blob)) for layer in layers]
-        came = [found for each in behind if (found := each.original_manifest_of(image)) is not None]
-        same = next((each for each in came if each.names([(layer.blob, layer.blob_size) for layer in layers])), None)
+        came = [manifest for target in behind if (manifest := target.original_manifest_of(image)) is not None]
+        same = next(
+            (original for original in came if original.names([(layer.blob, layer.blob_size) for layer in layers])), None
+        )
         return SavedImage(image, raw, config, blobs, references, parent, same)
 
 
@@ -218,10 +222,10 @@ def _select_platform(
     index: Index, images: Mapping[str, Sequence[Reference]], platform: str
 ) -> dict[str, list[Reference]]:
     """The images for one platform behind the same tags."""
-    found: dict[str, list[Reference]] = {}
+    selected: dict[str, list[Reference]] = {}
     for image, tags in images.items():
         if not tags:
-            found.setdefault(image_for(index, image, platform), [])
+            selected.setdefault(image_for(index, image, platform), [])
         for tag in tags:
-            found.setdefault(image_for(index, tag.familiar(), platform), []).append(tag)
-    return found
+            selected.setdefault(image_for(index, tag.familiar(), platform), []).append(tag)
+    return selected

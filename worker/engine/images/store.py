@@ -139,8 +139,8 @@ class ImageStore:
     async def resolve_for(self, reference: str, platform: Platform | None) -> ImageView:
         """As `resolve`, but of several platforms the image that suits this one best, if there is such an image."""
         view = await self.resolve(reference)
-        found = choose_best(view.platforms, platform) if platform is not None else None
-        return await self.resolve(found) if found is not None else view
+        best = choose_best(view.platforms, platform) if platform is not None else None
+        return await self.resolve(best) if best is not None else view
 
     def stands_on(self, image_id: str, among: Collection[str]) -> bool:
         """See `interfaces.Images.stands_on`."""
@@ -418,9 +418,13 @@ class ImageStore:
     async def name_for_tasks(self, target: Reference, image: str) -> None:
         """Name an image that a task has fetched, unless the name belongs to a user's image."""
         async with self._change:
-            holders = [self.index.images[each] for each in self.index.images_of(str(target))]
+            holders = [self.index.images[image_id] for image_id in self.index.images_of(str(target))]
             record = self.index.images.get(image)
-            if record is not None and record.for_tasks and all(each.for_tasks and each.id != image for each in holders):
+            if (
+                record is not None
+                and record.for_tasks
+                and all(holder.for_tasks and holder.id != image for holder in holders)
+            ):
                 displaced = self.index.displaced_by_task(target, image)
                 await self._set_reference(target, ReferenceRecord(image=image, displaced=displaced), for_tasks=True)
 
@@ -463,8 +467,8 @@ class ImageStore:
     async def forget_steps(self, images: Collection[str]) -> list[str]:
         """Later builds reuse none of these images for a step. Returns the existing images among them."""
         async with self._change:
-            found = [self.index.images[image] for image in images if image in self.index.images]
-            records = [msgspec.structs.replace(record, built=False) for record in found]
+            step_records = [self.index.images[image] for image in images if image in self.index.images]
+            records = [msgspec.structs.replace(record, built=False) for record in step_records]
             # A prune must work on a full disk, which gets these records later.
             await self._writeback.write(*(Put(IMAGES, record.id, record) for record in records), happened=True)
             for record in records:

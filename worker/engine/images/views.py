@@ -47,7 +47,7 @@ def list_images(
     passing = make_matcher(index, filters, name, now_ns)
     grouped, companions = index.references_by_image(), index.other_platform_images()
     sizes = index.shared_sizes() if shared else {}
-    found: list[tuple[int, ImageSummary]] = []
+    dated: list[tuple[int, ImageSummary]] = []
     for record in index.visible_images():
         references = passing(record, grouped.get(record.id, []))
         if references is None or (not references and not every and index.children_of(record.id)):
@@ -55,27 +55,35 @@ def list_images(
         if not references and record.id in companions:
             continue  # shown by the name
         config = index.configs[record.id]
-        made = created_ns(config)
-        found.append(
+        created = created_ns(config)
+        dated.append(
             (
-                made,
+                created,
                 _build_summary(
-                    index, record, config, made, *_split_tags_and_digests(references), sizes.get(record.id, -1)
+                    index, record, config, created, *_split_tags_and_digests(references), sizes.get(record.id, -1)
                 ),
             )
         )
-    found.sort(key=lambda item: (-item[0], item[1].id))
-    return [summary for _made, summary in found]
+    dated.sort(key=lambda item: (-item[0], item[1].id))
+    return [summary for _made, summary in dated]
 
 
 def count_images(index: Index) -> int:
     """The number of images that `list_images` finds, and the intermediate images of the classic builder."""
     named = index.references_by_image()
-    return sum(each.id in named or each.classic or not index.children_of(each.id) for each in index.visible_images())
+    return sum(
+        record.id in named or record.classic or not index.children_of(record.id) for record in index.visible_images()
+    )
 
 
 def _build_summary(
-    index: Index, record: ImageRecord, config: ImageConfig, made: int, tags: list[str], digests: list[str], shared: int
+    index: Index,
+    record: ImageRecord,
+    config: ImageConfig,
+    created: int,
+    tags: list[str],
+    digests: list[str],
+    shared: int,
 ) -> ImageSummary:
     size = index.size(record)
     return ImageSummary(
@@ -83,7 +91,7 @@ def _build_summary(
         parent_id=record.parent or msgspec.UNSET,
         repo_tags=tags,
         repo_digests=digests,
-        created=made // NS,
+        created=created // NS,
         size=size,
         virtual_size=size,
         labels=dict(labels_of(config)),
@@ -141,13 +149,18 @@ def image_history(index: Index, text: str) -> list[ImageHistoryItem]:
     items: list[ImageHistoryItem] = []
     for entry in config.history or []:
         try:
-            made = max(0, parse_time(entry.created)) // NS
+            created = max(0, parse_time(entry.created)) // NS
         except ValueError:
-            made = 0
+            created = 0
         size = 0 if entry.empty_layer else next(sizes, 0)
         items.append(
             ImageHistoryItem(
-                id="<missing>", created=made, created_by=entry.created_by, tags=None, size=size, comment=entry.comment
+                id="<missing>",
+                created=created,
+                created_by=entry.created_by,
+                tags=None,
+                size=size,
+                comment=entry.comment,
             )
         )
     for size in sizes:  # layers the configuration has no history of

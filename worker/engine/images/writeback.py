@@ -53,7 +53,7 @@ class Writeback:
                 name = record.parent
         if due and not synced:
             await self._sync()
-        records = [record for each in due.values() for record in each]
+        records = [record for entry in due.values() for record in entry]
         if records or changes:
             await self._records.write(*records, *changes, happened=happened)
         for name in due:

@@ -120,10 +120,10 @@ class LogReader:
 
     def _open_first(self) -> bool:
         """The oldest file there is."""
-        while found := self._list_newer_files(held=None):
-            if self._end is not None and self._end[0] not in (inode for _, inode in found):
+        while files := self._list_newer_files(held=None):
+            if self._end is not None and self._end[0] not in (inode for _, inode in files):
                 return False  # all wanted files have been rotated away
-            if self._open(*found[-1]):
+            if self._open(*files[-1]):
                 return True
         return False
 
@@ -145,7 +145,7 @@ class LogReader:
         A rotation renames from the oldest on, each to a higher number: looking from the lowest number up may meet a
         file twice, never miss a file. During a rotation a number is missing: only several missing numbers mean the end.
         """
-        found: dict[int, Path] = {}
+        files: dict[int, Path] = {}
         missing = number = 0
         while missing < END_AFTER_MISSING:
             path = self._path.with_name(f"{self._path.name}.{number}") if number else self._path
@@ -158,8 +158,8 @@ class LogReader:
             missing = 0
             if inode == held:
                 break
-            found.setdefault(inode, path)
-        return [(path, inode) for inode, path in found.items()]
+            files.setdefault(inode, path)
+        return [(path, inode) for inode, path in files.items()]
 
     def _open(self, path: Path, inode: int) -> bool:
         """Hold `path` from now on; False if `path` no longer has this inode."""
@@ -208,9 +208,9 @@ def _find_offset_before(fd: int, since_ns: int) -> int:
     low, high = 0, os.fstat(fd).st_size
     while high - low > CHUNK:
         middle = (low + high) // 2
-        found = _entry_after(fd, middle)
-        if found is not None and found[1] < since_ns:
-            low = found[0]
+        entry = _entry_after(fd, middle)
+        if entry is not None and entry[1] < since_ns:
+            low = entry[0]
         else:
             high = middle
     return low
@@ -226,7 +226,7 @@ def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Positio
     """The beginning of the last `select.tail` selected entries; None if a file was moved meanwhile. `files`: newest
     first."""
     position: _Position | None = None
-    found = 0
+    lines_seen = 0
     for path, inode in files:
         fd = _open(path, inode)
         if fd < 0:
@@ -236,7 +236,7 @@ def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Positio
                 if position is None:  # the newest file's end, or an incomplete line
                     position = _Position(path, inode, offset)
                     continue
-                if found >= select.tail:
+                if lines_seen >= select.tail:
                     return position
                 line = parse_entry(piece) if piece else None
                 if line is None:
@@ -244,7 +244,7 @@ def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Positio
                 if line.time_ns < select.since_ns:
                     return position
                 if select.has(line):
-                    found += 1
+                    lines_seen += 1
                     position = _Position(path, inode, offset)
         finally:
             os.close(fd)

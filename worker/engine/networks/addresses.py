@@ -102,7 +102,7 @@ def _check_in_subnets(
 def _refuse(wrong: list[AddressError]) -> None:
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
-        lines = [f"{mark}{each.message}" for each in wrong]
+        lines = [f"{mark}{error.message}" for error in wrong]
         raise InvalidArgument("\n".join(["invalid endpoint settings:", *lines]), legacy_message=wrong[0].legacy_message)
 
 
@@ -160,8 +160,8 @@ def allocate(
 
 def release(endpoints: Iterable[EndpointRecord], catalog: NetworkStore) -> None:
     """Give the addresses back; idempotent."""
-    for made in endpoints:
-        if made.address and made.network_id in catalog.subnets:
-            catalog.subnets[made.network_id].release(IPv4Address(made.address))
-        if made.address6 and made.network_id in catalog.subnets6:
-            catalog.subnets6[made.network_id].release(IPv6Address(made.address6))
+    for endpoint in endpoints:
+        if endpoint.address and endpoint.network_id in catalog.subnets:
+            catalog.subnets[endpoint.network_id].release(IPv4Address(endpoint.address))
+        if endpoint.address6 and endpoint.network_id in catalog.subnets6:
+            catalog.subnets6[endpoint.network_id].release(IPv6Address(endpoint.address6))

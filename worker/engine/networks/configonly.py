@@ -42,9 +42,9 @@ def new_record(body: NetworkCreate, network_id: str, now_ns: int) -> NetworkReco
         config_only=True,
         config=tuple(
             PoolRecord(
-                subnet=each.subnet, gateway=each.gateway, ip_range=each.ip_range, auxiliary=auxiliary_addresses(each)
+                subnet=pool.subnet, gateway=pool.gateway, ip_range=pool.ip_range, auxiliary=auxiliary_addresses(pool)
             )
-            for each in ipam.config or ()
+            for pool in ipam.config or ()
         ),
     )
 
@@ -62,16 +62,16 @@ def taken_over(body: NetworkCreate, networks: Iterable[NetworkRecord]) -> Networ
         )
     if body.options:
         raise Forbidden("network driver options are not supported if the network depends on a configuration network")
-    found = next((record for record in networks if record.config_only and record.name == name), None)
-    if found is None:
+    source = next((record for record in networks if record.config_only and record.name == name), None)
+    if source is None:
         raise NotFound(f'configuration network "{name}" does not exist')
     return replace(
         body,
-        ipam=IPAM(driver=found.ipam_driver, options=found.ipam_options, config=to_ipam_configs(found)),
-        options=found.options,
-        labels=found.labels,
-        enable_ipv4=body.enable_ipv4 if found.ipv4 else False,
-        enable_ipv6=found.ipv6,
+        ipam=IPAM(driver=source.ipam_driver, options=source.ipam_options, config=to_ipam_configs(source)),
+        options=source.options,
+        labels=source.labels,
+        enable_ipv4=body.enable_ipv4 if source.ipv4 else False,
+        enable_ipv6=source.ipv6,
     )
 
 
@@ -79,12 +79,12 @@ def to_ipam_configs(record: NetworkRecord) -> list[IPAMConfig]:
     """The addresses in the settings, as the user gave them."""
     return [
         IPAMConfig(
-            subnet=each.subnet,
-            gateway=each.gateway,
-            ip_range=each.ip_range,
-            auxiliary_addresses=each.auxiliary or None,
+            subnet=pool.subnet,
+            gateway=pool.gateway,
+            ip_range=pool.ip_range,
+            auxiliary_addresses=pool.auxiliary or None,
         )
-        for each in record.config
+        for pool in record.config
     ]
 
 

@@ -187,7 +187,7 @@ class NetworkController:
     def _mesh_follows(self, record: SandboxRecord) -> None:
         """Update the routing mesh, which leads to this host's containers only while they exist."""
         if record.container_id != model.INGRESS_SANDBOX and any(
-            made.network_name == model.GATEWAY_NETWORK for made in record.endpoints
+            endpoint.network_name == model.GATEWAY_NETWORK for endpoint in record.endpoints
         ):
             self._owner.spawn(self._mesh.refresh(), name="mesh")
 
@@ -301,11 +301,11 @@ class NetworkController:
         self, requested: Mapping[str, EndpointSettings], names: Sequence[str], *, ran: bool
     ) -> dict[str, EndpointSettings]:
         """See `interfaces.Networks.stopped_endpoints`."""
-        found = {}
+        endpoints = {}
         for ref, settings in requested.items():
             network = self._catalog.networks.get(ref) or self._catalog.find_by_name(ref)
-            found[network.name if network else ref] = views.stopped_endpoint(network, settings, names, ran=ran)
-        return found
+            endpoints[network.name if network else ref] = views.stopped_endpoint(network, settings, names, ran=ran)
+        return endpoints
 
     def network_usage(self) -> NetworkUsage:
         return NetworkUsage(
@@ -365,8 +365,8 @@ class NetworkController:
 
     def is_local(self, network: str) -> bool:
         """See `Networks.is_local`."""
-        found = self._catalog.find_by_name(network)
-        return found is not None and not found.is_overlay
+        record = self._catalog.find_by_name(network)
+        return record is not None and not record.is_overlay
 
     def _emit(self, action: str, network: NetworkRecord, container_id: str) -> None:
         attributes = {"name": network.name, "type": network.driver}

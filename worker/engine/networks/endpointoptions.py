@@ -30,7 +30,7 @@ def interface_name_in(options: Mapping[str, str]) -> str:
 
 def parse_sysctls(options: Mapping[str, str], link: str) -> tuple[Sysctl, ...]:
     """The kernel's settings for `link`, asked for as `net.ipv4.conf.IFNAME.log_martians=1`. Raises InvalidArgument."""
-    found = []
+    sysctls = []
     for text in filter(None, options.get(OPTION_SYSCTLS, "").split(",")):
         match = _SYSCTL.fullmatch(text)
         if match is None:
@@ -40,5 +40,5 @@ def parse_sysctls(options: Mapping[str, str], link: str) -> tuple[Sysctl, ...]:
             )
         if match[4] is None:
             raise InvalidArgument(f"expected sysctl '{text}' to have format name=value")
-        found.append(Sysctl(f"{match[1]}/{match[2]}/{link}/{match[3]}", match[5]))
-    return tuple(found)
+        sysctls.append(Sysctl(f"{match[1]}/{match[2]}/{link}/{match[3]}", match[5]))
+    return tuple(sysctls)

@@ -131,7 +131,10 @@ def not_attachable_error(network: NetworkRecord) -> Forbidden:
 def rename_sandbox(sandbox: SandboxRecord, name: str) -> SandboxRecord:
     """The sandbox under the container's new name. An alias stays, even if the alias is the old name."""
     sandbox = replace(sandbox, container_name=name)
-    ends = (replace(made, names=_dns_names(sandbox, made.aliases) if made.names else ()) for made in sandbox.endpoints)
+    ends = (
+        replace(endpoint, names=_dns_names(sandbox, endpoint.aliases) if endpoint.names else ())
+        for endpoint in sandbox.endpoints
+    )
     return replace(sandbox, endpoints=tuple(ends))
 
 
@@ -143,7 +146,7 @@ def _dns_names(sandbox: SandboxRecord, aliases: Iterable[str]) -> tuple[str, ...
 def _choose_interface(network: NetworkRecord, settings: EndpointSettings, others: Iterable[EndpointRecord]) -> str:
     """The user's name for the link, or the lowest free ethN, or the network's own prefix in place of `eth`. Raises
     Conflict."""
-    used, prefix = {made.interface for made in others}, network.interface_prefix
+    used, prefix = {endpoint.interface for endpoint in others}, network.interface_prefix
     if requested := endpointoptions.interface_name_in(settings.driver_opts or {}):
         if requested in used or requested == "lo":
             raise Conflict(f"{OPTION_INTERFACE}: the container has another link named {requested}")

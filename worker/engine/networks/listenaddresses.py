@@ -42,11 +42,11 @@ def resolve_addresses(port: OverlayPort, ingress: Overlay, host: HostAddresses) 
 
 def find_absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str]:
     """The addresses, interfaces and node labels of the port that stand for no address of this host."""
-    present = {ip_address(each) for on_interface in host.by_interface.values() for each in on_interface}
+    present = {ip_address(address) for on_interface in host.by_interface.values() for address in on_interface}
 
     def is_here(word: str) -> bool:
-        found = map(ip_address, resolve_addresses(replace(port, at=word), ingress, host))
-        return any(each in present or each.is_loopback or each.is_unspecified for each in found)
+        addresses = map(ip_address, resolve_addresses(replace(port, at=word), ingress, host))
+        return any(address in present or address.is_loopback or address.is_unspecified for address in addresses)
 
     return [word for word in publishing.split_words(port.at) if not is_here(word)]
 

@@ -90,10 +90,10 @@ def parent_of(
             raise Conflict(f"network {dummy_link_name(other.id)} is already using parent interface {link}")
     if link in present:
         return Parent(link)
-    found = parse_vlan(link)
-    if found is None or len(link.encode()) > quote.LINK_NAME_MAX:
+    vlan = parse_vlan(link)
+    if vlan is None or len(link.encode()) > quote.LINK_NAME_MAX:
         raise InvalidArgument(f"invalid subinterface vlan name {link}, example formatting is eth0.10")
-    if found[0] not in present:
-        raise InvalidArgument(f"-o parent interface does was not found on the host: {found[0]}")
+    if vlan[0] not in present:
+        raise InvalidArgument(f"-o parent interface does was not found on the host: {vlan[0]}")
     quote.check_link_name("invalid subinterface vlan name", link)
     return Parent(link, made=True)

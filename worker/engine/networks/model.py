@@ -270,12 +270,12 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
     @property
     def way_out(self) -> EndpointRecord | None:
         """The endpoint of the IPv4 default route."""
-        return next((made for made in self._ranked if made.gateway), None)
+        return next((endpoint for endpoint in self._ranked if endpoint.gateway), None)
 
     @property
     def way_out6(self) -> EndpointRecord | None:
         """The endpoint of the IPv6 default route. Not always the endpoint of the IPv4 default route."""
-        return next((made for made in self._ranked if made.gateway6), None)
+        return next((endpoint for endpoint in self._ranked if endpoint.gateway6), None)
 
     @property
     def _ranked(self) -> list[EndpointRecord]:
@@ -283,11 +283,11 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
         name."""
         return sorted(
             self.endpoints,
-            key=lambda made: (
-                made.network_name == GATEWAY_NETWORK,
-                -made.gw_priority,
-                not (made.gateway and made.gateway6),
-                made.network_name,
+            key=lambda endpoint: (
+                endpoint.network_name == GATEWAY_NETWORK,
+                -endpoint.gw_priority,
+                not (endpoint.gateway and endpoint.gateway6),
+                endpoint.network_name,
             ),
         )
 
@@ -295,4 +295,6 @@ class SandboxRecord(Record, kw_only=True, frozen=True):
     def publishing(self) -> list[EndpointRecord]:
         """The endpoints for published ports, that of the default route first. Packets of all other endpoints don't pass
         the host's rules."""
-        return [made for made in self._ranked if (made.gateway or made.gateway6) and not made.parent]
+        return [
+            endpoint for endpoint in self._ranked if (endpoint.gateway or endpoint.gateway6) and not endpoint.parent
+        ]

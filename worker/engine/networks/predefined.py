@@ -80,7 +80,9 @@ class Predefined:
         await self._deps.kernel.rules.write()
 
     def _is_in_use(self, known: NetworkRecord) -> bool:
-        return any(made.network_id == known.id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints)
+        return any(
+            endpoint.network_id == known.id for sandbox in self._deps.sandboxes.all() for endpoint in sandbox.endpoints
+        )
 
     async def _give_up(self, known: NetworkRecord) -> None:
         """Remove the network, and its link if this engine has made it and no other engine uses it."""
@@ -163,9 +165,9 @@ class Predefined:
         """The address of the user's own bridge whose subnet holds `fixed_cidr`, or else its first one."""
         bridge = self._deps.config.bridge
         addresses = await self._deps.kernel.addresses_of(bridge) if bridge else []
-        found = [each for each in addresses if isinstance(each, family)]
-        fitting = [each for each in found if fixed_cidr and ip_interface(fixed_cidr).ip in each.network]
-        return next(iter(fitting if fixed_cidr and self._deps.config.owns_bridge else fitting or found), None)
+        of_family = [address for address in addresses if isinstance(address, family)]
+        fitting = [address for address in of_family if fixed_cidr and ip_interface(fixed_cidr).ip in address.network]
+        return next(iter(fitting if fixed_cidr and self._deps.config.owns_bridge else fitting or of_family), None)
 
     async def _free_name(self) -> str:
         """An unused name for a link."""

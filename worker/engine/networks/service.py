@@ -59,7 +59,7 @@ class NetworkService:
         """Make a network. `network_id`: the swarm's id for it."""
         async with self._deps.changes:
             parents = macvlan.parent_candidates(self._deps.catalog.options_of(body))
-            present = [each for each in parents if await self._deps.kernel.link_exists(each)]
+            present = [parent for parent in parents if await self._deps.kernel.link_exists(parent)]
             record = self._deps.catalog.plan(
                 body,
                 network_id or hex_id(),
@@ -121,11 +121,11 @@ class NetworkService:
     async def _take_away(self, *records: NetworkRecord) -> None:
         for record in records:
             self._deps.catalog.drop(record.id)
-        made = [record for record in records if not record.config_only]
-        if made:
+        with_links = [record for record in records if not record.config_only]
+        if with_links:
             await self._deps.kernel.rules.write()
-            await self._deps.kernel.remove_networks(made)
-            await self._deps.kernel.forget_networks(*made)
+            await self._deps.kernel.remove_networks(with_links)
+            await self._deps.kernel.forget_networks(*with_links)
         await self._deps.records.write(*(Delete(model.NETWORKS, record.id) for record in records))
 
     async def remove(self, ref: str, *, by_swarm: bool = False) -> None:
@@ -141,13 +141,13 @@ class NetworkService:
         gone: list[NetworkRecord] = []
         for start in range(0, len(networks), REMOVED_AT_ONCE):
             async with self._deps.changes:
-                found = []
+                unused = []
                 for network in networks[start : start + REMOVED_AT_ONCE]:
                     with contextlib.suppress(Conflict, Forbidden, NotFound):
-                        found.append(await self._require_removable(network))
-                if found:
-                    await self._take_away(*found)
-            gone += found
+                        unused.append(await self._require_removable(network))
+                if unused:
+                    await self._take_away(*unused)
+            gone += unused
         for record in gone:
             self._deps.emit("destroy", record, "")
         return [record.id for record in gone]
@@ -157,10 +157,10 @@ class NetworkService:
         if self._is_in_use(record):
             await self._leaving.over()
         members = [
-            (sandbox.container_name, made)
+            (sandbox.container_name, endpoint)
             for sandbox in self._deps.sandboxes.all()
-            for made in sandbox.endpoints
-            if made.network_id == record.id
+            for endpoint in sandbox.endpoints
+            if endpoint.network_id == record.id
         ]
         self._deps.catalog.check_removal(record, in_use=self._is_in_use(record), members=members, by_swarm=by_swarm)
         return record
@@ -176,7 +176,7 @@ class NetworkService:
 
     def list(self, filters: Mapping[str, Sequence[str]]) -> list[Network]:
         """`GET /networks`, predefined ones first."""
-        used = {made.network_id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints}
+        used = {endpoint.network_id for sandbox in self._deps.sandboxes.all() for endpoint in sandbox.endpoints}
         wanted: Callable[[NetworkRecord], bool] = make_matcher(filters, lambda record: record.id in used)
         order = sorted(self._deps.catalog.networks.values(), key=lambda one: (one.name not in PREDEFINED, one.name))
         return [to_api_network(record, self._deps.sandboxes.all()) for record in order if wanted(record)]

@@ -63,13 +63,13 @@ class NetworkStore:
         if ref in self.networks:
             return self.networks[ref]
         named = [record for record in self.networks.values() if record.name == ref]
-        found = named or [self.networks[each] for each in with_prefix(ref, self.networks)]
-        if not found:
+        matches = named or [self.networks[network_id] for network_id in with_prefix(ref, self.networks)]
+        if not matches:
             raise NotFound(f"network {ref} not found")
-        if len(found) > 1:
+        if len(matches) > 1:
             kind = "name" if named else "ID prefix"
-            raise InvalidArgument(f"network {ref} is ambiguous ({len(found)} matches found on {kind})")
-        return found[0]
+            raise InvalidArgument(f"network {ref} is ambiguous ({len(matches)} matches found on {kind})")
+        return matches[0]
 
     def find_by_name(self, name: str) -> NetworkRecord | None:
         return next((record for record in self.networks.values() if record.name == name), None)
@@ -206,7 +206,7 @@ class NetworkStore:
             raise Forbidden(f"{record.name} is a pre-defined network and cannot be removed")
         configonly.check_free(record, self.networks.values())
         if in_use:
-            named = ", ".join(f'name:"{name}" id:"{short_id(made.id)}"' for name, made in members)
+            named = ", ".join(f'name:"{name}" id:"{short_id(endpoint.id)}"' for name, endpoint in members)
             raise Forbidden(
                 f"error while removing network: network {record.name} has active endpoints"
                 + (f" ({named})" if named else ""),

@@ -60,12 +60,12 @@ def choose_ipv4_subnet(
     Raises InvalidArgument, Forbidden, Unavailable.
     """
     if config.subnet:
-        given = parse_network("Subnet", config.subnet)
-        if any(given.overlaps(subnet.network) for subnet in own):
+        chosen = parse_network("Subnet", config.subnet)
+        if any(chosen.overlaps(subnet.network) for subnet in own):
             raise _overlap_error()
     else:
-        given = choose_subnet(pools, taken)
-    subnet = make_subnet(str(given), config.gateway, config.ip_range, auxiliary_addresses(config))
+        chosen = choose_subnet(pools, taken)
+    subnet = make_subnet(str(chosen), config.gateway, config.ip_range, auxiliary_addresses(config))
     # Not in make_subnet: networks of earlier releases may have such a gateway, and are opened with it.
     if subnet.gateway in (subnet.network.network_address, subnet.network.broadcast_address):
         raise Forbidden(f"failed to allocate gateway ({subnet.gateway}): Address already in use")

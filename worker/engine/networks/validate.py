@@ -22,7 +22,7 @@ from worker.engine.networks.store import NetworkStore
 
 def check_texts(request: NetworkRequest) -> None:
     """Check the texts that get into the container's files, or into answers about names. Raises InvalidArgument."""
-    for what, given in (
+    for what, texts in (
         ("Hostname", (request.hostname,)),
         ("Domainname", (request.domainname,)),
         ("ExtraHosts", request.extra_hosts),
@@ -30,7 +30,7 @@ def check_texts(request: NetworkRequest) -> None:
         ("DnsSearch", request.dns_search),
         ("DnsOptions", request.dns_options),
     ):
-        check_lines(what, given)
+        check_lines(what, texts)
     for name, settings in request.endpoints.items():
         with _config_of(name):
             check_settings(settings)

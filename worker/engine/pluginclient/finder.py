@@ -98,12 +98,12 @@ class Finder:
 
     def names(self) -> list[str]:
         """Volume plugins run by this engine, and all other plugins of any kind."""
-        found: set[str] = set(self.managed_names())
+        names: set[str] = set(self.managed_names())
         for directory in self._sockets:
-            found |= {path.stem for pattern in ("*.sock", "*/*.sock") for path in directory.glob(pattern)}
+            names |= {path.stem for pattern in ("*.sock", "*/*.sock") for path in directory.glob(pattern)}
         for directory in self._specs:
-            found |= {path.stem for suffix in SUFFIXES for path in directory.glob(f"*{suffix}")}
-        return sorted(found)
+            names |= {path.stem for suffix in SUFFIXES for path in directory.glob(f"*{suffix}")}
+        return sorted(names)
 
     def find(self, name: str, kind: Kind = VOLUME) -> Plugin:
         """Raises NotFound, and InvalidArgument for a malformed file."""

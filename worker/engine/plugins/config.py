@@ -145,10 +145,10 @@ def _check(config: PluginConfig) -> None:
         raise InvalidArgument("invalid plugin config: Entrypoint is empty")
     if not config.interface.types:
         raise InvalidArgument("invalid plugin config: Interface.Types is empty")
-    for each in config.interface.types:
-        if not _TYPE.fullmatch(each):
+    for interface in config.interface.types:
+        if not _TYPE.fullmatch(interface):
             raise InvalidArgument(
-                f"invalid plugin config: Interface.Types: {each!r} is not <prefix>.<capability>/<version>"
+                f"invalid plugin config: Interface.Types: {interface!r} is not <prefix>.<capability>/<version>"
             )
     if not _SOCKET.fullmatch(config.interface.socket):
         raise InvalidArgument(
@@ -176,9 +176,11 @@ def _is_path(path: str) -> bool:
 
 def check_supported(name: str, config: PluginConfig) -> None:
     """Raises NotSupported for a plugin beyond this engine's means, naming the reason."""
-    for each in config.interface.types:
-        if each not in SUPPORTED:
-            raise NotSupported(f"plugin {name}: interface {each} is not supported: there are {', '.join(SUPPORTED)}")
+    for interface in config.interface.types:
+        if interface not in SUPPORTED:
+            raise NotSupported(
+                f"plugin {name}: interface {interface} is not supported: there are {', '.join(SUPPORTED)}"
+            )
     if config.interface.protocol_scheme not in PROTOCOLS:
         raise NotSupported(f"plugin {name}: protocol {config.interface.protocol_scheme!r} is not supported")
     if config.network.type not in NETWORKS:

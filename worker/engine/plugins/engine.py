@@ -178,14 +178,14 @@ class Plugins:
         return shown_first(record, self._configs[record.full_name])
 
     def _get(self, text: str) -> PluginRecord:
-        found = self._find_by_name(text)
-        if found is None and len(text) >= ID_CHARACTERS_MIN:
+        plugin = self._find_by_name(text)
+        if plugin is None and len(text) >= ID_CHARACTERS_MIN:
             by_id = {record.id: record for record in self._plugins.values()}
             matches = with_prefix(text, by_id)
-            found = by_id[matches[0]] if len(matches) == 1 else None
-        if found is None:
+            plugin = by_id[matches[0]] if len(matches) == 1 else None
+        if plugin is None:
             raise NotFound(f'plugin "{text}" not found')
-        return found
+        return plugin
 
     def _find_by_name(self, text: str) -> PluginRecord | None:
         try:

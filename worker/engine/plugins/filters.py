@@ -23,7 +23,7 @@ def make_matcher(filters: Mapping[str, Sequence[str]]) -> Callable[[PluginRecord
     wanted = set(filters.get("capability", ()))
 
     def passes(record: PluginRecord, config: PluginConfig) -> bool:
-        has = {_capability_of(each) for each in config.interface.types}
+        has = {_capability_of(interface) for interface in config.interface.types}
         return (not enabled or record.enabled in enabled) and (not wanted or bool(wanted & has))
 
     return passes

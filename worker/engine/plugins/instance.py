@@ -162,10 +162,10 @@ class Instance:
                 while not await self._accepts_connections():
                     await asyncio.wait([ended], timeout=POLL_S)
                     if ended.done():
-                        said = await self._disk.run(_last_words, self._paths.log)
+                        last_output = await self._disk.run(_last_words, self._paths.log)
                         raise Internal(
                             f"it ended with code {ended.result().code} before it listened on {socket}"
-                            f"{f': {said}' if said else ''}"
+                            f"{f': {last_output}' if last_output else ''}"
                         )
         except TimeoutError:
             raise Internal(f"it does not listen on {socket} after {listen_s:g} s") from None

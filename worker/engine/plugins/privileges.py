@@ -33,9 +33,9 @@ def required_privileges(config: PluginConfig) -> list[PluginPrivilege]:
 
 def check_granted(name: str, config: PluginConfig, granted: Sequence[PluginPrivilege]) -> None:
     """Raises InvalidArgument with the difference between the plugin's requested privileges and the grant."""
-    requested, given = _count_privileges(required_privileges(config)), _count_privileges(granted)
-    if requested != given:
-        parts = (("not granted", requested - given), ("not asked for", given - requested))
+    requested, accepted = _count_privileges(required_privileges(config)), _count_privileges(granted)
+    if requested != accepted:
+        parts = (("not granted", requested - accepted), ("not asked for", accepted - requested))
         text = "; ".join(f"{what}: {_format_privileges(some)}" for what, some in parts if some)
         raise InvalidArgument(f"plugin {name}: incorrect privileges: {text}")
 
@@ -45,7 +45,7 @@ _Count = Counter[tuple[str, tuple[str, ...]]]
 
 def _count_privileges(some: Iterable[PluginPrivilege]) -> _Count:
     """Descriptions are for people, and the order says nothing."""
-    return Counter((each.name, tuple(sorted(each.value or ()))) for each in some)
+    return Counter((privilege.name, tuple(sorted(privilege.value or ()))) for privilege in some)
 
 
 def _format_privileges(some: _Count) -> str:

@@ -61,7 +61,7 @@ def _apply_setting(config: PluginConfig, overrides: Overrides, name: str, part: 
 
 
 def _find_by_name(some: Sequence[S], name: str) -> S | None:
-    return next((each for each in some if each.name == name), None)
+    return next((setting for setting in some if setting.name == name), None)
 
 
 def _require_settable(setting: Setting, part: str, only: str) -> None:

@@ -88,8 +88,11 @@ class Authorization:
                 body = decode_json(await small_body(response, limits.MANIFEST_MAX, "token"), object)
         except (aiohttp.ClientError, TimeoutError, ValueError) as failure:
             raise Upstream(f"token service {realm}: {str(failure) or type(failure).__name__}") from failure
-        given = body if isinstance(body, dict) else {}
-        token, refresh = given.get("token") or given.get("access_token"), given.get("refresh_token")
+        token_response = body if isinstance(body, dict) else {}
+        token, refresh = (
+            token_response.get("token") or token_response.get("access_token"),
+            token_response.get("refresh_token"),
+        )
         if not isinstance(token, str) or not token:
             raise Unauthorized(f"token service {realm} gave no token")
         self.identity_token = refresh if isinstance(refresh, str) else ""
@@ -118,7 +121,12 @@ def first_known(challenges: Sequence[str]) -> tuple[str, Mapping[str, str]]:
     """The first challenge that `Authorization` can answer, parsed; ("", {}) for none."""
     parsed = map(parse_challenge, challenges)
     return next(
-        (each for each in parsed if each[0] == "basic" or (each[0] == "bearer" and "realm" in each[1])), ("", {})
+        (
+            challenge
+            for challenge in parsed
+            if challenge[0] == "basic" or (challenge[0] == "bearer" and "realm" in challenge[1])
+        ),
+        ("", {}),
     )
 
 

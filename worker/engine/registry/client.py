@@ -367,19 +367,19 @@ class Repository:
 
     async def tags(self) -> list[str]:
         """All tags of the repository, page by page."""
-        found: list[str] = []
+        tags: list[str] = []
         url: URL | None = self.url("tags/list")
         pages = 0
         while url is not None:
             pages += 1
-            if pages > limits.PAGES_MAX or len(found) > limits.TAGS_MAX:
+            if pages > limits.PAGES_MAX or len(tags) > limits.TAGS_MAX:
                 raise Upstream(f"{self._path} has too many tags to list them all")
             async with self.request("GET", url) as response:
                 body = documents.decode(await small_body(response, limits.MANIFEST_MAX, "tag list"), _Tags, "tag list")
-                found += body.tags
+                tags += body.tags
                 link = response.links.get("next")
                 url = response.url.join(URL(str(link["url"]))) if link else None
-        return found
+        return tags
 
 
 def silence(longest_s: float | None) -> aiohttp.ClientTimeout:
@@ -390,11 +390,11 @@ def silence(longest_s: float | None) -> aiohttp.ClientTimeout:
 def _watched_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     """A socket that notices a dead registry, however long the response may take."""
     family, kind, protocol, *_ = address
-    made = socket.socket(family, kind, protocol)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _PROBE_EVERY_S)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_EVERY_S)
-    return made
+    sock = socket.socket(family, kind, protocol)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _PROBE_EVERY_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_EVERY_S)
+    return sock
 
 
 class _Tags(msgspec.Struct):

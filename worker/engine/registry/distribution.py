@@ -90,8 +90,8 @@ async def _fetch_platforms(repository: Repository, manifest: Manifest, document:
         ]
     try:
         raw = await repository.small_blob(manifest.config.digest, limits.CONFIG_MAX)
-        found = documents.decode(raw, ContentPlatform, "image configuration")
+        platform = documents.decode(raw, ContentPlatform, "image configuration")
     except (InvalidArgument, Upstream) as error:
         log.info("platform of an image is not known image=%s reason=%s", manifest.config.digest, error)
         return []
-    return [found]
+    return [platform]

@@ -28,18 +28,18 @@ class Indexed(msgspec.Struct, frozen=True):
     """Manifests of statements about the image."""
 
 
-async def keep_documents(repository: Repository, ingestion: Ingestion, found: Indexed) -> Sequence[str]:
+async def keep_documents(repository: Repository, ingestion: Ingestion, indexed: Indexed) -> Sequence[str]:
     """Keep the documents of an image; returns their blobs, the index first. An image is complete without its
     statements: those that the registry does not give are left out."""
-    stored = [await ingestion.put(found.index), await ingestion.put(found.manifest)]
+    stored = [await ingestion.put(indexed.index), await ingestion.put(indexed.manifest)]
     remaining = limits.STATEMENTS_MAX
-    for each in found.attached[:_ATTACHED_MAX]:
+    for descriptor in indexed.attached[:_ATTACHED_MAX]:
         try:
-            blobs, size = await _fetch_attestation_blobs(repository, ingestion, each.digest, remaining)
+            blobs, size = await _fetch_attestation_blobs(repository, ingestion, descriptor.digest, remaining)
             stored += blobs
             remaining -= size
         except ShoalError as error:
-            log.warning("attestations of an image are left out manifest=%s reason=%s", each.digest, error)
+            log.warning("attestations of an image are left out manifest=%s reason=%s", descriptor.digest, error)
     return stored
 
 

@@ -55,10 +55,10 @@ async def addresses_of(host: str) -> list[Address]:
         pass
     try:
         async with asyncio.timeout(_RESOLVE_S):
-            found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            address_infos = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError, TimeoutError):
         return []  # behind a proxy names may mean nothing here
-    return [ipaddress.ip_address(str(address[0]).partition("%")[0]) for *_, address in found]
+    return [ipaddress.ip_address(str(address[0]).partition("%")[0]) for *_, address in address_infos]
 
 
 def is_any_in_networks(addresses: Iterable[Address], networks: Iterable[str]) -> bool:

@@ -108,11 +108,11 @@ class Puller:
                     if here is not None:
                         self._begin(reference, report)
                         return self._finish(reference, *here, "Image is up to date", report)
-                    found = await self._find(repository, reference.digest or reference.tag, platform or HOST)
+                    resolved = await self._find(repository, reference.digest or reference.tag, platform or HOST)
                     self._begin(reference, report)
-                    async with task(found) if task is not None else nullcontext():
+                    async with task(resolved) if task is not None else nullcontext():
                         image = await self._fetch(
-                            repository, reference, found, report, named=named, for_tasks=task is not None
+                            repository, reference, resolved, report, named=named, for_tasks=task is not None
                         )
             except Upstream as error:
                 # A mirror's clear "there is no such image" says more than a later "no route to host".
@@ -124,7 +124,7 @@ class Puller:
                 if not endpoint.mirror:
                     break
             else:
-                own = platform_of(found.image)
+                own = platform_of(resolved.image)
                 if named and platform is not None and platform.rank(own) is None:
                     raise NotFound(describe_mismatch(reference.familiar(), platform, own))
                 return image
@@ -133,8 +133,8 @@ class Puller:
 
     async def look(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
         """The configuration of an image, and its digest, without its layers. Raises as `pull` does."""
-        found = await self.resolve(reference, auth, platform)
-        return found.image, found.digest
+        resolved = await self.resolve(reference, auth, platform)
+        return resolved.image, resolved.digest
 
     async def resolve(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> ResolvedImage:
         async def ask(opened: Callable[[], Repository]) -> ResolvedImage:
@@ -173,18 +173,18 @@ class Puller:
     async def read_image(self, content_store: ContentStore, digest: str, platform: Platform, report: Report) -> str:
         """Bring an image here that gets no name; returns its id. `digest`: that of its index or manifest. Raises
         NotFound, InvalidArgument, Upstream."""
-        found = await self._find(content_store, digest, platform)
-        await self.store_unnamed(content_store, found, report)
-        return found.image_id
+        resolved = await self._find(content_store, digest, platform)
+        await self.store_unnamed(content_store, resolved, report)
+        return resolved.image_id
 
-    async def store_unnamed(self, content_store: BlobStore, found: ResolvedImage, report: Report) -> None:
+    async def store_unnamed(self, content_store: BlobStore, resolved: ResolvedImage, report: Report) -> None:
         """Download an image and register it without a name, unless it is here already."""
-        if found.image_id not in self._store.index.images:
+        if resolved.image_id not in self._store.index.images:
             async with self._store.ingest() as ingestion:
                 await self.fetcher.fetch(
-                    content_store, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report
+                    content_store, ingestion, resolved.manifest.layers, resolved.image.rootfs.diff_ids, report
                 )
-                await ingestion.register(found.config, brought=True, later=True)
+                await ingestion.register(resolved.config, brought=True, later=True)
 
     @staticmethod
     def _choose_error(before: ShoalError | None, now: ShoalError) -> ShoalError:
@@ -211,7 +211,7 @@ class Puller:
         if self._artifact or str(reference) not in index.references:
             return None
         images = index.images_of(str(reference))
-        image = next((each for each in images if platform_of(index.configs[each]).full == platform.full), None)
+        image = next((image for image in images if platform_of(index.configs[image]).full == platform.full), None)
         if image is None:
             return None
         digest = await repository.digest_of(reference.digest or reference.tag)
@@ -229,7 +229,7 @@ class Puller:
                 where = str(chosen.platform.usual)
             above, entries = raw, manifest.manifests
             raw, media_type, _digest = await content_store.manifest(chosen.digest)
-            index = Indexed(above, raw, [each for each in entries if subject_of(each) == chosen.digest])
+            index = Indexed(above, raw, [entry for entry in entries if subject_of(entry) == chosen.digest])
             manifest = parse_manifest(raw, media_type)
         if manifest.config is None:
             raise InvalidArgument("invalid manifest: an index within an index")
@@ -237,60 +237,60 @@ class Puller:
         if manifest.config.size > limits.CONFIG_MAX:
             raise InvalidArgument(f"image configuration is larger than {limits.CONFIG_MAX} bytes")
         config = await content_store.small_blob(manifest.config.digest, limits.CONFIG_MAX)
-        found = resolved_image(manifest, config, digest, where, artifact=bool(self._artifact))
-        return replace(found, index=index, raw_manifest=raw)
+        resolved = resolved_image(manifest, config, digest, where, artifact=bool(self._artifact))
+        return replace(resolved, index=index, raw_manifest=raw)
 
     async def _fetch(
         self,
         repository: Repository,
         reference: Reference,
-        found: ResolvedImage,
+        resolved: ResolvedImage,
         report: Report,
         *,
         named: bool,
         for_tasks: bool,
     ) -> str:
         index = self._store.index
-        names = [*([reference] if reference.tag else []), reference.with_digest(found.digest)]
+        names = [*([reference] if reference.tag else []), reference.with_digest(resolved.digest)]
         here = [index.images_of(str(name)) for name in names]
-        had_tag = found.image_id in here[0]
-        known = index.images.get(found.image_id)
+        had_tag = resolved.image_id in here[0]
+        known = index.images.get(resolved.image_id)
         up_to_date = known is not None and (not named or (had_tag and here[0] == here[-1]))
-        if for_tasks and found.index is not None:
+        if for_tasks and resolved.index is not None:
             # A task needs no attestations, and their manifest would count as a pull.
-            found = replace(found, index=replace(found.index, attached=()))
+            resolved = replace(resolved, index=replace(resolved.index, attached=()))
         if not up_to_date:
             async with self._store.ingest() as ingestion:
                 documents: Sequence[str] = ()
                 if self._artifact:
-                    await self.fetcher.fetch_in_turn(repository, ingestion, found.manifest.layers, report)
+                    await self.fetcher.fetch_in_turn(repository, ingestion, resolved.manifest.layers, report)
                 else:
                     documents = await self._with_documents(
-                        repository, ingestion, found, report, named=named, announced=known is None
+                        repository, ingestion, resolved, report, named=named, announced=known is None
                     )
-                given = names if named else []
+                new_names = names if named else []
                 await ingestion.register(
-                    found.config,
-                    given,
+                    resolved.config,
+                    new_names,
                     named=not self._artifact,
                     later=not named,
                     brought=True,
-                    platform=found.platform,
+                    platform=resolved.platform,
                     documents=documents,
                     for_tasks=for_tasks,
                 )
-        if for_tasks and found.index is None and len(found.raw_manifest) <= KEPT_MANIFEST_MAX:
-            await self._store.amend(found.image_id, manifest=found.raw_manifest)
-        if not named and found.platform:
-            await self._store.join(names, found.image_id, found.platform)
+        if for_tasks and resolved.index is None and len(resolved.raw_manifest) <= KEPT_MANIFEST_MAX:
+            await self._store.amend(resolved.image_id, manifest=resolved.raw_manifest)
+        if not named and resolved.platform:
+            await self._store.join(names, resolved.image_id, resolved.platform)
         outcome = "Image is up to date" if had_tag else "Downloaded newer image"
-        return self._finish(reference, found.image_id, found.digest, outcome, report)
+        return self._finish(reference, resolved.image_id, resolved.digest, outcome, report)
 
     async def _with_documents(
         self,
         repository: Repository,
         ingestion: Ingestion,
-        found: ResolvedImage,
+        resolved: ResolvedImage,
         report: Report,
         *,
         named: bool,
@@ -298,15 +298,15 @@ class Puller:
     ) -> Sequence[str]:
         """Get the layers and, for a name, the documents that go along with it; returns the documents."""
         layers = self.fetcher.fetch(
-            repository, ingestion, found.manifest.layers, found.image.rootfs.diff_ids, report, announced=announced
+            repository, ingestion, resolved.manifest.layers, resolved.image.rootfs.diff_ids, report, announced=announced
         )
-        if found.index is None or not named:
+        if resolved.index is None or not named:
             await layers
             return ()
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(layers, name="pull layers")
-                return await keep_documents(repository, ingestion, found.index)
+                return await keep_documents(repository, ingestion, resolved.index)
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
 

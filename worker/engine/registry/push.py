@@ -110,11 +110,11 @@ class Pusher:
     ) -> Descriptor:
         """Push images without a tag; returns their index or manifest, whose digest is their name here from then on.
         Raises the errors of `push`."""
-        made = await self._push(repository, None, behind, auth, report, announced=False, whole=behind.is_index)
+        pushed = await self._push(repository, None, behind, auth, report, announced=False, whole=behind.is_index)
         image, platforms = choose_for_host(behind.images), behind.images if len(behind.images) > 1 else {}
-        await self._store.name(repository.with_digest(made.digest), image, platforms, behind.attestations)
+        await self._store.name(repository.with_digest(pushed.digest), image, platforms, behind.attestations)
         self._store.publish_transfer("push", repository, image)
-        return made
+        return pushed
 
     async def _push(
         self,

@@ -90,8 +90,8 @@ class Registries:
         tags = await self.puller.list_tags(reference, auth)
         if not tags:
             raise NotFound(f"no tags in repository {reference.familiar_name}")
-        for each in tags:
-            await self._pull(reference.with_tag(each), auth, report, wanted)
+        for listed_tag in tags:
+            await self._pull(reference.with_tag(listed_tag), auth, report, wanted)
 
     async def _pull(
         self, reference: Reference, auth: AuthConfig | None, report: Report, platform: Platform | None

@@ -51,14 +51,14 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> tuple[int, bool | Non
 
 
 def _parse_bool(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
-    found: bool | None = None
+    parsed: bool | None = None
     for value in filters.get(name, ()):
         if value.lower() not in ("true", "false", "1", "0"):
             raise InvalidArgument(
                 f"invalid filter '{name}=[{value}]'", legacy_message=f"Invalid filter '{name}={value}'"
             )
-        found = value.lower() in ("true", "1")
-    return found
+        parsed = value.lower() in ("true", "1")
+    return parsed
 
 
 async def search(
@@ -82,7 +82,7 @@ async def search(
     domain = host if slash and ("." in host or ":" in host or host == "localhost") else DEFAULT_DOMAIN
     if domain != DEFAULT_DOMAIN:
         parse(f"{domain}/x")  # an impossible host is the client's mistake
-    found = await _ask(domain, rest if domain != DEFAULT_DOMAIN else term, limit, auth, config)
+    results = await _ask(domain, rest if domain != DEFAULT_DOMAIN else term, limit, auth, config)
     return [
         SearchResult(
             name=one.name,
@@ -91,7 +91,7 @@ async def search(
             is_automated=one.is_automated,
             star_count=one.star_count,
         )
-        for one in found
+        for one in results
         if one.star_count >= stars
         and (automated is None or one.is_automated is automated)
         and (official is None or one.is_official is official)
@@ -130,16 +130,18 @@ async def _search_index(session: Repository, term: str, limit: int) -> Sequence[
 async def _search_catalog(session: Repository, domain: str, term: str) -> Sequence[_Found]:
     """All repositories of a registry with the term in their name, page by page."""
     url: URL | None = session.endpoint.base.with_path("/v2/_catalog")
-    found: list[_Found] = []
+    results: list[_Found] = []
     for _ in range(limits.PAGES_MAX):
-        if url is None or len(found) >= LIMIT_MAX:
+        if url is None or len(results) >= LIMIT_MAX:
             break
         async with session.request("GET", url, also=("registry:catalog:*",)) as response:
             try:
                 names = decode_json(await small_body(response, limits.MANIFEST_MAX, "catalog"), _Catalog).repositories
             except msgspec.DecodeError as error:
                 raise Upstream(f"{url}: the registry gave no list of repositories: {error}") from error
-            found += [_Found(name=f"{domain}/{name}") for name in names or () if isinstance(name, str) and term in name]
+            results += [
+                _Found(name=f"{domain}/{name}") for name in names or () if isinstance(name, str) and term in name
+            ]
             link = response.links.get("next")
             url = response.url.join(URL(str(link["url"]))) if link else None
-    return found
+    return results

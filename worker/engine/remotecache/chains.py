@@ -66,13 +66,13 @@ class Record(msgspec.Struct, omit_defaults=True):
 
 def build_records(results: Mapping[Key, Result]) -> list[Record]:
     """The records of steps, with those of all that is below."""
-    found = {key.id: result for key, result in results.items()}
+    by_key = {key.id: result for key, result in results.items()}
     numbers: dict[str, int] = {}
     records: list[Record] = []
     for key in _sort_topologically(list(results), lambda key: key.id in numbers):
         numbers[key.id] = len(records)
         inputs = [[Input(numbers[link.key.id], link.selector) for link in links] for links in key.inputs]
-        result = found.get(key.id)
+        result = by_key.get(key.id)
         records.append(Record(key.digest, [result] if result is not None else [], inputs=inputs))
     return records
 
@@ -97,7 +97,7 @@ class Records:
 
     def __init__(self, records: Sequence[Record]) -> None:
         """Raises InvalidArgument for a link to nowhere."""
-        if any(not 0 <= each.link < len(records) for record in records for links in record.inputs for each in links):
+        if any(not 0 <= link.link < len(records) for record in records for links in record.inputs for link in links):
             raise InvalidArgument("invalid build cache: a record is missing")
         self._records = records
         self._numbers: dict[str, list[int]] = {}
@@ -107,19 +107,19 @@ class Records:
 
     def find(self, key: Key) -> Result | Chain | None:
         """The newest files of a step; None if the cache has none."""
-        for each in _sort_topologically([key], lambda each: each.id in self._found):
-            self._found[each.id] = frozenset(self._find_matching(each))
+        for candidate in _sort_topologically([key], lambda candidate: candidate.id in self._found):
+            self._found[candidate.id] = frozenset(self._find_matching(candidate))
         records = [self._records[number] for number in sorted(self._found[key.id])]
-        results: list[Result | Chain] = [each for record in records for each in record.results]
-        results += [each for record in records for each in record.chains]
+        results: list[Result | Chain] = [result for record in records for result in record.results]
+        results += [chain for record in records for chain in record.chains]
         return max(results, key=lambda result: result.created, default=None)
 
     def _find_matching(self, key: Key) -> Iterator[int]:
         for number in self._numbers.get(key.digest, ()):
             inputs = self._records[number].inputs
             if len(inputs) == len(key.inputs) and all(
-                any(each.selector == link.selector and each.link in self._found[link.key.id]
-                    for each in recorded for link in links)
+                any(recorded_input.selector == link.selector and recorded_input.link in self._found[link.key.id]
+                    for recorded_input in recorded for link in links)
                 for recorded, links in zip(inputs, key.inputs, strict=True)
             ):  # fmt: skip
                 yield number

@@ -75,13 +75,13 @@ class ActionsCache:
 
     async def indexes(self) -> list[bytes]:
         """The newest index of each branch that this run may read. Raises Upstream."""
-        found = []
+        indexes = []
         for branch in self._service.readable:
             key = self._service.index_key(branch)
             entry = await self._find(key, f"{key}#")
             if entry is not None:
-                found.append(await self.run_with_retries(lambda entry=entry: self._read(entry)))  # type: ignore[misc]
-        return found
+                indexes.append(await self.run_with_retries(lambda entry=entry: self._read(entry)))  # type: ignore[misc]
+        return indexes
 
     async def has_blob(self, digest: str) -> bool:
         return await self._find(layer_key(digest)) is not None

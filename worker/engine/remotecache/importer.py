@@ -77,7 +77,7 @@ class CacheImporter:
             return
         ingestion.layers.clear()
         blobs = [layer.blob for layer in files.layers if layer.blob is not None]
-        if steps.blobs is None or len(blobs) < len(files.layers) or not all(each.diff_id for each in files.layers):
+        if steps.blobs is None or len(blobs) < len(files.layers) or not all(layer.diff_id for layer in files.layers):
             raise NotFound("a layer of the build cache is gone")
         diff_ids = [layer.diff_id for layer in files.layers]
         await self._puller.fetcher.fetch(steps.blobs, ingestion, blobs, diff_ids, ignore_progress)

@@ -87,8 +87,13 @@ def build_artifact(
     """
     config = _build_config(chains, images, steps)
     layers = [
-        {"mediaType": each.mediaType, "digest": each.digest, "size": each.size, "annotations": each.annotations}
-        for each in chains.values()
+        {
+            "mediaType": descriptor.mediaType,
+            "digest": descriptor.digest,
+            "size": descriptor.size,
+            "annotations": descriptor.annotations,
+        }
+        for descriptor in chains.values()
     ]
     return msgspec.json.encode(config), layers
 
@@ -98,8 +103,8 @@ def build_index(
 ) -> bytes:
     """The configuration of a cache that has no manifest, with the arguments of `build_artifact`. Pure."""
     config = _build_config(chains, images, steps)
-    for layer, each in zip(config.layers, chains.values(), strict=True):
-        layer.about = AboutLayer(each.mediaType, (each.annotations or {}).get(DIFF_ID, ""), each.size)
+    for layer, descriptor in zip(config.layers, chains.values(), strict=True):
+        layer.about = AboutLayer(descriptor.mediaType, (descriptor.annotations or {}).get(DIFF_ID, ""), descriptor.size)
     return msgspec.json.encode(config)
 
 
@@ -165,13 +170,13 @@ class KnownSteps:
 
     def find(self, key: Key) -> KnownFiles | None:
         """Raises InvalidArgument for a step with a layer that does not exist."""
-        found = self._records.find(key)
-        if found is None:
+        result = self._records.find(key)
+        if result is None:
             return None
-        numbers = found.layers if isinstance(found, Chain) else self._down_from(found.layer)
+        numbers = result.layers if isinstance(result, Chain) else self._down_from(result.layer)
         if any(not 0 <= number < len(self._layers) for number in numbers):
             raise InvalidArgument("invalid build cache: a layer is missing")
-        return KnownFiles([self._layers[number] for number in numbers], found.created)
+        return KnownFiles([self._layers[number] for number in numbers], result.created)
 
     def _down_from(self, number: int) -> list[int]:
         numbers: list[int] = []
@@ -202,17 +207,17 @@ def read_config(raw: bytes) -> CacheConfig:
 
 def manifest_of(config: CacheConfig) -> Manifest:
     """The manifest that a cache without one would have. Raises InvalidArgument."""
-    found = []
+    matches = []
     for layer in config.layers:
         about = layer.about
         if about is None or not about.diff_id or about.size < 0:
             raise InvalidArgument("invalid build cache: a layer is not described")
         references.check_digest(layer.blob)
         annotations = {DIFF_ID: about.diff_id}
-        found.append(
+        matches.append(
             Descriptor(mediaType=about.media_type, digest=layer.blob, size=about.size, annotations=annotations)
         )
-    return Manifest(layers=found)
+    return Manifest(layers=matches)
 
 
 def _decode(raw: bytes, kind: type[T]) -> T:
@@ -222,9 +227,9 @@ def _decode(raw: bytes, kind: type[T]) -> T:
         raise InvalidArgument(f"invalid build cache: {error}") from error
 
 
-def steps_of(found: Manifest, config: CacheConfig, blobs: BlobStore) -> KnownSteps:
+def steps_of(manifest: Manifest, config: CacheConfig, blobs: BlobStore) -> KnownSteps:
     """The steps of a cache. Raises InvalidArgument."""
-    described = {layer.digest: layer for layer in (*found.layers, *found.manifests)}
+    described = {layer.digest: layer for layer in (*manifest.layers, *manifest.manifests)}
     if any(layer.blob not in described for layer in config.layers):
         raise InvalidArgument("invalid build cache: a layer is missing")
     layers = [
@@ -254,16 +259,16 @@ def steps_within(config: bytes) -> KnownSteps | None:
     return KnownSteps(records, layers)
 
 
-def images_of(found: Manifest, config: CacheConfig) -> list[tuple[bytes, Manifest]]:
+def images_of(manifest: Manifest, config: CacheConfig) -> list[tuple[bytes, Manifest]]:
     """The images in a cache: each configuration, with a manifest of its layers. A cache by BuildKit has none. Raises
     InvalidArgument."""
     if len(config.images) > limits.CACHED_IMAGES_MAX:
         raise InvalidArgument(f"invalid build cache: it has more than {limits.CACHED_IMAGES_MAX} images")
     images = []
     for image in config.images:
-        if any(not 0 <= number < len(found.layers) for number in image.layers):
+        if any(not 0 <= number < len(manifest.layers) for number in image.layers):
             raise InvalidArgument("invalid build cache: a layer is missing")
         digest = digest_of(image.config)
         own = Descriptor(mediaType=OCI_CONFIG, digest=digest, size=len(image.config))
-        images.append((image.config, Manifest(config=own, layers=[found.layers[number] for number in image.layers])))
+        images.append((image.config, Manifest(config=own, layers=[manifest.layers[number] for number in image.layers])))
     return images

@@ -56,19 +56,19 @@ class _State(msgspec.Struct, frozen=True):
 
 
 def read(program: bytes) -> list[Instruction]:
-    return [Instruction(*each) for each in _FORMAT.iter_unpack(program)]
+    return [Instruction(*fields) for fields in _FORMAT.iter_unpack(program)]
 
 
 def encode_program(program: Sequence[Instruction]) -> bytes:
-    return b"".join(_FORMAT.pack(*each) for each in program)
+    return b"".join(_FORMAT.pack(*instruction) for instruction in program)
 
 
 def optimize(program: bytes, machine: str) -> bytes:
     """A program that decides alike. The same program for an unknown machine, or if it would get too long."""
     own = read(program)
     trees = [
-        (each, [_load(_NUMBER), *_build_search_tree(list_decisions(own, each))])
-        for each in ARCHITECTURES.get(machine, ())
+        (architecture, [_load(_NUMBER), *_build_search_tree(list_decisions(own, architecture))])
+        for architecture in ARCHITECTURES.get(machine, ())
     ]
     head = [_load(_ARCHITECTURE)]
     for architecture, tree in trees:
@@ -77,7 +77,7 @@ def optimize(program: bytes, machine: str) -> bytes:
     total = len(head) + len(own)
     if not trees or total > INSTRUCTIONS_MAX:
         return program
-    placed = [_to_program(each, len(head) - position - 1) for position, each in enumerate(head)]
+    placed = [_to_program(instruction, len(head) - position - 1) for position, instruction in enumerate(head)]
     return encode_program([*placed, *own])
 
 
@@ -91,13 +91,17 @@ def list_decisions(program: Sequence[Instruction], architecture: int) -> list[De
         if not open_:
             break
         state = open_.pop()
-        found = _simulate_step(program[state.position], state, architecture) if state.position < len(program) else None
-        if isinstance(found, list):
-            open_ += [each for each in found if each.first <= each.last and not _is_empty(each)]
+        outcome = (
+            _simulate_step(program[state.position], state, architecture) if state.position < len(program) else None
+        )
+        if isinstance(outcome, list):
+            open_ += [
+                successor for successor in outcome if successor.first <= successor.last and not _is_empty(successor)
+            ]
         elif state.first == state.last:
-            single[state.first] = found
+            single[state.first] = outcome
         else:
-            ranges[state.first] = found
+            ranges[state.first] = outcome
     if open_:
         return [Decision(0, None)]
     return _merge_decisions(ranges, single)
@@ -109,14 +113,14 @@ def _is_empty(state: _State) -> bool:
 
 def _merge_decisions(ranges: dict[int, int | None], single: dict[int, int | None]) -> list[Decision]:
     """Ranges, with single calls that stand out of them."""
-    found: list[Decision] = []
+    merged: list[Decision] = []
     around: int | None = None
-    for start in sorted({*ranges, *single, *(each + 1 for each in single if each < _LAST)}):
+    for start in sorted({*ranges, *single, *(call + 1 for call in single if call < _LAST)}):
         around = ranges.get(start, around)
         result = single.get(start, around)
-        if not found or found[-1].result != result:
-            found.append(Decision(start, result))
-    return found
+        if not merged or merged[-1].result != result:
+            merged.append(Decision(start, result))
+    return merged
 
 
 def _simulate_step(at: Instruction, state: _State, architecture: int) -> list[_State] | int | None:
@@ -159,12 +163,12 @@ def _to_program(at: Instruction, distance: int) -> Instruction:
     return Instruction(_JUMP, 0, 0, distance) if at == _ASK else at
 
 
-def _build_search_tree(found: Sequence[Decision]) -> list[Instruction]:
-    if len(found) == 1:
-        return [_ASK if found[0].result is None else Instruction(_RETURN, 0, 0, found[0].result)]
-    middle = len(found) // 2
-    low, high = _build_search_tree(found[:middle]), _build_search_tree(found[middle:])
-    border = found[middle].first
+def _build_search_tree(decisions: Sequence[Decision]) -> list[Instruction]:
+    if len(decisions) == 1:
+        return [_ASK if decisions[0].result is None else Instruction(_RETURN, 0, 0, decisions[0].result)]
+    middle = len(decisions) // 2
+    low, high = _build_search_tree(decisions[:middle]), _build_search_tree(decisions[middle:])
+    border = decisions[middle].first
     if len(low) <= _FAR:
         return [Instruction(_AT_LEAST, len(low), 0, border), *low, *high]
     return [Instruction(_AT_LEAST, 0, 1, border), Instruction(_JUMP, 0, 0, len(low)), *low, *high]

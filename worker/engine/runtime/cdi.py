@@ -30,18 +30,18 @@ CDI_DIRECTORIES: Final = ("/etc/cdi", "/var/run/cdi")
 
 def resolve_edits(requests: Iterable[DeviceRequest], directories: Sequence[str] = CDI_DIRECTORIES) -> list[Edits]:
     """What the requests change in a container. Raises InvalidArgument in dockerd's words, Conflict."""
-    found: list[Edits] = []
+    edits: list[Edits] = []
     for request in requests:
         if request.driver == "cdi":
-            found += _cdi_edits(request.device_ids or [], directories)
+            edits += _cdi_edits(request.device_ids or [], directories)
             continue
         hook = shutil.which(NVIDIA_HOOK) if request.driver in ("", "nvidia") else None
-        capabilities = next((each for each in request.capabilities or [] if _OF_NVIDIA.issuperset(each)), None)
+        capabilities = next((group for group in request.capabilities or [] if _OF_NVIDIA.issuperset(group)), None)
         if hook is None or capabilities is None:
             kinds = " ".join(f"[{' '.join(names)}]" for names in request.capabilities or [])
             raise InvalidArgument(f'could not select device driver "{request.driver}" with capabilities: [{kinds}]')
-        found.append(_nvidia_edits(request, capabilities, hook))
-    return found
+        edits.append(_nvidia_edits(request, capabilities, hook))
+    return edits
 
 
 def _nvidia_edits(request: DeviceRequest, capabilities: Sequence[str], hook: str) -> Edits:
@@ -50,7 +50,7 @@ def _nvidia_edits(request: DeviceRequest, capabilities: Sequence[str], hook: str
     chosen = request.device_ids or [str(number) for number in range(request.count)]
     visible = ",".join(chosen) if chosen else "all" if request.count < 0 else ""
     env = [f"NVIDIA_VISIBLE_DEVICES={visible}"] if visible else []
-    if wanted := [each for each in capabilities if each in _OF_DRIVER]:
+    if wanted := [capability for capability in capabilities if capability in _OF_DRIVER]:
         env.append(f"NVIDIA_DRIVER_CAPABILITIES={','.join(wanted)}")
     around = [f"{name}={value}" for name, value in os.environ.items()]
     return Edits(env=env, hooks=[Hook("prestart", hook, (NVIDIA_HOOK, "prestart"), around)])
@@ -155,13 +155,13 @@ def _convert_edits(changes: _Changes) -> Edits:
             }
             for mount in changes.mounts
         ],
-        hooks=[Hook(each.hook_name, each.path, each.args, each.env, each.timeout) for each in changes.hooks],
+        hooks=[Hook(hook.hook_name, hook.path, hook.args, hook.env, hook.timeout) for hook in changes.hooks],
         groups=changes.additional_gids,
     )
 
 
 def _convert_node(node: _Node) -> DeviceNode:
-    found = device_node(node.host_path or node.path, node.path, node.permissions or "rwm")
-    given = {"mode": node.file_mode, "uid": node.uid, "gid": node.gid}
-    found = msgspec.structs.replace(found, uid=UNSET_ID, gid=UNSET_ID)
-    return msgspec.structs.replace(found, **{name: value for name, value in given.items() if value is not None})
+    device = device_node(node.host_path or node.path, node.path, node.permissions or "rwm")
+    overrides = {"mode": node.file_mode, "uid": node.uid, "gid": node.gid}
+    device = msgspec.structs.replace(device, uid=UNSET_ID, gid=UNSET_ID)
+    return msgspec.structs.replace(device, **{name: value for name, value in overrides.items() if value is not None})

@@ -37,20 +37,20 @@ class Edits(msgspec.Struct, frozen=True):
 
 def apply(spec: dict[str, Any], edits: Iterable[Edits]) -> dict[str, Any]:
     """The specification with these changes."""
-    for each in edits:
+    for edit in edits:
         process, linux = spec["process"], spec["linux"]
-        names = {variable.partition("=")[0] for variable in each.env}
-        process["env"] = [*(one for one in process["env"] if one.partition("=")[0] not in names), *each.env]
+        names = {variable.partition("=")[0] for variable in edit.env}
+        process["env"] = [*(one for one in process["env"] if one.partition("=")[0] not in names), *edit.env]
         linux["devices"] = [
             *linux["devices"],
-            *(device_of(_with_default_owner(node, process["user"])) for node in each.devices),
+            *(device_of(_with_default_owner(node, process["user"])) for node in edit.devices),
         ]
-        linux["resources"]["devices"] = [*linux["resources"]["devices"], *map(rule_of, each.devices)]
-        spec["mounts"] = [*spec["mounts"], *each.mounts]
-        if each.groups:
+        linux["resources"]["devices"] = [*linux["resources"]["devices"], *map(rule_of, edit.devices)]
+        spec["mounts"] = [*spec["mounts"], *edit.mounts]
+        if edit.groups:
             user = process["user"]
-            user["additionalGids"] = list(dict.fromkeys([*user.get("additionalGids", ()), *each.groups]))
-        for hook in each.hooks:
+            user["additionalGids"] = list(dict.fromkeys([*user.get("additionalGids", ()), *edit.groups]))
+        for hook in edit.hooks:
             program: dict[str, Any] = {"path": hook.path, "args": list(hook.args), "env": list(hook.env)}
             if hook.timeout_s is not None:
                 program["timeout"] = hook.timeout_s

@@ -58,7 +58,7 @@ class CheckRunner:
             deadlines = [check.deadline_s for check in self._open if check.deadline_s is not None]
             self._reactor.turn(max(min(deadlines) - time.monotonic(), 0) if deadlines else -1)
             now_s = time.monotonic()
-            for check in [each for each in self._open if each.deadline_s is not None and each.deadline_s <= now_s]:
+            for check in [check for check in self._open if check.deadline_s is not None and check.deadline_s <= now_s]:
                 if check.code is None:
                     os.kill(check.pid, signal.SIGKILL)  # not reaped yet, so the pid is still its own
                 self._respond(check)

@@ -122,7 +122,8 @@ class Peers:
         process back only at a large amount of kept output."""
         most = MAX_LAG if reading else MAX_LAG // 2
         return not any(
-            each.lag >= (most if each.stalled_seconds() < HOLD_SECONDS else MAX_SPILL) for each in self._open.values()
+            connection.lag >= (most if connection.stalled_seconds() < HOLD_SECONDS else MAX_SPILL)
+            for connection in self._open.values()
         )
 
     def cut_off_stalled(self) -> None:

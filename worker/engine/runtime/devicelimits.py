@@ -22,14 +22,14 @@ def change(groups: Groups, old: Mapping[str, Sequence[Throttle]], new: Mapping[s
     """Raises OSError."""
     directory = groups.directory("blkio")
     for name in {*old, *new}:
-        values = {(each.major, each.minor): 0 for each in old.get(name, ())}
-        values |= {(each.major, each.minor): each.value for each in new.get(name, ())}
+        values = {(throttle.major, throttle.minor): 0 for throttle in old.get(name, ())}
+        values |= {(throttle.major, throttle.minor): throttle.value for throttle in new.get(name, ())}
         for (major, minor), value in values.items():
             if name == "weightDevice":
                 files = (
                     ("blkio.bfq.weight_device", "blkio.weight_device") if groups.version == 1 else ("io.bfq.weight",)
                 )
-                file = next((each for each in files if (directory / each).exists()), "io.weight")
+                file = next((file for file in files if (directory / file).exists()), "io.weight")
                 text = str(value or ("0" if file == "blkio.weight_device" else "default"))
             elif groups.version == 1:
                 file, text = _FILES[name][0], str(value)

@@ -55,4 +55,4 @@ def _list_hierarchies(root: str) -> list[str]:
         return [root]
     unified = [_UNIFIED] if os.path.exists(f"{root}/{_UNIFIED}/cgroup.controllers") else []
     names = sorted(os.listdir(root), key=lambda name: name != "systemd")  # containers with systemd have cgroups there
-    return [f"{root}/{name}" for name in [*unified, *(each for each in names if each != _UNIFIED)]]
+    return [f"{root}/{name}" for name in [*unified, *(name for name in names if name != _UNIFIED)]]

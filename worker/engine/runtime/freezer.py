@@ -50,14 +50,14 @@ def thaw_file(cgroup: str) -> tuple[str, str]:
 def list_processes(cgroup: str) -> list[int]:
     """Every process in a cgroup and below, as host pids in ascending order. Raises NotFound as `freeze`."""
     directory, _ = _find_directory(cgroup)
-    found = []
+    pids = []
     for folder, _names, files in os.walk(directory):
         if "cgroup.procs" in files:
             try:
-                found += [int(line) for line in (Path(folder) / "cgroup.procs").read_text().split()]
+                pids += [int(line) for line in (Path(folder) / "cgroup.procs").read_text().split()]
             except OSError:
                 continue  # the cgroup was removed meanwhile
-    return sorted(set(found))
+    return sorted(set(pids))
 
 
 def remove_stray_directory(cgroup: str) -> None:

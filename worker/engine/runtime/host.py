@@ -117,7 +117,7 @@ def read_host(cgroups: Path = Path("/sys/fs/cgroup")) -> Host:
         or (cgroups / "memory/memory.memsw.limit_in_bytes").exists(),
         readonly_below=_kernel_version() >= (5, 12),
         masked=tuple(map(str, sorted(Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle")))),
-        init=next((found for name in INITS if (found := shutil.which(name)) is not None), ""),
+        init=next((program for name in INITS if (program := shutil.which(name)) is not None), ""),
         kernel_tcp=version == 1 and (cgroups / "memory/memory.kmem.tcp.limit_in_bytes").exists(),
         all_ids=all_ids,
         architecture=architecture_of(os.uname().machine),
@@ -151,11 +151,11 @@ def memory_nodes(online: Path = Path("/sys/devices/system/node/online")) -> set[
         text = online.read_text().strip()
     except OSError:
         return {0}
-    found: set[int] = set()
+    nodes: set[int] = set()
     for part in text.split(","):
         first, _, last = part.partition("-")
-        found.update(range(int(first), int(last or first) + 1))
-    return found
+        nodes.update(range(int(first), int(last or first) + 1))
+    return nodes
 
 
 def device_node(on_host: str, in_container: str = "", access: str = "rwm") -> DeviceNode:
@@ -167,23 +167,23 @@ def device_node(on_host: str, in_container: str = "", access: str = "rwm") -> De
     if not access or set(access) - set("rwm"):
         raise InvalidArgument(f"invalid device mode: {access}")
     try:
-        found = os.stat(on_host)
+        device_stat = os.stat(on_host)
     except OSError as error:
         raise InvalidArgument(
             f'error gathering device information while adding custom device "{on_host}": {str(error.strerror).lower()}'
         ) from None
-    if not (stat.S_ISCHR(found.st_mode) or stat.S_ISBLK(found.st_mode)):
+    if not (stat.S_ISCHR(device_stat.st_mode) or stat.S_ISBLK(device_stat.st_mode)):
         raise InvalidArgument(
             f'error gathering device information while adding custom device "{on_host}": not a device node'
         )
     return DeviceNode(
         path=in_container or on_host,
-        type="c" if stat.S_ISCHR(found.st_mode) else "b",
-        major=os.major(found.st_rdev),
-        minor=os.minor(found.st_rdev),
-        mode=stat.S_IMODE(found.st_mode),
-        uid=found.st_uid,
-        gid=found.st_gid,
+        type="c" if stat.S_ISCHR(device_stat.st_mode) else "b",
+        major=os.major(device_stat.st_rdev),
+        minor=os.minor(device_stat.st_rdev),
+        mode=stat.S_IMODE(device_stat.st_mode),
+        uid=device_stat.st_uid,
+        gid=device_stat.st_gid,
         access=access,
         source=on_host,
     )

@@ -79,8 +79,8 @@ def last_message(log: str) -> str:
     message = rest.rpartition("\n")[2]
     try:
         while rest:
-            found, end = _DECODER.raw_decode(rest)
-            message, rest = str(found["msg"]), rest[end:].lstrip()
+            entry, end = _DECODER.raw_decode(rest)
+            message, rest = str(entry["msg"]), rest[end:].lstrip()
     except (LookupError, TypeError, ValueError):
         pass
     return message

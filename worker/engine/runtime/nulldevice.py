@@ -29,22 +29,22 @@ def open_null_device() -> int:
         if os.stat("/dev/null").st_uid != 0:  # an earlier release has given it away
             os.chown("/dev/null", 0, 0)
             os.chmod("/dev/null", 0o666)
-    found: list[int] = []
+    descriptors: list[int] = []
     done = _thread.allocate_lock()  # not `threading`: its work after each fork would cost a monitor 180 KB
 
     def work() -> None:
         try:
-            _open_guarded(found)
+            _open_guarded(descriptors)
         finally:
             done.release()
 
     done.acquire()
     _thread.start_new_thread(work, ())  # only this thread changes its namespace
     done.acquire()
-    return found[0] if found else os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
+    return descriptors[0] if descriptors else os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
 
 
-def _open_guarded(found: list[int]) -> None:
+def _open_guarded(descriptors: list[int]) -> None:
     namespace = -1
     try:
         _call("unshare", _NEWNS)
@@ -63,7 +63,7 @@ def _open_guarded(found: list[int]) -> None:
         if namespace >= 0:  # it may still have all mounts of the host, and would keep their disks busy
             os.close(namespace)
         return
-    found.append(device)
+    descriptors.append(device)
 
 
 def _mount(source: bytes, target: bytes, flags: int, kind: bytes | None = None) -> None:

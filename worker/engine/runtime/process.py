@@ -104,9 +104,9 @@ class MonitoredProcess(asyncio.Protocol):
             _resolve(started, "" if self._exit.done() else "its monitor died")
         self._started.clear()
         if self.pid and not self._exit.done():
-            found = read_exit(self._exit_file)
-            if found is not None:
-                self._on_exit(found)
+            exit_record = read_exit(self._exit_file)
+            if exit_record is not None:
+                self._on_exit(exit_record)
             else:
                 self._on_lost(self)
         _resolve(self._left, None)

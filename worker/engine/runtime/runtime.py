@@ -117,14 +117,16 @@ class MonitorRuntime:
         suspects: set[tuple[str, int]] = set()
         while True:
             await asyncio.sleep(SILENT_MONITOR_S)
-            for silent in (each for each in self._running.values() if each.silent and not each.ended):
+            for silent in (process for process in self._running.values() if process.silent and not process.ended):
                 _report_silence(silent)
-            found = {(key, pid) for key, each in self._running.items() if (pid := each.unresponsive_monitor()) > 1}
-            for container_id, pid in found & suspects:
+            unresponsive = {
+                (key, pid) for key, process in self._running.items() if (pid := process.unresponsive_monitor()) > 1
+            }
+            for container_id, pid in unresponsive & suspects:
                 log.error("killing a monitor that does not notice its container's end container=%s", container_id[:12])
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-            suspects = found
+            suspects = unresponsive
 
     async def _move_zygote_to_scope(self, pid: int) -> None:
         self._shared_scope = False
@@ -275,9 +277,9 @@ class MonitorRuntime:
 
     async def _adopt_ended(self, container_id: str, directory: Path, exit_file: Path) -> Process | None:
         pid = _read_pid(directory)
-        found = read_exit(exit_file)
-        if found is not None:
-            return EndedProcess(pid, found)
+        exit_record = read_exit(exit_file)
+        if exit_record is not None:
+            return EndedProcess(pid, exit_record)
         if not directory.exists() and container_id not in self._crun.known_ids():
             return None
         # The monitor died before its process: without stdio and exit code the process is of no use.
@@ -380,10 +382,10 @@ class MonitorRuntime:
                 return process
         except OSError:
             pass  # the process has ended
-        found = read_exit(exit_file)
-        if found is None:
+        exit_record = read_exit(exit_file)
+        if exit_record is None:
             return EndedProcess(0, self._lost_exit()) if directory.exists() else None
-        return EndedProcess(_read_pid(directory), found)
+        return EndedProcess(_read_pid(directory), exit_record)
 
     async def forget_exec(self, container_id: str, exec_id: str) -> None:
         directory = self._exec_directory(container_id, exec_id)
@@ -514,12 +516,12 @@ class MonitorRuntime:
         await self._crun.update(container_id, file)
 
     async def known_ids(self) -> list[str]:
-        found = set(self._crun.known_ids())
+        ids = set(self._crun.known_ids())
         for directory in self._monitors.iterdir():
             container_id = _read(directory / "id")
             # An empty directory, because the daemon was killed: the short id is enough to delete it.
-            found.add(container_id if container_id.startswith(directory.name) else directory.name)
-        return sorted(found)
+            ids.add(container_id if container_id.startswith(directory.name) else directory.name)
+        return sorted(ids)
 
     # --- small things --------------------------------------------------------------------------------------------
 

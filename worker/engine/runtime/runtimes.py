@@ -102,7 +102,7 @@ class Runtimes:
         return await self._runtime_of(container_id).pids(container_id)
 
     def cgroup(self, pid: int) -> str:
-        return next(filter(None, (each.cgroup(pid) for each in (self._default, *self._others.values()))), "")
+        return next(filter(None, (runtime.cgroup(pid) for runtime in (self._default, *self._others.values()))), "")
 
     async def update(self, container_id: str, resources: dict[str, Any]) -> None:
         await self._runtime_of(container_id).update(container_id, resources)
@@ -123,7 +123,7 @@ class Runtimes:
         await self._runtime_of(container_id).forget_exec(container_id, exec_id)
 
     async def known_ids(self) -> list[str]:
-        found = await self._default.known_ids()
+        ids = await self._default.known_ids()
         for name in self._open:
-            found += await self._others[name].known_ids()
-        return found
+            ids += await self._others[name].known_ids()
+        return ids

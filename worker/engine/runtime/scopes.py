@@ -190,8 +190,8 @@ def _unit_properties(scope: Scope, pid: int) -> list[tuple[str, tuple[str, objec
 
 def own_service(membership: str) -> str:
     """The daemon's unit, from the text of /proc/self/cgroup."""
-    found = re.search(r"^\d+:(?:name=systemd)?:(?:/[^/\n]+\.slice)+/([^/\n]+\.service)", membership, re.MULTILINE)
-    return found[1] if found else "shoald.service"
+    match = re.search(r"^\d+:(?:name=systemd)?:(?:/[^/\n]+\.slice)+/([^/\n]+\.service)", membership, re.MULTILINE)
+    return match[1] if match else "shoald.service"
 
 
 async def _is_active(systemd: dbus.Connection, scope: Scope) -> bool:

@@ -325,7 +325,9 @@ def _block_io(resources: Resources, host: Host) -> dict[str, Any]:
     for name, throttles in resources.throttles.items():
         word = "weight" if name == "weightDevice" else "rate"
         if throttles and throttles_devices(name, host):
-            result[name] = [{"major": each.major, "minor": each.minor, word: each.value} for each in throttles]
+            result[name] = [
+                {"major": throttle.major, "minor": throttle.minor, word: throttle.value} for throttle in throttles
+            ]
     return result
 
 
@@ -336,12 +338,12 @@ def throttles_devices(name: str, host: Host) -> bool:
 
 def resource_warnings(resources: Resources, host: Host) -> list[str]:
     """Docker's warnings for limits beyond this machine, which `oci_resources` leaves out."""
-    found = []
+    warnings = []
     if resources.blkio_weight and not host.blkio_weight:
-        found.append("Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.")
+        warnings.append("Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.")
     for name, text in _THROTTLE_WARNINGS.items():
         if resources.throttles.get(name) and not throttles_devices(name, host):
-            found.append(f"Your kernel does not support {text} discarded.")
+            warnings.append(f"Your kernel does not support {text} discarded.")
     for wanted, works, text in (
         (resources.memory, host.memory, "memory limit capabilities or the cgroup is not mounted. Limitation"),
         (
@@ -354,30 +356,30 @@ def resource_warnings(resources: Resources, host: Host) -> list[str]:
         (resources.cpuset_cpus or resources.cpuset_mems, host.cpuset, "cpuset or the cgroup is not mounted. Cpuset"),
     ):
         if wanted and not works:
-            found.append(f"Your kernel does not support {text} discarded.")
+            warnings.append(f"Your kernel does not support {text} discarded.")
     if resources.memory_swap and resources.memory_swap > 0 and host.memory and not host.swap_limit:
-        found.append(
+        warnings.append(
             "Your kernel does not support swap limit capabilities or the cgroup is not mounted. "
             "Memory limited without swap."
         )
     if host.cgroup_version != 1:
         if resources.memory_swappiness is not None:
-            found.append(
+            warnings.append(
                 "Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. "
                 "Memory swappiness discarded."
             )
         if resources.oom_kill_disable:
-            found.append("Your kernel does not support OomKillDisable. OomKillDisable discarded.")
+            warnings.append("Your kernel does not support OomKillDisable. OomKillDisable discarded.")
         if resources.kernel_memory_tcp:
-            found.append(
+            warnings.append(
                 "Your kernel does not support kernel memory TCP limit capabilities or the cgroup is not mounted. "
                 "Limitation discarded."
             )
     if resources.pids_limit and resources.pids_limit > 0 and not host.pids:
-        found.append(
+        warnings.append(
             "Your kernel does not support PIDs limit capabilities or the cgroup is not mounted. PIDs limit discarded."
         )
-    return found
+    return warnings
 
 
 def _omit_unset(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -406,7 +408,7 @@ def _build_namespaces(settings: ContainerSettings, host: Host) -> list[dict[str,
 
 
 def _id_mappings(ranges: Sequence[Range]) -> list[dict[str, int]]:
-    return [{"containerID": each.inside, "hostID": each.outside, "size": each.size} for each in ranges]
+    return [{"containerID": id_range.inside, "hostID": id_range.outside, "size": id_range.size} for id_range in ranges]
 
 
 def _build_mounts(settings: ContainerSettings, host: Host) -> list[dict[str, Any]]:
@@ -513,10 +515,10 @@ def parse_device_rule(text: str) -> dict[str, Any]:
     numbers = {}
     for name, number in zip(("major", "minor"), parts[1].split(":", 1), strict=True):
         if number != "*":
-            found = parse_whole_number(number)
-            if found is None or found >= 2**32:
+            parsed = parse_whole_number(number)
+            if parsed is None or parsed >= 2**32:
                 raise InvalidArgument(f"invalid device cgroup rule format: '{text}'")
-            numbers[name] = found
+            numbers[name] = parsed
     return {"allow": True, "type": parts[0], "access": parts[2], **numbers}
 
 

@@ -97,11 +97,11 @@ class Directories:
         self._watches[directory].readers.add(event)
 
     def _remove(self, directory: Path, event: asyncio.Event) -> None:
-        found = self._watches[directory]
-        found.readers.discard(event)
-        if not found.readers:
+        watch = self._watches[directory]
+        watch.readers.discard(event)
+        if not watch.readers:
             del self._watches[directory]
-            libc.inotify_rm_watch(self._fd, found.number)  # fails when the directory is gone: so is the watch
+            libc.inotify_rm_watch(self._fd, watch.number)  # fails when the directory is gone: so is the watch
             self._close_if_unused()
 
     def _close_if_unused(self) -> None:

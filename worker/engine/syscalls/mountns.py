@@ -77,7 +77,7 @@ def _live_proxy(exec_root: Path) -> int | None:
     try:
         pid = int((exec_root / PROXY_PID).read_text())
         is_ours = os.fsencode(exec_root / PROXY_CONFIG) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        shared = [os.path.samefile(f"/proc/{pid}/ns/{each}", f"/proc/self/ns/{each}") for each in ("pid", "mnt")]
+        shared = [os.path.samefile(f"/proc/{pid}/ns/{kind}", f"/proc/self/ns/{kind}") for kind in ("pid", "mnt")]
     except (OSError, ValueError):
         return None
     return pid if is_ours and shared == [True, False] else None

@@ -93,8 +93,8 @@ def _attach(top: int, graft: Graft) -> tuple[int, int] | None:
                 mounts.make_readonly(tree, below=True)
             flags = _MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_EMPTY_PATH
             syscall(f"move_mount to {graft.target}", _MOVE_MOUNT, tree, b"", target, b"", flags)
-            found = os.fstat(tree)
-            return found.st_dev, found.st_ino
+            tree_stat = os.fstat(tree)
+            return tree_stat.st_dev, tree_stat.st_ino
         except NotADirectoryError:
             return None  # a file in place of a directory, or the other way round: the container could not start, either
         finally:

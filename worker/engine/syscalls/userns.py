@@ -40,7 +40,7 @@ def create(path: Path, ids: IdMap) -> None:
 
 
 def _format_id_map(ranges: Sequence[Range]) -> str:
-    return "".join(f"{each.inside} {each.outside} {each.size}\n" for each in ranges)
+    return "".join(f"{id_range.inside} {id_range.outside} {id_range.size}\n" for id_range in ranges)
 
 
 @contextlib.contextmanager

@@ -166,8 +166,8 @@ def _unmount(target: Path) -> None:
 
 def _resolve_address(name: str) -> str:
     """An address of a host, of IPv4 where there is one. Raises OSError."""
-    found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])
+    address_infos = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    return str(min(address_infos, key=lambda info: info[0] != socket.AF_INET)[4][0])
 
 
 def _is_mounted(target: Path) -> bool:

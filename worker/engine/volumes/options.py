@@ -99,8 +99,8 @@ def with_address(plan: MountPlan, lookup: Callable[[str], str]) -> MountPlan:
     words = plan.data.split(",")
     named = next((word for word in words if word.startswith("addr=")), "")
     if named:
-        found = f"addr={lookup(named.removeprefix('addr='))}"
-        return replace(plan, data=",".join(found if word == named else word for word in words))
+        address_option = f"addr={lookup(named.removeprefix('addr='))}"
+        return replace(plan, data=",".join(address_option if word == named else word for word in words))
     server = re.match(r"//([^/]+)", plan.source)
     if plan.kind.startswith("nfs") or server is None:
         return plan

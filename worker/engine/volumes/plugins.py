@@ -76,8 +76,8 @@ class VolumeDriver:
             return ""
 
     async def list(self) -> Sequence[Known]:
-        found = (await self._call("List", {}, ASK_S)).volumes or []
-        return [placed for each in found if (placed := self._with_host_mountpoint(each)) is not None]
+        volumes = (await self._call("List", {}, ASK_S)).volumes or []
+        return [placed for volume in volumes if (placed := self._with_host_mountpoint(volume)) is not None]
 
     def _with_host_mountpoint(self, known: Known | None) -> Known | None:
         """The same facts, with the mountpoint in the host's form."""
@@ -89,10 +89,10 @@ class VolumeDriver:
         """`local` or `global`; local without a response."""
         if not self._plugin.scope:
             try:
-                found = (await self._call("Capabilities", {}, ASK_S)).capabilities
+                capabilities = (await self._call("Capabilities", {}, ASK_S)).capabilities
             except Refused:
-                found = None
-            self._plugin.scope = "global" if found is not None and found.scope == "global" else "local"
+                capabilities = None
+            self._plugin.scope = "global" if capabilities is not None and capabilities.scope == "global" else "local"
         return self._plugin.scope
 
     async def _call(self, method: str, body: dict[str, Any], timeout_s: float) -> Response:

@@ -438,7 +438,7 @@ class VolumeStore:
         """The volumes selected by all filters (values of a filter are alternatives), by name: ours, and volumes known
         only to plugins. A silent plugin causes a warning."""
         wanted = make_matcher(filters)
-        found = {name: self._to_api_volume(record) for name, record in self._volumes.items() if wanted(record)}
+        by_name = {name: self._to_api_volume(record) for name, record in self._volumes.items() if wanted(record)}
         warnings: list[str] = []
         for driver in await self._pool.run(self._plugins.names):
             try:
@@ -449,10 +449,12 @@ class VolumeStore:
             except ShoalError as error:
                 warnings.append(error.message)
                 continue
-            for each in known:
-                if each.name not in self._volumes and wanted(VolumeRecord(name=each.name, driver=driver)):
-                    found[each.name] = plugin_volume_view(driver, each)
-        return VolumeList(volumes=[found[name] for name in sorted(found)], warnings=warnings)
+            for plugin_volume in known:
+                if plugin_volume.name not in self._volumes and wanted(
+                    VolumeRecord(name=plugin_volume.name, driver=driver)
+                ):
+                    by_name[plugin_volume.name] = plugin_volume_view(driver, plugin_volume)
+        return VolumeList(volumes=[by_name[name] for name in sorted(by_name)], warnings=warnings)
 
     async def remove(self, name: str, *, force: bool = False, keep_claimed: bool = False) -> None:
         """Directory and record go. Raises NotFound (but with `force`), Conflict (in use: the ids). `keep_claimed`: for

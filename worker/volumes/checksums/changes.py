@@ -19,37 +19,37 @@ LISTED_MAX = 20_000
 
 def find_candidates(source: Iterator[Row], own: Iterator[Row]) -> Iterator[tuple[Row | None, Row | None]]:
     """Pairs the rows by path. Equal ones are left out, except for hard links, which depend on their other names."""
-    found = next(own, None)
+    existing = next(own, None)
     for wanted in source:
         path, record, _, _ = wanted
-        while found is not None and found[0] != path and sort_key(found[0]) < sort_key(path):
-            yield None, found
-            found = next(own, None)
-        if found is None or found[0] != path:
+        while existing is not None and existing[0] != path and sort_key(existing[0]) < sort_key(path):
+            yield None, existing
+            existing = next(own, None)
+        if existing is None or existing[0] != path:
             yield wanted, None
             continue
-        if found[1] != record or has_link(record):
-            yield wanted, found
-        found = next(own, None)
-    while found is not None:
-        yield None, found
-        found = next(own, None)
+        if existing[1] != record or has_link(record):
+            yield wanted, existing
+        existing = next(own, None)
+    while existing is not None:
+        yield None, existing
+        existing = next(own, None)
 
 
 def changed_paths(pairs: Iterator[Pair]) -> set[bytes] | None:
     """The source's paths that differ, and the directories whose time an update changes. None if they are too many."""
     paths: set[bytes] = set()
     removed_directory = None
-    for wanted, found in pairs:
+    for wanted, existing in pairs:
         if wanted is None:
-            assert found is not None
-            if removed_directory is not None and found.path.startswith(removed_directory):
+            assert existing is not None
+            if removed_directory is not None and existing.path.startswith(removed_directory):
                 continue
-            paths.add(found.path.rpartition(b"/")[0])
-        elif found is None or wanted.record() != found.record():
+            paths.add(existing.path.rpartition(b"/")[0])
+        elif existing is None or wanted.record() != existing.record():
             paths.add(wanted.link or wanted.path)
-        if found is not None and stat.S_ISDIR(found.mode) and (wanted is None or not stat.S_ISDIR(wanted.mode)):
-            removed_directory = found.path + b"/"
+        if existing is not None and stat.S_ISDIR(existing.mode) and (wanted is None or not stat.S_ISDIR(wanted.mode)):
+            removed_directory = existing.path + b"/"
         if len(paths) > LISTED_MAX:
             return None
     return paths

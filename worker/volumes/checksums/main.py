@@ -35,58 +35,58 @@ def _decode_entry(row: Row | None) -> Entry | None:
     return None if row is None else index.decode(row)
 
 
-def _scan(given: Mapping[str, int], output: BufferedIOBase) -> Scan:
-    earlier, beat = _read_rows(given.get("index")), index.make_heartbeat(output)
-    scan = Scan(earlier, beat, settled_before=given["settled_before"], live=bool(given.get("live")))
-    scan.reread, scan.skip_large = bool(given.get("reread")), bool(given.get("skip_large"))
+def _scan(options: Mapping[str, int], output: BufferedIOBase) -> Scan:
+    earlier, beat = _read_rows(options.get("index")), index.make_heartbeat(output)
+    scan = Scan(earlier, beat, settled_before=options["settled_before"], live=bool(options.get("live")))
+    scan.reread, scan.skip_large = bool(options.get("reread")), bool(options.get("skip_large"))
     return scan
 
 
-def serve(given: Mapping[str, int]) -> None:
+def serve(options: Mapping[str, int]) -> None:
     """On the source: send the index, and then the blocks that the target requests."""
     output = _open_file(1, "wb")
-    scan = _scan(given, output)
-    for _, record, _, _ in stored.tee(scan.rows(), _open_file(given["new_index"], "wb")):
+    scan = _scan(options, output)
+    for _, record, _, _ in stored.tee(scan.rows(), _open_file(options["new_index"], "wb")):
         output.write(record)
     index.end(output)
-    own = index.Cursor(_read_rows(given["new_index"]))
+    own = index.Cursor(_read_rows(options["new_index"]))
     for path, _, _, theirs in index.read(_open_file(0, "rb")):
         blocks.send(_decode_entry(own.find(path)), theirs, output)
-    _report(given, {"altered": scan.altered})
+    _report(options, {"altered": scan.altered})
 
 
-def prepare(given: Mapping[str, int]) -> None:
+def prepare(options: Mapping[str, int]) -> None:
     """On the target: store the source's index, remove outdated files, update the large ones, and list rsync's work."""
-    responses, requests, candidates = _open_file(0, "rb"), _open_file(1, "wb"), _open_file(given["candidates"], "r+b")
+    responses, requests, candidates = _open_file(0, "rb"), _open_file(1, "wb"), _open_file(options["candidates"], "r+b")
     beat = index.make_heartbeat(requests)
 
     def receive_pairs() -> Iterator[changes.Pair]:
-        source = stored.tee(index.read(responses), _open_file(given["source_index"], "wb"))
-        for wanted, found in changes.find_candidates(source, _read_rows(given.get("index"))):
-            stored.write(candidates, (wanted, found))
-            yield _decode_entry(wanted), _decode_entry(found)
+        source = stored.tee(index.read(responses), _open_file(options["source_index"], "wb"))
+        for wanted, existing in changes.find_candidates(source, _read_rows(options.get("index"))):
+            stored.write(candidates, (wanted, existing))
+            yield _decode_entry(wanted), _decode_entry(existing)
         stored.end(candidates)
 
     def pairs() -> Iterator[changes.Pair]:
-        for wanted, found in stored.read_batches(candidates):
+        for wanted, existing in stored.read_batches(candidates):
             beat()
-            yield _decode_entry(wanted), _decode_entry(found)
+            yield _decode_entry(wanted), _decode_entry(existing)
 
     update.remove_outdated(receive_pairs(), beat)
     size = 0
     for wanted, local_blocks in update.find_outdated(pairs()):
         size += wanted.size
-        if "original" in given:
-            update.clone(wanted, given["original"])
+        if "original" in options:
+            update.clone(wanted, options["original"])
         elif wanted.is_large:
             update.fetch(wanted, local_blocks, requests, responses)
     if (paths := changes.changed_paths(pairs())) is not None:
         # rsync reaches the root only through a path below it, so the first one is always listed.
-        paths.update(path for path, _, _, _ in islice(_read_rows(given["source_index"]), 2))
-        with _open_file(given["file_list"], "wb") as file:
+        paths.update(path for path, _, _, _ in islice(_read_rows(options["source_index"]), 2))
+        with _open_file(options["file_list"], "wb") as file:
             file.write(changes.file_list(paths, pairs()))
     index.end(requests)
-    _report(given, {"size": [b"%d" % size]})
+    _report(options, {"size": [b"%d" % size]})
 
 
 class _Totals:
@@ -105,47 +105,47 @@ class _Totals:
         return row
 
 
-def check(given: Mapping[str, int]) -> None:
+def check(options: Mapping[str, int]) -> None:
     """On the target: make the index of the whole copy, and compare it with the source's, if that is given."""
-    scan, totals = _scan(given, _open_file(1, "wb")), _Totals()
+    scan, totals = _scan(options, _open_file(1, "wb")), _Totals()
     different: list[bytes] = []
-    own = stored.tee(map(totals.add, scan.rows()), _open_file(given["new_index"], "wb"))
-    for wanted, found in changes.find_candidates(_read_rows(given.get("source_index")), own):
+    own = stored.tee(map(totals.add, scan.rows()), _open_file(options["new_index"], "wb"))
+    for wanted, existing in changes.find_candidates(_read_rows(options.get("source_index")), own):
         if (
-            "source_index" in given
+            "source_index" in options
             and len(different) < 10
-            and not _is_same_entry(_decode_entry(wanted), _decode_entry(found))
+            and not _is_same_entry(_decode_entry(wanted), _decode_entry(existing))
         ):
-            different += [row[0] for row in (wanted, found) if row is not None][:1]
+            different += [row[0] for row in (wanted, existing) if row is not None][:1]
     paths = {"different": different, "altered": scan.altered, "binary_links": totals.binary_links}
     numbers = {"files": [b"%d" % totals.files], "size": [b"%d" % totals.size]}
-    _report(given, {**paths, **numbers, "digest": [totals.content.hexdigest().encode()]})
+    _report(options, {**paths, **numbers, "digest": [totals.content.hexdigest().encode()]})
 
 
-def _is_same_entry(wanted: Entry | None, found: Entry | None) -> bool:
-    if wanted is None or found is None:
+def _is_same_entry(wanted: Entry | None, existing: Entry | None) -> bool:
+    if wanted is None or existing is None:
         return False
     if wanted.is_large and not wanted.digest:  # a reflink: both files have the same blocks on the disk
-        wanted.digest = found.digest
-    return found.has_content_of(wanted) and found.has_access_of(wanted)
+        wanted.digest = existing.digest
+    return existing.has_content_of(wanted) and existing.has_access_of(wanted)
 
 
-def _report(given: Mapping[str, int], values: Mapping[str, list[bytes]]) -> None:
+def _report(options: Mapping[str, int], values: Mapping[str, list[bytes]]) -> None:
     items = (name.encode() + b"=" + value + b"\0" for name, listed in values.items() for value in listed)
-    os.write(given["report"], b"".join(items))
+    os.write(options["report"], b"".join(items))
 
 
 def main() -> None:
     command = {"serve": serve, "prepare": prepare, "check": check}[sys.argv[1]]
-    given = {name: int(value) for name, _, value in (word.partition("=") for word in sys.argv[2:])}
+    options = {name: int(value) for name, _, value in (word.partition("=") for word in sys.argv[2:])}
     if os.path.isdir(ORIGINAL):
-        given["original"] = os.open(ORIGINAL, os.O_RDONLY | os.O_DIRECTORY)
+        options["original"] = os.open(ORIGINAL, os.O_RDONLY | os.O_DIRECTORY)
     sys.meta_path.clear()  # an import, as for a traceback, would find its module in the volume
     sys.setrecursionlimit(_DEPTH_MAX)
     os.chroot(VOLUME)  # from here on, no link leads out of the tree
     os.chdir("/")
     try:
-        command(given)
+        command(options)
     except (OSError, EOFError, ValueError) as error:
         path = getattr(error, "filename", None)
         where = f"{os.fsdecode(path)[:200]!r}: " if isinstance(path, bytes) else ""

@@ -22,29 +22,29 @@ FICLONE = 0x40049409
 
 def remove_outdated(pairs: Iterator[Pair], beat: Callable[[], None]) -> None:
     """Comes first, so that a renamed file never takes its space twice."""
-    for wanted, found in pairs:
+    for wanted, existing in pairs:
         beat()
-        if found is not None and not _is_reusable(found, wanted):
+        if existing is not None and not _is_reusable(existing, wanted):
             with contextlib.suppress(FileNotFoundError):  # with its directory
-                (shutil.rmtree if stat.S_ISDIR(found.mode) else os.unlink)(b"/" + found.path)
+                (shutil.rmtree if stat.S_ISDIR(existing.mode) else os.unlink)(b"/" + existing.path)
 
 
-def _is_reusable(found: Entry, wanted: Entry | None) -> bool:
+def _is_reusable(existing: Entry, wanted: Entry | None) -> bool:
     """The links of a reused file are links on the source too, so it can be changed in place."""
     if wanted is None:
         return False
-    return found.has_content_of(wanted) or (found.is_large and wanted.is_large and found.link == wanted.link)
+    return existing.has_content_of(wanted) or (existing.is_large and wanted.is_large and existing.link == wanted.link)
 
 
 def find_outdated(pairs: Iterator[Pair]) -> Iterator[tuple[Entry, bytes]]:
     """The regular files to write, each with the blocks that the copy has kept."""
-    for wanted, found in pairs:
+    for wanted, existing in pairs:
         if wanted is None or not stat.S_ISREG(wanted.mode) or wanted.link:
             continue
-        if found is None or not _is_reusable(found, wanted):
+        if existing is None or not _is_reusable(existing, wanted):
             yield wanted, b""
-        elif not found.has_content_of(wanted):
-            yield wanted, found.blocks
+        elif not existing.has_content_of(wanted):
+            yield wanted, existing.blocks
 
 
 def fetch(wanted: Entry, local_blocks: bytes, requests: BufferedIOBase, responses: BufferedIOBase) -> None:

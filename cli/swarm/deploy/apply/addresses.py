@@ -106,15 +106,15 @@ def _fetch_responses(client: Client, service: str, poll: Poll) -> tuple[list[Url
         responses = client.post(f"{service_path(service)}/responses", list[UrlResponse], None)
         if route is None or poll.expired:
             return responses, route
-        is_ordered = any(found.state == "missing" and not found.error for found in route.certificates)
-        is_unexplained = not route.unavailable and any(found.status in _FAILED for found in responses)
+        is_ordered = any(certificate.state == "missing" and not certificate.error for certificate in route.certificates)
+        is_unexplained = not route.unavailable and any(response.status in _FAILED for response in responses)
         if not is_ordered and not is_unexplained:
             return responses, route
         poll.pause(1.0)
 
 
 def describe_response(response: UrlResponse, route: RouteReport) -> str:
-    certificates = (found for found in route.certificates if found.host == response.host)
+    certificates = (certificate for certificate in route.certificates if certificate.host == response.host)
     certificate = next(certificates, None) if response.url.startswith("https:") else None
     if certificate is not None and certificate.state == "missing" and not response.status:
         return _describe_certificate(certificate)  # the proxy refuses the handshake

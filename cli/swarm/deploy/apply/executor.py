@@ -30,12 +30,12 @@ _ACTIVE: Final = ("assigned", "accepted", "preparing", "starting", "running")
 class Executor:
     """Carries out the planner's last plan, while the stack's lock is held."""
 
-    def __init__(self, client: Client, name: str, lock: Lock, planner: Planner, given: argparse.Namespace) -> None:
+    def __init__(self, client: Client, name: str, lock: Lock, planner: Planner, args: argparse.Namespace) -> None:
         self._client = client
         self._name = name
         self._lock = lock
         self._planner = planner
-        self._given = given
+        self._args = args
 
     def roll_out(self, changes: Changes, *, atomic: bool = False) -> None:
         self._lock.confirm()
@@ -45,9 +45,9 @@ class Executor:
         changes.prepare()
         with Progress(sys.stdout) as display:
             rollout = Rollout(
-                self._client, changes, display, self._lock.confirm, send_logins=self._given.with_registry_auth
+                self._client, changes, display, self._lock.confirm, send_logins=self._args.with_registry_auth
             )
-            rollout.run(self._given.timeout, detach=self._given.detach, atomic=atomic)
+            rollout.run(self._args.timeout, detach=self._args.detach, atomic=atomic)
         output.warn(*rollout.warnings)
         if changes.removed_last:
             self._lock.confirm()
@@ -57,7 +57,7 @@ class Executor:
         """The lock does not cover a migration whose client has detached or gone."""
         if not changes.lines:
             return
-        poll = Poll(self._given.timeout, POLL_S)
+        poll = Poll(self._args.timeout, POLL_S)
         for name, service in changes.current.items():
             if is_migration(service.spec) and poll.await_end(partial(self._running_job, name, service)):
                 raise Conflict(f"nothing was deployed: the job {name} still runs. docker service rm {name} ends it")

@@ -69,8 +69,8 @@ def _writing_task(client: Client, service: Deployed, sources: Collection[str]) -
 
 
 def _services_among(client: Client, stack: str, names: Collection[str]) -> dict[str, Deployed]:
-    found = call_with_retries(partial(services_of, client, stack)) if names else {}
-    return {name: service for name, service in found.items() if name in names}
+    current = call_with_retries(partial(services_of, client, stack)) if names else {}
+    return {name: service for name, service in current.items() if name in names}
 
 
 def _mounts_any(service: Deployed, sources: Collection[str]) -> bool:
@@ -101,16 +101,16 @@ def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
         return []
     services = {service.id: service for service in client.get("/services", list[ServiceView])}
     nodes = _nodes_that_report(client)
-    found = []
+    writing = []
     for task in writers:
         if task.node_id not in nodes:
             continue
         service = services.get(task.service_id or "")
         if service is None:
-            found.append(f"task {task.id} of a removed service")
+            writing.append(f"task {task.id} of a removed service")
         elif service.spec["Mode"].get("Replicated", {}).get("Replicas") == 0:
-            found.append(f"task {task.id} of the stopped service {service.spec['Name']}")
-    return found
+            writing.append(f"task {task.id} of the stopped service {service.spec['Name']}")
+    return writing
 
 
 def _writes_to_sources(task: TaskView, sources: Collection[str]) -> bool:

@@ -353,8 +353,8 @@ class Rollout:
         return self._client.post("/services/create", ServiceCreated, spec, headers, localImage=built).id
 
     def _find(self, name: str) -> str | None:
-        found = services_of(self._client, self._changes.stack.name).get(name)
-        return found.id if found is not None else None
+        deployed = services_of(self._client, self._changes.stack.name).get(name)
+        return deployed.id if deployed is not None else None
 
     def _update(self, update: _Update) -> None:
         """Sends it until it is stored. A response can be lost, and the swarm's loops and other commands also write to

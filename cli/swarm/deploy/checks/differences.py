@@ -88,7 +88,9 @@ def find_warnings(
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
         known = {*_of_spec(before.spec, nodes, image_checks), *_of_names(before.spec, specs)} if before else set()
-        found = [text for text in (*_of_spec(spec, nodes, image_checks), *_of_names(spec, specs)) if text not in known]
+        warnings = [
+            text for text in (*_of_spec(spec, nodes, image_checks), *_of_names(spec, specs)) if text not in known
+        ]
         targets = {attachment.target for attachment in spec.task_template.networks}
         if copied := sorted(set(service.copied_files) - (_file_paths_of(before.spec) if before is not None else set())):
             # The paths are part of the subject, so that the stack's services still share one line.
@@ -96,14 +98,14 @@ def find_warnings(
             yield f"{spec.name} ({', '.join(copied[:PATHS_MAX])}{more}): {COPIED}"
         is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
         if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
-            found.append(DOCKER_RANGE)
+            warnings.append(DOCKER_RANGE)
         if targets and targets <= internal and on_ingress(spec) and not (before and on_ingress(before.spec)):
-            found.append(NOT_INTERNAL)
+            warnings.append(NOT_INTERNAL)
         is_new = has_new_reader or before is None or not _is_proxied(before.spec)
         # The proxy may also belong to another stack.
         if nodes > 1 and is_new and _is_proxied(spec) and not _shares_node_with(spec, readers):
-            found.append(UNSEEN)
-        yield from (f"{spec.name}: {text}" for text in found)
+            warnings.append(UNSEEN)
+        yield from (f"{spec.name}: {text}" for text in warnings)
 
 
 def notes_on_placement(stack: Stack, current: Mapping[str, Deployed]) -> Iterator[str]:

@@ -52,8 +52,8 @@ def _may_have_data_elsewhere(client: Client, stack: Stack, service: StackService
     names = tuple(mount.source.partition("{{")[0] for mount in mounts if mount.type == "volume" and mount.source)
     if not names:
         return False
-    found = client.get("/swarm/volumes", SwarmVolumes)
-    return any(row.node_id != this_node and row.name.startswith(names) for row in found.volumes)
+    listing = client.get("/swarm/volumes", SwarmVolumes)
+    return any(row.node_id != this_node and row.name.startswith(names) for row in listing.volumes)
 
 
 def check_subnets(stack: Stack, networks: Collection[Network]) -> tuple[list[str], list[str]]:

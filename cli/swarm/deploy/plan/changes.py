@@ -75,9 +75,9 @@ class Changes:
         """The specs that the rollout has sent, as the managers store them. A request may have been lost."""
 
     def _missing_networks(self) -> list[NetworkCreate]:
-        found = {network.name: network for network in self._client.get("/networks", list[Network])}
+        existing = {network.name: network for network in self._client.get("/networks", list[Network])}
         for name in [*self.stack.external_networks, *(network.name for network in self.stack.networks)]:
-            if name in found and found[name].scope != "swarm":
+            if name in existing and existing[name].scope != "swarm":
                 if name in self.stack.external_networks:
                     raise InvalidArgument(
                         f"cannot use the external network {name}: it exists on this host only. Remove it, and create "
@@ -88,13 +88,13 @@ class Changes:
                     "run `docker compose down`, or choose another name for the stack"
                 )
         for name in self.stack.external_networks:
-            if name not in found:
+            if name not in existing:
                 raise self._missing_external_error("network", name, " -d overlay --attachable")
         for network in self.stack.networks:
-            if network.name in found and _is_network_different(network, found[network.name]):
+            if network.name in existing and _is_network_different(network, existing[network.name]):
                 self.notes.append(f"network {network.name}: keeps its settings, which cannot change; rename it")
         # As under Compose, `docker run --network` works. Compose's output does not tell false from the default.
-        missing = (network for network in self.stack.networks if network.name not in found)
+        missing = (network for network in self.stack.networks if network.name not in existing)
         return [replace(network, attachable=network.attachable or network.driver == "overlay") for network in missing]
 
     def _missing_files(self) -> list[File]:
@@ -273,8 +273,8 @@ class Changes:
         for network in self.networks:
             apply_once(partial(self._create, "network", network), partial(self._network_id, network.name))
         for file in self.files:
-            made = apply_once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
-            self._ids[file.kind, file.spec.name] = made
+            created = apply_once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
+            self._ids[file.kind, file.spec.name] = created
         for name in self.priorities:
             self.submitted[name] = self._with_priorities(self.current[name].spec)
             call_with_retries(partial(self._raise_priorities, name))
@@ -299,8 +299,8 @@ class Changes:
                     raise
 
     def _create(self, kind: str, spec: object) -> str:
-        made = self._client.post(f"/{kind}s/create", _Created, spec)
-        return made.id or made.network_id
+        created = self._client.post(f"/{kind}s/create", _Created, spec)
+        return created.id or created.network_id
 
     def _network_id(self, name: str) -> str | None:
         return next(
@@ -361,15 +361,15 @@ def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
     return expanded[0] != expanded[1]
 
 
-def _is_network_different(wanted: NetworkCreate, found: Network) -> bool:
+def _is_network_different(wanted: NetworkCreate, existing: Network) -> bool:
     subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
-    subnets = {subnet for subnet in subnets if found.enable_ipv6 or ":" not in subnet}  # the daemon leaves these out
+    subnets = {subnet for subnet in subnets if existing.enable_ipv6 or ":" not in subnet}  # the daemon leaves these out
     return (
-        (wanted.driver, wanted.internal) != (found.driver, found.internal)
-        or (wanted.attachable and not found.attachable)
-        or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != found.enable_ipv6)
-        or not subnets <= {pool.subnet for pool in found.ipam.config or []}
-        or not (wanted.options or {}).items() <= found.options.items()
+        (wanted.driver, wanted.internal) != (existing.driver, existing.internal)
+        or (wanted.attachable and not existing.attachable)
+        or (wanted.enable_ipv6 is not None and wanted.enable_ipv6 != existing.enable_ipv6)
+        or not subnets <= {pool.subnet for pool in existing.ipam.config or []}
+        or not (wanted.options or {}).items() <= existing.options.items()
     )
 
 

@@ -39,13 +39,13 @@ def add_arguments(parser: Parser, *, changes_mounts: bool = True) -> None:
 def parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:
     """argparse would take the stack's name for the optional value of `ALLOW_EMPTY`, so only `=` gives it one."""
     prefix = f"{ALLOW_EMPTY}="
-    given = parser.parse([word for word in words if not word.startswith(prefix)])
-    given.empty_volumes = [word.removeprefix(prefix) for word in words if word.startswith(prefix)]
-    if "" in given.empty_volumes:
+    args = parser.parse([word for word in words if not word.startswith(prefix)])
+    args.empty_volumes = [word.removeprefix(prefix) for word in words if word.startswith(prefix)]
+    if "" in args.empty_volumes:
         parser.error(f"{prefix} needs the name of a volume, or a path")
-    if "" in given.return_to_data:
+    if "" in args.return_to_data:
         parser.error(f"{RETURN_TO_DATA} needs the name of a volume, or a path")
-    return given
+    return args
 
 
 def format_advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False) -> str:
@@ -106,17 +106,17 @@ def apply_placements(data: DataPlan, stack: Stack) -> None:
 def find_heirs(data: DataPlan, stack: Stack) -> dict[str, list[StackService]]:
     """For each service that gives data up, those that get it."""
     pairs = {(handover.giver, handover.taker) for handover in data.handovers}
-    return {giver: [found for found in stack.services if (giver, found.spec.name) in pairs] for giver, _ in pairs}
+    return {giver: [service for service in stack.services if (giver, service.spec.name) in pairs] for giver, _ in pairs}
 
 
 def find_givers(data: DataPlan, stack: Stack, taker: str) -> dict[str, set[str]]:
     """As `Changes.givers`, for one service."""
     staying = {service.spec.name for service in stack.services}
-    found: dict[str, set[str]] = {}
+    givers: dict[str, set[str]] = {}
     for handover in data.handovers:
         if handover.taker == taker and handover.giver in staying and handover.sources:
-            found.setdefault(handover.giver, set()).update(handover.sources)
-    return found
+            givers.setdefault(handover.giver, set()).update(handover.sources)
+    return givers
 
 
 def order_handovers(data: DataPlan, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:

@@ -30,10 +30,10 @@ from cli.swarm.deploy.translate import images
 class Planner:
     """Plans the changes of one stack, and collects the warnings that are printed with the plan."""
 
-    def __init__(self, client: Client, name: str, given: argparse.Namespace) -> None:
+    def __init__(self, client: Client, name: str, args: argparse.Namespace) -> None:
         self._client = client
         self._name = name
-        self._given = given
+        self._args = args
         self.rollback_to = 0
         """The revision to which it returns."""
         self.data_request = DataRequest()
@@ -113,20 +113,22 @@ class Planner:
         """Asks the managers, and puts their placement into the specs."""
         self.data_request = DataRequest(
             services=[
-                DataService(spec=found.spec, project_paths=found.project_paths, external_volumes=found.external_volumes)
-                for found in stack.services
+                DataService(
+                    spec=service.spec, project_paths=service.project_paths, external_volumes=service.external_volumes
+                )
+                for service in stack.services
             ],
             unselected=stack.unselected,
             leaving=leaving,
             removed=removed,
             rollback_to=self.rollback_to,
             is_restore=is_restore,
-            allow_empty=self._given.allow_empty_volumes,
-            allow_empty_volumes=self._given.empty_volumes,
+            allow_empty=self._args.allow_empty_volumes,
+            allow_empty_volumes=self._args.empty_volumes,
         )
         data = dataplan.ask(self._client, stack, self.data_request)
-        if self._given.return_to_data:
-            self.data_request = dataplan.with_returns(self.data_request, data, self._given.return_to_data)
+        if self._args.return_to_data:
+            self.data_request = dataplan.with_returns(self.data_request, data, self._args.return_to_data)
             data = dataplan.ask(self._client, stack, self.data_request)
         self.data_request.allow_empty_volumes = [*self.data_request.allow_empty_volumes, *data.harmless]
         dataplan.apply_placements(data, stack)
@@ -155,9 +157,9 @@ class Planner:
             is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, stack, current)
             is_replaced = bool(replacement.on_routes_of(spec, stack))
             # With --detach, nobody is left to remove it later.
-            if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._given.detach:
+            if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._args.detach:
                 first.add(name)
-            if self._given.detach and is_replaced and not is_unused and name not in self.successions:
+            if self._args.detach and is_replaced and not is_unused and name not in self.successions:
                 self.notes.append(f"{name}: is removed at once because of --detach. Expect an outage")
         return [name for name in names if name in first], [name for name in names if name not in first]
 
@@ -169,7 +171,7 @@ class Planner:
         for name in last:
             if labels := replacement.outranking_labels(current[name].spec, stack, current):
                 changes.priorities[name] = labels
-        return changes, changes.check(show_values=self._given.show_values)
+        return changes, changes.check(show_values=self._args.show_values)
 
     def _note_outages(self, stack: Stack, current: Mapping[str, Deployed], staying: Collection[str]) -> None:
         """`staying`: the services that are not in the file, and are not removed."""
@@ -197,17 +199,17 @@ class Planner:
             raise refusal("", reasons, "Check the image's name. If its registry needs a login, run docker login")
 
     def _refuse_data(self, data: DataPlan, stack: Stack, cycles: Sequence[str]) -> None:
-        by_code = {code: [found for found in data.refusals if found.code is code] for code in RefusalCode}
-        if writers := [*(found.text for found in by_code[RefusalCode.SECOND_WRITER]), *cycles]:
+        by_code = {code: [refusal for refusal in data.refusals if refusal.code is code] for code in RefusalCode}
+        if writers := [*(refusal.text for refusal in by_code[RefusalCode.SECOND_WRITER]), *cycles]:
             raise refusal(", because data would get a second writer", writers)
         if by_code[RefusalCode.NO_NODE]:
-            raise refusal("", [found.text for found in by_code[RefusalCode.NO_NODE]])
+            raise refusal("", [refusal.text for refusal in by_code[RefusalCode.NO_NODE]])
         risks = [f"{service.spec.name}: {text}" for service in stack.services for text in service.risks]
-        if self._given.allow_empty_volumes:
+        if self._args.allow_empty_volumes:
             self.notes += [f"{risk} (ignored)" for risk in risks]
         elif risks or data.refusals:
             advice = dataplan.format_advice(data.refusals, has_other_risks=bool(risks))
-            texts = [*(found.text for found in data.refusals), *risks]
+            texts = [*(refusal.text for refusal in data.refusals), *risks]
             raise refusal(", because these services might start without their data", texts, advice)
 
     def plan_return(
@@ -224,12 +226,12 @@ class Planner:
         `scaled`: see `revert.Present`. `exempt`: the services that keep their present specs.
         """
         tasks = {name: tasks_of(self._client, service.id) for name, service in current.items()}
-        states = {name: [task.status.state for task in found] for name, found in tasks.items()}
+        states = {name: [task.status.state for task in service_tasks] for name, service_tasks in tasks.items()}
         history = history_of(self._client, self._name)
         present = Present(
             specs={spec.name: spec for spec in history.present},
             running={name for name, task_states in states.items() if "running" in task_states},
-            down={name for name, found in tasks.items() if _is_down(found)},
+            down={name for name, service_tasks in tasks.items() if _is_down(service_tasks)},
             completed={name for name, task_states in states.items() if task_states[-1:] == ["complete"]},
             scaled=scaled,
             changing={name for name, service in current.items() if _is_changing(service) and not is_restore},

@@ -79,8 +79,8 @@ def _dropped_logins(before: ServiceSpec, after: ServiceSpec) -> set[str]:
     if not routes:
         return set()
     replaced = {route.name for route in routes if route.policy.forward_auth is not None}
-    found = set()
+    dropped = set()
     for route in httplabels.routes(before.labels):
         if route.policy.forward_auth is not None and route.name not in replaced:
-            found.add(route.policy.forward_auth.service)
-    return found
+            dropped.add(route.policy.forward_auth.service)
+    return dropped

@@ -25,29 +25,29 @@ def find_successions(
     stack: Stack, current: Mapping[str, Deployed], names: Sequence[str], heirs: Mapping[str, list[StackService]]
 ) -> dict[str, Succession]:
     """For those of `names` that cannot run beside a service of the stack. `heirs`: those that get their data."""
-    found = {name: Succession("they write to the same data", heirs[name]) for name in names if name in heirs}
+    successions = {name: Succession("they write to the same data", heirs[name]) for name in names if name in heirs}
     # The predecessor of these is known, so no other service is taken for it.
     with_predecessor = {service.spec.name for services in heirs.values() for service in services}
     created = [service for service in stack.services if service.spec.name not in {*current, *with_predecessor}]
     created = [service for service in created if not is_periodic_or_job(service.spec)]
     for name in names:
         old = current[name].spec
-        if name in found or is_periodic_or_job(old):
+        if name in successions or is_periodic_or_job(old):
             continue
         on_same_port = [service for service in stack.services if _published_ports(old) & _published_ports(service.spec)]
         stopping_first = [service for service in created if _stops_first(service.spec)]
         reserving = [service for service in created if _has_reservations(service.spec)]
         on_same_route = on_routes_of(old, stack)
         if on_same_port:
-            found[name] = Succession("they publish the same port", on_same_port)
+            successions[name] = Succession("they publish the same port", on_same_port)
         elif _stops_first(old) and stopping_first:
             # It may be a rename of a program that must never run twice.
-            found[name] = Succession("their update order is stop-first", stopping_first)
+            successions[name] = Succession("their update order is stop-first", stopping_first)
         elif on_same_route and (reason := _why_not_serving(old, on_same_route, stack, names)):
-            found[name] = Succession(reason, on_same_route)
+            successions[name] = Succession(reason, on_same_route)
         elif _has_reservations(old) and not on_same_route and reserving:
-            found[name] = Succession("the nodes may not have room for the reservations of both", reserving)
-    return found
+            successions[name] = Succession("the nodes may not have room for the reservations of both", reserving)
+    return successions
 
 
 def keeps_serving(old: ServiceSpec, stack: Stack) -> bool:

@@ -42,12 +42,16 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
             raise NotFound(f"{stack} has no revision {number}: shoal history {stack} lists those that are kept")
         return numbered[number]
     present = revisions[-1].number
-    while (found := numbered.get(present)) and found.result.is_good and 0 < found.rollback_to < present:
-        present = found.rollback_to
+    while (
+        (present_revision := numbered.get(present))
+        and present_revision.result.is_good
+        and 0 < present_revision.rollback_to < present
+    ):
+        present = present_revision.rollback_to
     earlier = [revision for revision in revisions if revision.number < present and revision.result.is_good]
     # After a failure, the last good revision is the target even if the stack is back at it.
-    if found is not None and found.result.is_good:
-        while earlier and _is_same_release(earlier[-1], found):
+    if present_revision is not None and present_revision.result.is_good:
+        while earlier and _is_same_release(earlier[-1], present_revision):
             skipped = earlier.pop()
             if skipped.rollback_to:  # what that rollback has undone is no target either
                 earlier = [revision for revision in earlier if revision.number <= skipped.rollback_to]

@@ -132,9 +132,9 @@ def _find_volumes_in_use(client: Client, current: Deployed) -> dict[str, str] | 
             for entry in task.spec["ContainerSpec"].get("Mounts", ())
             if entry.get("Source")
         }
-        found = {_normalize_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
+        volumes = {_normalize_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
         # A placeholder in a target hides that the spec names its volume.
-        return {path: name for path, name in found.items() if path not in named and _GENERATED_NAME.fullmatch(name)}
+        return {path: name for path, name in volumes.items() if path not in named and _GENERATED_NAME.fullmatch(name)}
     return {}
 
 

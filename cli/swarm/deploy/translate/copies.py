@@ -21,13 +21,13 @@ SECRET_BYTES: Final = 500 * 1024
 def copy_of(path: str) -> Copy | None:
     """None if the path is missing, empty, unreadable or too large, or has a socket, pipe or device."""
     try:
-        found = os.stat(path)
-        if stat.S_ISDIR(found.st_mode):
+        file_stat = os.stat(path)
+        if stat.S_ISDIR(file_stat.st_mode):
             return _archive_directory(os.path.realpath(path))
-        if not stat.S_ISREG(found.st_mode) or not 0 < found.st_size < SECRET_BYTES:
+        if not stat.S_ISREG(file_stat.st_mode) or not 0 < file_stat.st_size < SECRET_BYTES:
             return None
         with open(path, "rb") as file:
-            return Copy(data=file.read(), mode=found.st_mode & 0o777, uid=found.st_uid, gid=found.st_gid)
+            return Copy(data=file.read(), mode=file_stat.st_mode & 0o777, uid=file_stat.st_uid, gid=file_stat.st_gid)
     except OSError:
         return None
 
@@ -37,17 +37,17 @@ def _archive_directory(directory: str) -> Copy | None:
     because each checkout has other ones."""
     plain, version = io.BytesIO(), hashlib.sha256()
     with tarfile.open(fileobj=plain, mode="w", format=tarfile.GNU_FORMAT) as tar:
-        for path, found in _walk(directory):
+        for path, file_stat in _walk(directory):
             member = tarfile.TarInfo(DIRECTORY_TOP + path.removeprefix(directory))
-            member.mode, member.uid, member.gid = stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid
-            member.mtime, data = int(found.st_mtime), b""
-            if plain.tell() + found.st_size > DIRECTORY_BYTES_MAX:
+            member.mode, member.uid, member.gid = stat.S_IMODE(file_stat.st_mode), file_stat.st_uid, file_stat.st_gid
+            member.mtime, data = int(file_stat.st_mtime), b""
+            if plain.tell() + file_stat.st_size > DIRECTORY_BYTES_MAX:
                 return None
-            if stat.S_ISDIR(found.st_mode):
+            if stat.S_ISDIR(file_stat.st_mode):
                 member.type = tarfile.DIRTYPE
-            elif stat.S_ISLNK(found.st_mode):
+            elif stat.S_ISLNK(file_stat.st_mode):
                 member.type, member.linkname, member.mode = tarfile.SYMTYPE, os.readlink(path), 0o777
-            elif stat.S_ISREG(found.st_mode):
+            elif stat.S_ISREG(file_stat.st_mode):
                 with open(path, "rb") as file:
                     data = file.read(DIRECTORY_BYTES_MAX)
             else:
@@ -65,8 +65,8 @@ def _archive_directory(directory: str) -> Copy | None:
 
 def _walk(path: str) -> Iterator[tuple[str, os.stat_result]]:
     """In the order of names, without following links."""
-    found = os.lstat(path)
-    yield path, found
-    if stat.S_ISDIR(found.st_mode):
+    file_stat = os.lstat(path)
+    yield path, file_stat
+    if stat.S_ISDIR(file_stat.st_mode):
         for name in sorted(os.listdir(path)):
             yield from _walk(os.path.join(path, name))

@@ -21,8 +21,8 @@ class Findings:
 
     def forget(self, path: str) -> None:
         """Of a part of the file that is not deployed."""
-        for found in (self.notes, self.unsupported, self.data_loss):
-            found[:] = [entry for entry in found if not entry.startswith((f"{path}.", f"{path}:"))]
+        for findings in (self.notes, self.unsupported, self.data_loss):
+            findings[:] = [entry for entry in findings if not entry.startswith((f"{path}.", f"{path}:"))]
 
 
 class Section:
@@ -75,9 +75,9 @@ class Section:
 
     def size(self, key: str) -> int:
         text = self.text(key, "0")
-        if (found := -1 if text == "-1" else parse_byte_size(text)) is None:
+        if (size_bytes := -1 if text == "-1" else parse_byte_size(text)) is None:
             raise self.invalid_key_error(key, "it must be a size such as 64m")
-        return found
+        return size_bytes
 
     def get_duration(self, key: str) -> int | None:
         """In nanoseconds."""

@@ -193,7 +193,7 @@ def _digest_of(image: ImageBrief, name: str) -> str:
     repository = name.rpartition(":")[0] if ":" in name.rpartition("/")[2] else name
     repository = repository.removeprefix("docker.io/").removeprefix("library/")
     pairs = (reference.partition("@") for reference in image.repo_digests)
-    return next((digest for found, _, digest in pairs if found == repository), "")
+    return next((digest for name_part, _, digest in pairs if name_part == repository), "")
 
 
 def _was_pulled_for(current: Deployed, name: str, local: ImageBrief) -> bool:

@@ -181,8 +181,8 @@ def _short_tmpfs(service: Section, text: str) -> Mount:
     size_bytes, mode, flags, words = 0, 0, [], rest.split(",")
     for word in words:
         name, _, value = word.partition("=")
-        if name == "size" and (found := parse_byte_size(value)) is not None:
-            size_bytes = found
+        if name == "size" and (parsed_size := parse_byte_size(value)) is not None:
+            size_bytes = parsed_size
         elif name == "mode" and value and set(value) <= set("01234567"):
             mode = int(value, 8)
         elif name in ("uid", "gid") and value.isascii() and value.isdecimal():

@@ -15,16 +15,16 @@ from cli.swarm.deploy.translate.files import Files
 
 def resolve_labels(stack: str, labels: Mapping[str, str], document: Section, files: Files) -> dict[str, str]:
     """The labels with the full and versioned names of the file's objects. Other names stay as they are."""
-    found = dict(labels)
+    resolved = dict(labels)
     for reference in references.find_in_labels(labels):
         if reference.kind == "service":
             if reference.name in document.get("services", {}):
-                found[reference.label] = reference.value_with(service_name(stack, reference.name))
+                resolved[reference.label] = reference.value_with(service_name(stack, reference.name))
             continue
         kind: Kind = "secret" if reference.kind == "secret" else "config"
         if key := _find_key(reference.name, document.get(f"{kind}s", {})):
-            found[reference.label] = reference.value_with(files.of_key(kind, key))
-    return found
+            resolved[reference.label] = reference.value_with(files.of_key(kind, key))
+    return resolved
 
 
 def _find_key(name: str, declared: Mapping[str, Any]) -> str:

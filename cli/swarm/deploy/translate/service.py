@@ -114,11 +114,11 @@ def translate(
         labels[DNS] = "self"
     if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
-    given = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
-    given |= deploy.get_pairs("labels")
-    labels |= references.resolve_labels(stack, given, document, files)
+    user_labels = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
+    user_labels |= deploy.get_pairs("labels")
+    labels |= references.resolve_labels(stack, user_labels, document, files)
     labels |= {STACK: stack, IMAGE: image, DEPLOYED_BY: "shoal"}
-    if after and AFTER not in given:
+    if after and AFTER not in user_labels:
         labels[DEPENDS_ON] = labels[AFTER]
     template = TaskSpec(
         container_spec=container,
@@ -137,7 +137,7 @@ def translate(
         restarts_with=[
             service_name(stack, other) for other in after if service.get("depends_on")[other].get("restart")
         ],
-        has_volume_policy=VOLUMES in given,
+        has_volume_policy=VOLUMES in user_labels,
         copied_files=[file.name for file in mounts.copied],
         may_be_one_shot=_may_be_one_shot(service, spec),
         build=service.get("build") is not None,
@@ -158,9 +158,11 @@ def _checks_own_name(container: ContainerSpec, name: str, networks: list[Network
 
 def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
     """It has no restart policy, so Compose would leave it stopped. It has a command, and nothing of a server."""
-    told = "restart" in service or service.get_section("deploy").get_section("restart_policy") or spec.mode.is_job
+    has_restart_setting = (
+        "restart" in service or service.get_section("deploy").get_section("restart_policy") or spec.mode.is_job
+    )
     serves = httplabels.HOST in spec.labels or any(key in service for key in ("ports", "expose", "healthcheck"))
-    return not told and not serves and ("command" in service or "entrypoint" in service)
+    return not has_restart_setting and not serves and ("command" in service or "entrypoint" in service)
 
 
 def _report(service: Section) -> None:
@@ -275,7 +277,7 @@ def _translate_networks(name: str, document: Section, relations: Relations) -> l
         if mode in ("host", "bridge"):
             return [NetworkAttachmentConfig(target=mode)]
         service.refuse("network_mode", f"a task cannot use {mode}: {_instead_of(mode)}")
-    found = []
+    attachments = []
     for key, attachment in service.get_named_sections("networks").items():
         for address in ("ipv4_address", "ipv6_address"):
             if address in attachment:
@@ -285,8 +287,10 @@ def _translate_networks(name: str, document: Section, relations: Relations) -> l
         if "interface_name" in attachment:
             options["com.docker.network.endpoint.ifname"] = attachment.text("interface_name")
         target = document.section_of("networks", key).text("name", key)
-        found.append(NetworkAttachmentConfig(target=target, aliases=list(dict.fromkeys(aliases)), driver_opts=options))
-    return found
+        attachments.append(
+            NetworkAttachmentConfig(target=target, aliases=list(dict.fromkeys(aliases)), driver_opts=options)
+        )
+    return attachments
 
 
 def _instead_of(network_mode: str) -> str:

@@ -25,11 +25,14 @@ class BuildArguments:
     before the first FROM are common to all stages."""
 
     def __init__(
-        self, given: Mapping[str, str | None], automatic: Mapping[str, str] | None = None, budget: Budget | None = None
+        self,
+        user_values: Mapping[str, str | None],
+        automatic: Mapping[str, str] | None = None,
+        budget: Budget | None = None,
     ) -> None:
         """`automatic`: arguments such as `TARGETARCH`. FROM can use them directly, stages only after an ARG."""
         self.budget = budget or Budget()
-        self._given = dict(given)
+        self._user_values = dict(user_values)
         self._automatic = dict(automatic or {})
         self._meta: dict[str, str | None] = {}
         self._stage: dict[str, str | None] = {}
@@ -38,7 +41,12 @@ class BuildArguments:
     def for_stage(self, base: BuildArguments | None = None) -> BuildArguments:
         """The arguments of a new stage. `base`: arguments of the stage in its FROM, which the new stage inherits."""
         new = BuildArguments({}, budget=self.budget)
-        new._given, new._automatic, new._meta, new._known = self._given, self._automatic, self._meta, self._known
+        new._user_values, new._automatic, new._meta, new._known = (
+            self._user_values,
+            self._automatic,
+            self._meta,
+            self._known,
+        )
         new._stage = dict(base._stage) if base is not None else {}
         return new
 
@@ -61,13 +69,13 @@ class BuildArguments:
 
     def is_given(self, name: str) -> bool:
         """Whether the request has a value for an argument, whose default then does not matter."""
-        return self._given.get(name) is not None
+        return self._user_values.get(name) is not None
 
     def declare(self, name: str, default: str | None, *, keep: bool = False) -> bool:
         """An ARG within a stage. Returns whether it has a value: a default, or from outside of the stage. `keep`:
         without one, the value of an earlier ARG stays, also of the stage below."""
         self._known.add(name)
-        outside = (self._given, self._meta, self._automatic)
+        outside = (self._user_values, self._meta, self._automatic)
         valued = default is not None or any(values.get(name) is not None for values in outside)
         if valued or not keep:
             self._stage[name] = default
@@ -93,7 +101,7 @@ class BuildArguments:
         if name in self._stage:
             return self._resolve_value(name, self._stage[name])
         # Only the request's proxy settings need no ARG. A default before the first FROM does not reach a stage.
-        return self._given.get(name) if name in PREDEFINED else None
+        return self._user_values.get(name) if name in PREDEFINED else None
 
     def visible_to_steps(self, env: Collection[str]) -> dict[str, str]:
         """The arguments for steps of this stage, except those that `env` contains."""
@@ -103,8 +111,10 @@ class BuildArguments:
 
     def proxies(self) -> dict[str, str]:
         """The request's proxy settings in upper and lower case: programs read either."""
-        given = sorted((name, value) for name, value in self._given.items() if name in PREDEFINED and value is not None)
-        return {name: value for written, value in given for name in (written.upper(), written.lower())}
+        proxies = sorted(
+            (name, value) for name, value in self._user_values.items() if name in PREDEFINED and value is not None
+        )
+        return {name: value for written, value in proxies for name in (written.upper(), written.lower())}
 
     def declares(self, name: str) -> bool:
         """Whether this stage has an ARG with this name."""
@@ -117,20 +127,20 @@ class BuildArguments:
     def unused_names(self) -> list[str]:
         """Given, and never declared."""
         known = self._known | PREDEFINED | self._automatic.keys()
-        return sorted(name for name in self._given if name not in known)
+        return sorted(name for name in self._user_values if name not in known)
 
     def _resolve_value(self, name: str, default: str | None) -> str | None:
-        if name in self._given:
-            return self._given[name]
+        if name in self._user_values:
+            return self._user_values[name]
         candidates = (default, self._meta.get(name), self._automatic.get(name))
         return next((value for value in candidates if value is not None), None)
 
 
 def automatic_arguments(build: Platform, target: Platform, stage: str) -> dict[str, str]:
     """The arguments that every build defines itself. `stage`: the name of the target stage; "" if it has none."""
-    found = {"TARGETSTAGE": stage or "default"}
+    arguments = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("BUILD", build), ("TARGET", target)):
-        found[f"{prefix}PLATFORM"] = str(platform)
-        found[f"{prefix}OS"] = platform.os
-        found[f"{prefix}ARCH"], found[f"{prefix}VARIANT"] = platform.machine
-    return found
+        arguments[f"{prefix}PLATFORM"] = str(platform)
+        arguments[f"{prefix}OS"] = platform.os
+        arguments[f"{prefix}ARCH"], arguments[f"{prefix}VARIANT"] = platform.machine
+    return arguments

@@ -22,13 +22,13 @@ def stages_for(
 ) -> list[Stage]:
     """`target` and all stages that it needs, directly or indirectly, in order. `replaced`: whether a name stands for
     something other than a stage."""
-    found: dict[int, Stage] = {}
+    needed: dict[int, Stage] = {}
     pending = [target]
     while pending:
         stage = pending.pop()
-        if stage.index in found:
+        if stage.index in needed:
             continue
-        found[stage.index] = stage
+        needed[stage.index] = stage
         for name in [name for step in stage.steps for name in origins_of(step)]:
             other = plan.find(name, stage.index) if not replaced(name) else None
             if other is not None:
@@ -37,7 +37,7 @@ def stages_for(
         other = plan.find(base, stage.index, by_name_only=True) if not replaced(base) else None
         if other is not None:
             pending.append(other)
-    return [found[index] for index in sorted(found)]
+    return [needed[index] for index in sorted(needed)]
 
 
 def _expand_base(stage: Stage, arguments: BuildArguments, escape: str) -> str:
@@ -54,15 +54,15 @@ def origins_of(step: Instruction) -> list[str]:
 
 def context_paths(stages: Sequence[Stage], escape: str = "\\") -> list[str]:
     """Paths and patterns of the context files that the steps need; empty if they may need any file."""
-    found: dict[str, None] = {}
+    paths: dict[str, None] = {}
     for stage in stages:
         for step in stage.steps:
             for path in _source_paths(step, escape):
                 cleaned = posixpath.normpath(f"/{path}").lstrip("/") or "."
                 if cleaned == "." or any(mark in cleaned for mark in ("$", "**", "\\")):
                     return []  # clients read the last two differently
-                found[cleaned] = None
-    return sorted(found)  # links before what is below them: clients follow a link once
+                paths[cleaned] = None
+    return sorted(paths)  # links before what is below them: clients follow a link once
 
 
 def takes_files(stages: Sequence[Stage], escape: str = "\\") -> bool:

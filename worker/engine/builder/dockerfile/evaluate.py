@@ -168,7 +168,9 @@ def script_of(instruction: Instruction, config: Mapping[str, Any]) -> Script:
         return Script(command_of(instruction, config))
     text = instruction.args[0]
     if parse_opening(text) is None:
-        return Script([*shell_of(config), text + "".join(f"\n{each.content}{each.name}" for each in documents)])
+        return Script(
+            [*shell_of(config), text + "".join(f"\n{document.content}{document.name}" for document in documents)]
+        )
     if documents[0].text.startswith("#!"):
         return Script([*shell_of(config), SCRIPT_PATH], documents[0].text)
     return Script([*shell_of(config), documents[0].text])
@@ -189,14 +191,14 @@ def evaluate(instruction: Instruction, state: State) -> tuple[Config, list[str]]
 
 
 def _parse_assignments(instruction: Instruction, state: State) -> list[tuple[str, str]]:
-    found = []
+    assignments = []
     for word in instruction.args:
         key, _, value = word.partition("=")
         if not instruction.literal:
             key = state.expand(key)
             value = state.expand(value)
-        found.append((key, value))
-    return found
+        assignments.append((key, value))
+    return assignments
 
 
 def _apply_env(instruction: Instruction, state: State, config: Config) -> str:
@@ -291,7 +293,7 @@ def _apply_entrypoint(instruction: Instruction, state: State, config: Config) ->
 
 def _apply_expose(instruction: Instruction, state: State, config: Config) -> str:
     split = (shell.split(text, state.lookup, state.escape, state.missing, state.budget) for text in instruction.args)
-    named = sorted({word for found in split for word in found})
+    named = sorted({word for port_spec in split for word in port_spec})
     ranges = [_parse_ports(text) for text in named]
     state.budget.spend(sum(len(numbers) for numbers, _ in ranges))
     exposed = config.get("ExposedPorts") or {}
@@ -375,7 +377,7 @@ def check_health(instruction: Instruction) -> dict[str, Any]:
         raise bad(f'Unknown type "{kind}" in HEALTHCHECK (try CMD)')
     if not rest:
         raise bad("Missing command after HEALTHCHECK CMD")
-    found: dict[str, Any] = {"Test": ["CMD", *rest] if instruction.json else ["CMD-SHELL", *rest]}
+    health: dict[str, Any] = {"Test": ["CMD", *rest] if instruction.json else ["CMD-SHELL", *rest]}
     for flag, key in _HEALTH_TIMES.items():
         text = instruction.flags.get(flag) or "0"
         if len(text) > _DURATION_LENGTH_MAX:
@@ -387,13 +389,13 @@ def check_health(instruction: Instruction) -> dict[str, Any]:
         if value and value < _HEALTH_TIME_NS_MIN:
             raise bad(f'Interval "{flag}" cannot be less than 1ms')
         if value or key != "StartInterval":  # images of older builds have no StartInterval
-            found[key] = value
+            health[key] = value
     retries = instruction.flags.get("retries") or "0"
     number = parse_whole_number(retries)
     if number is None:
         raise bad(f"--retries cannot be negative (not {retries})")
-    found["Retries"] = number
-    return found
+    health["Retries"] = number
+    return health
 
 
 _APPLY = {

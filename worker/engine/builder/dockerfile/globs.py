@@ -76,7 +76,7 @@ def _glob_to_regex(pattern: str) -> str:
 def patterns_of(text: str) -> list[str]:
     """The patterns of a .dockerignore in the form for clients: normalized paths, relative to the context. Raises
     InvalidArgument."""
-    found = []
+    patterns = []
     for line in text.removeprefix("\ufeff").splitlines():
         pattern = line.strip()
         if not pattern or line.startswith("#"):
@@ -86,9 +86,9 @@ def patterns_of(text: str) -> list[str]:
         if pattern:
             pattern = posixpath.normpath(pattern)
             pattern = pattern.lstrip("/") or "/"
-        found.append(mark + pattern)
-        check_count(len(found), PATTERNS_MAX, "patterns in .dockerignore")
-    return found
+        patterns.append(mark + pattern)
+        check_count(len(patterns), PATTERNS_MAX, "patterns in .dockerignore")
+    return patterns
 
 
 class Ignored:

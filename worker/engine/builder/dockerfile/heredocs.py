@@ -74,6 +74,6 @@ def take(wanted: Heredoc, following: Iterator[str]) -> Heredoc | None:
     lines: list[str] = []
     for line in following:
         if (line.lstrip("\t") if wanted.chomp else line) == wanted.name:
-            return Heredoc(wanted.name, wanted.expand, wanted.chomp, "".join(f"{each}\n" for each in lines))
+            return Heredoc(wanted.name, wanted.expand, wanted.chomp, "".join(f"{line}\n" for line in lines))
         lines.append(line)
     return None

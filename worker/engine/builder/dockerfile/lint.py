@@ -108,17 +108,17 @@ def lint(dockerfile: Dockerfile, stages: Sequence[Stage]) -> list[Finding]:
     """The warnings that need neither variables nor a base image. Steps are checked in the stages that are built."""
     steps = dockerfile.instructions
     starts = [step for step in steps if step.name == "FROM"]
-    found = [*_check_casing(steps[steps.index(starts[0]) :]), *_check_stage_starts(starts)]
+    findings = [*_check_casing(steps[steps.index(starts[0]) :]), *_check_stage_starts(starts)]
     for step in steps:
-        found += _check_description(step)
+        findings += _check_description(step)
         if step.name == "MAINTAINER":
             text = "Maintainer instruction is deprecated in favor of using label"
-            found.append(Finding("MaintainerDeprecated", text, step.line))
+            findings.append(Finding("MaintainerDeprecated", text, step.line))
         if step.gap:
-            found.append(Finding("NoEmptyContinuation", "Empty continuation line", step.last))
+            findings.append(Finding("NoEmptyContinuation", "Empty continuation line", step.last))
     for stage in stages:
-        found += _of_stage(stage)
-    return sorted(found, key=lambda finding: finding.line)
+        findings += _of_stage(stage)
+    return sorted(findings, key=lambda finding: finding.line)
 
 
 def invalid_defaults(plan: Plan, automatic: Mapping[str, str], budget: Budget) -> list[Finding]:

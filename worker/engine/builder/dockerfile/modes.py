@@ -28,14 +28,14 @@ def parse_mode(text: str) -> Mode:
         raise InvalidArgument(f"invalid chmod parameter: it is longer than {_TEXT_MAX} characters")
     changes: list[tuple[str, str, str]] = []
     for clause in text.split(","):
-        found = _CLAUSE.fullmatch(clause)
-        if found is None:
+        match = _CLAUSE.fullmatch(clause)
+        if match is None:
             raise InvalidArgument(
                 f"invalid chmod parameter: '{text}'. it should be octal string and between 0 and 07777, or changes "
                 "like u=rwX,go=rX"
             )
-        who = found[1].replace("a", "ugo") or "ugo"
-        changes += [(who, action, what) for action, what in _CHANGE.findall(found[2])]
+        who = match[1].replace("a", "ugo") or "ugo"
+        changes += [(who, action, what) for action, what in _CHANGE.findall(match[2])]
     return lambda mode: _apply_changes(mode, changes)
 
 
@@ -54,14 +54,14 @@ def _apply_changes(mode: int, changes: list[tuple[str, str, str]]) -> int:
 
 
 def _permission_bits(whose: str, what: str, now: int, *, runs: bool) -> int:
-    shift, found = _SHIFTS[whose], 0
+    shift, bits = _SHIFTS[whose], 0
     for letter in what:
         if letter in _SHIFTS:
-            found |= (now >> _SHIFTS[letter] & 7) << shift
+            bits |= (now >> _SHIFTS[letter] & 7) << shift
         elif letter in "rwx":
-            found |= {"r": 4, "w": 2, "x": 1}[letter] << shift
+            bits |= {"r": 4, "w": 2, "x": 1}[letter] << shift
         elif letter == "X":
-            found |= (1 << shift) if runs else 0
+            bits |= (1 << shift) if runs else 0
         elif (letter == "s") == (whose != "o"):
-            found |= _SPECIAL[whose]
-    return found
+            bits |= _SPECIAL[whose]
+    return bits

@@ -162,16 +162,16 @@ def _parse_number(key: str, fields: dict[str, str], default: int, base: int = 10
     if key not in fields:
         return default
     try:
-        found = int(fields[key], base) if fields[key].isascii() and fields[key].isdigit() else -1
+        number = int(fields[key], base) if fields[key].isascii() and fields[key].isdigit() else -1
     except ValueError:
-        found = -1
-    if not 0 <= found < 1 << 32 or (key == "mode" and found > 0o7777):
+        number = -1
+    if not 0 <= number < 1 << 32 or (key == "mode" and number > 0o7777):
         raise InvalidArgument(f"invalid value {fields[key]} for {key}")
-    return found
+    return number
 
 
 def _parse_size(text: str) -> int:
-    found = parse_byte_size(text)
-    if found is None:
+    size = parse_byte_size(text)
+    if size is None:
         raise InvalidArgument(f"invalid value for size: {text}")
-    return found
+    return size

@@ -19,13 +19,13 @@ class OutsideSources(NamedTuple):
 
 
 def find_outside_sources(
-    text: str, target: str, given: Mapping[str, str], is_context: Callable[[str], bool], budget: Budget
+    text: str, target: str, build_args: Mapping[str, str], is_context: Callable[[str], bool], budget: Budget
 ) -> OutsideSources:
     """Only of the stages that `target` needs. Within a stage, a name with a variable is left out, because its value may
-    come from the base image. `given`: the build arguments. Raises InvalidArgument."""
+    come from the base image. `build_args`: the build arguments. Raises InvalidArgument."""
     build_plan = plan(parse(text), target, {})
     last = build_plan.stages[-1]
-    arguments = BuildArguments(given, automatic_arguments(HOST, HOST, target or last.name), budget)
+    arguments = BuildArguments(build_args, automatic_arguments(HOST, HOST, target or last.name), budget)
     for instruction in build_plan.meta:
         for word in instruction.args:
             arguments.declare_meta(word, build_plan.escape)

@@ -296,16 +296,16 @@ def json_list(text: str) -> list[str] | None:
     if not text.startswith("["):
         return None
     try:
-        found = msgspec.json.decode(text)
+        decoded = msgspec.json.decode(text)
     except (msgspec.DecodeError, UnicodeEncodeError):
         return None
     except RecursionError:
-        found = [[]]  # arrays within arrays, whether they end or not
-    if not all(isinstance(item, str) for item in found):
+        decoded = [[]]  # arrays within arrays, whether they end or not
+    if not all(isinstance(item, str) for item in decoded):
         raise InvalidArgument(
             "failed to parse Dockerfile: when using JSON array syntax, arrays must be comprised of strings only"
         )
-    return list(found)
+    return list(decoded)
 
 
 def parse_pairs(name: str, rest: str, escape: str = "\\") -> list[str]:
@@ -326,7 +326,9 @@ def parse_pairs(name: str, rest: str, escape: str = "\\") -> list[str]:
 
 def trigger_of(onbuild: Instruction) -> str:
     """The instruction inside an ONBUILD, with its heredocs."""
-    return _ONBUILD.sub("", onbuild.text) + "".join(f"\n{each.content}{each.name}" for each in onbuild.documents)
+    return _ONBUILD.sub("", onbuild.text) + "".join(
+        f"\n{document.content}{document.name}" for document in onbuild.documents
+    )
 
 
 def parse_trigger(text: str, line: int) -> Instruction:

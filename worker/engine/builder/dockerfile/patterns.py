@@ -15,14 +15,14 @@ _ANY = None
 
 def without_prefix(value: str, pattern: str, escape: str, *, longest: bool) -> str:
     """Remove the matching prefix of the value. Raises ValueError for an invalid pattern."""
-    found = _compile_tokens(_tokenize(pattern, escape), longest=longest).match(value)
-    return value[found.end() :] if found is not None else value
+    match = _compile_tokens(_tokenize(pattern, escape), longest=longest).match(value)
+    return value[match.end() :] if match is not None else value
 
 
 def without_suffix(value: str, pattern: str, escape: str, *, longest: bool) -> str:
     """Remove the matching suffix of the value. Raises ValueError for an invalid pattern."""
-    found = _compile_tokens(_tokenize(pattern, escape)[::-1], longest=longest).match(value[::-1])
-    return value[: len(value) - found.end()] if found is not None else value
+    match = _compile_tokens(_tokenize(pattern, escape)[::-1], longest=longest).match(value[::-1])
+    return value[: len(value) - match.end()] if match is not None else value
 
 
 def split_at(value: str, pattern: str, escape: str, *, every: bool) -> list[str]:
@@ -39,25 +39,25 @@ def split_at(value: str, pattern: str, escape: str, *, every: bool) -> list[str]
 
 def _tokenize(pattern: str, escape: str) -> list[str | None]:
     """Regular expressions for single characters, and None for `*`."""
-    found: list[str | None] = []
+    tokens: list[str | None] = []
     at = 0
     while at < len(pattern):
         char = pattern[at]
         at += 1
         if char == "*":
-            if not found or found[-1] is not _ANY:
-                found.append(_ANY)
+            if not tokens or tokens[-1] is not _ANY:
+                tokens.append(_ANY)
         elif char == "?":
-            found.append(".")
+            tokens.append(".")
         elif char == escape:
             char = pattern[at : at + 1]
             if not char or char not in ("*", "?", "/", "}", escape):
                 raise ValueError(f"invalid pattern ({pattern}) in substitution: invalid escape '{escape}{char}'")
-            found.append(re.escape(char))
+            tokens.append(re.escape(char))
             at += 1
         else:
-            found.append(re.escape(char))
-    return found
+            tokens.append(re.escape(char))
+    return tokens
 
 
 def _compile_tokens(tokens: list[str | None], *, longest: bool) -> re.Pattern[str]:

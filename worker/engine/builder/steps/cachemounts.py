@@ -77,8 +77,8 @@ class CacheMounts:
         """
         async with self._locked.of(key) if sharing == "locked" else contextlib.nullcontext():
             async with self._making.of(key):
-                cache = next((each for each in self._known.values() if each.about.key == key and
-                              not (sharing == "private" and each.users)), None)  # fmt: skip
+                cache = next((entry for entry in self._known.values() if entry.about.key == key and
+                              not (sharing == "private" and entry.users)), None)  # fmt: skip
                 if cache is None:
                     cache = await self._disk.run(
                         self._make, CacheMountInfo(key, description, self._clock.now_ns()), fill
@@ -109,8 +109,8 @@ class CacheMounts:
     async def records(self) -> list[CacheRecord]:
         """All caches with their present sizes."""
         known = list(self._known.values())
-        sizes = await self._disk.run(lambda: [tree_bytes([each.directory / _FILES]) for each in known])
-        return [_to_cache_record(each, size) for each, size in zip(known, sizes, strict=True)]
+        sizes = await self._disk.run(lambda: [tree_bytes([entry.directory / _FILES]) for entry in known])
+        return [_to_cache_record(entry, size) for entry, size in zip(known, sizes, strict=True)]
 
     async def remove(self, ids: Collection[str]) -> list[str]:
         """Remove the caches that no step uses; returns the ids of removed caches."""

@@ -28,16 +28,16 @@ _UNSEEN = ("security.", "system.", "com.apple.", *overlayxattrs.PRIVATE)
 """Extended attributes that don't count, but for capabilities."""
 
 
-def checksum(root: int, found: Mapping[str, Sequence[str]], *, sent: bool) -> str:
+def checksum(root: int, paths_by_source: Mapping[str, Sequence[str]], *, sent: bool) -> str:
     """The digest of all sources of one origin; "" for sources without a digest that is safe to rely on.
 
     Args:
-        found: the paths that each path or pattern stands for, relative to the root.
+        paths_by_source: the paths that each path or pattern stands for, relative to the root.
         sent: the files are a client's: they have no owners, and their top directory has no attributes.
     """
     look = _Look(root, sent=sent)
-    patterns = {make_absolute(text): paths for text, paths in found.items() if may_match_nothing(text)}
-    plain = {make_absolute(text) for text in found if not may_match_nothing(text)}
+    patterns = {make_absolute(text): paths for text, paths in paths_by_source.items() if may_match_nothing(text)}
+    plain = {make_absolute(text) for text in paths_by_source if not may_match_nothing(text)}
     apart = [path for path in plain if not any(str(above) in plain for above in PurePosixPath(path).parents)]
     digests = [
         look.digest_matching(patterns[path]) if path in patterns else look.digest_path(path.lstrip("/"))

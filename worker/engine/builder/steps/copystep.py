@@ -91,20 +91,20 @@ class _Copy:
         slash, destination = self._resolve_destination(target)
         mode = parse_mode(self._chmod) if self._chmod else FileAttrs().mode
         async with contextlib.AsyncExitStack() as stack:
-            found = await self._open_sources(stack, texts)
-            if not found and (layers.job.classic or not any(map(may_match_nothing, texts))):
+            opened = await self._open_sources(stack, texts)
+            if not opened and (layers.job.classic or not any(map(may_match_nothing, texts))):
                 raise InvalidArgument(f"{name} failed: no source files were specified")
-            if len(found) > 1 and not slash and layers.job.classic:
+            if len(opened) > 1 and not slash and layers.job.classic:
                 raise InvalidArgument(many)
             command = layers.nop_command(
-                f"{NOP}{name} {self._cache_key_flags()}{sources.combined_digest(found)} in {target} "
+                f"{NOP}{name} {self._cache_key_flags()}{sources.combined_digest(opened)} in {target} "
             )
             after = await self._keys_after(target, destination) if layers.files.known else UNKNOWN
             async with layers.turn(command, files=after) as done:
                 if done:
                     return
                 if not self._from and layers.may_lend():
-                    found = [replace(source, lent=True) for source in found]
+                    opened = [replace(source, lent=True) for source in opened]
                 async with layers.root() as root:
                     disk = layers.job.tools.disk
                     owner, unknown = await disk.run(
@@ -131,7 +131,7 @@ class _Copy:
                             copied=above,
                             replaces=self._linked,
                         )
-                    await disk.run(copy_all, root, found, destination or "/", look)
+                    await disk.run(copy_all, root, opened, destination or "/", look)
                     await layers.commit_root(command, root)
 
     def _resolve_destination(self, target: str) -> tuple[str, str]:
@@ -189,17 +189,17 @@ class _Copy:
         disk, documents = self._layers.job.tools.disk, list(self._instruction.documents)
         adding = self._name == "ADD"
         root_fd: int | None = None
-        found: list[Source] = []
+        opened: list[Source] = []
         for text in texts:
             if documents and parse_opening(text, self._layers.state.escape):
-                found.append(await self._open_heredoc(stack, documents.pop(0)))
+                opened.append(await self._open_heredoc(stack, documents.pop(0)))
             # `github.com/…` may be a path in the context
             elif adding and git.is_git(text) and not text.startswith("github.com/"):
                 self._taken.foreign = True
-                found.append(await self._open_repository(stack, text))
+                opened.append(await self._open_repository(stack, text))
             elif adding and is_web_address(text):
                 self._taken.foreign = True
-                found.append(await self._download_source(stack, text))
+                opened.append(await self._download_source(stack, text))
             else:
                 if self._instruction.flags.get("checksum"):
                     raise InvalidArgument("checksum can't be specified for files of the build context")
@@ -216,9 +216,9 @@ class _Copy:
                     owned=self._keeps_owners(),
                     strict=self._layers.job.classic,
                 )
-                found += these
+                opened += these
                 self._taken.root, self._taken.paths[text] = root_fd, [source.path for source in these]
-        return found
+        return opened
 
     async def _open_source_root(self, stack: contextlib.AsyncExitStack) -> int:
         job = self._layers.job
@@ -255,13 +255,13 @@ class _Copy:
         if not commit.startswith(self._checksum):
             raise InvalidArgument(f"ADD failed: expected checksum to match {self._checksum}, got {commit}")
         files = await tools.disk.run(git.resolve_subdirectory, files, source.directory)
-        (found,) = await tools.disk.run(
+        (checkout,) = await tools.disk.run(
             sources.find_sources, open_on_stack(stack, files), ".", what="ADD", unpack=False, from_context=True,
             exclude=self._patterns,
         )  # fmt: skip
         # The digest uses the commit, because git's own files differ after each clone.
         parts = ["git", commit, source.directory, flags.get("keep-git-dir", ""), *map(repr, self._patterns)]
-        return replace(found, digest=":".join(parts))
+        return replace(checkout, digest=":".join(parts))
 
     async def _download_source(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
         tools, flags = self._layers.job.tools, self._instruction.flags
@@ -296,9 +296,9 @@ def _sha256(file: Path) -> str:
 def _check(digest: str, checksum: str, address: str) -> None:
     if not checksum.startswith(_CHECKSUM):
         raise InvalidArgument(f"unsupported checksum {checksum!r}: only sha256:... is offered")
-    found = _CHECKSUM + digest
-    if found != checksum.lower():
-        raise InvalidArgument(f"ADD failed: digest mismatch {found}: {checksum} of {address}")
+    actual = _CHECKSUM + digest
+    if actual != checksum.lower():
+        raise InvalidArgument(f"ADD failed: digest mismatch {actual}: {checksum} of {address}")
 
 
 def _as_source(stack: contextlib.AsyncExitStack, scratch: Path, name: str, modified_ns: int) -> Source:
@@ -318,10 +318,10 @@ def make_workdir(merged: Path, path: str, user: str) -> None:
         copying.make_directories(root, path, owner)
 
 
-def copy_all(root: MountedRoot, found: Sequence[Source], destination: str, look: FileAttrs) -> None:
+def copy_all(root: MountedRoot, all_sources: Sequence[Source], destination: str, look: FileAttrs) -> None:
     """Copy to a path in a root. Raises InvalidArgument."""
     with directory_fd(root.merged) as merged:
         # With several sources, a later source may change a file of an earlier one, which must then be in the root.
-        aside = root.aside if len(found) == 1 else None
-        for source in found:
+        aside = root.aside if len(all_sources) == 1 else None
+        for source in all_sources:
             copying.copy(source, merged, destination, look, aside)

@@ -95,9 +95,9 @@ class LayerBuilder:
         command = self.nop_command(f"{NOP}COPY {files.keys[0].id}")
         return await self._import_from_cache(files, command, self._step_config(command))
 
-    def _step_config(self, command: list[str], given: Config | None = None) -> Config:
+    def _step_config(self, command: list[str], override: Config | None = None) -> Config:
         """The step's key in the cache."""
-        config, limits = given or {**self.state.config, "Cmd": command}, self.job.tools.limits
+        config, limits = override or {**self.state.config, "Cmd": command}, self.job.tools.limits
         return config if limits is None else {**config, "Cmd": [*config["Cmd"], mark(limits.scope)]}
 
     def take(self, image: str, files: Files) -> None:
@@ -117,8 +117,8 @@ class LayerBuilder:
     async def _lock_step(
         self, command: list[str], container_config: Config, files: Files | None
     ) -> AsyncIterator[bool]:
-        made = self.job.made
-        if not self._cached and made is None:
+        step_images = self.job.made
+        if not self._cached and step_images is None:
             self.made |= files is not None and files.in_caches
             yield False
             return
@@ -126,8 +126,8 @@ class LayerBuilder:
         about = msgspec.json.encode([self.state.image, str(platform), key_of(container_config)], order="sorted")
         key = hashlib.sha256(about).hexdigest()
         async with self.job.tools.steps.of(key):
-            if made is not None and key in made:
-                self._take(made[key])
+            if step_images is not None and key in step_images:
+                self._take(step_images[key])
                 yield True
                 return
             done = self._cached and await self._try_cache(command, container_config, files)
@@ -135,30 +135,30 @@ class LayerBuilder:
                 self.made |= files is not None and files.in_caches
                 self.reporter.on_cache_miss()
             yield done
-            if made is not None:
-                made[key] = self.state.image
+            if step_images is not None:
+                step_images[key] = self.state.image
 
     async def _try_cache(self, command: list[str], container_config: Config, files: Files | None) -> bool:
         job = self.job
         index = job.tools.store.index
-        found = find_cached(
+        cached_image = find_cached(
             index, self.state.image, container_config, self.platform or HOST, relabelled=self.relabelled
         )
         named_only = job.classic and bool(job.request.cache_from)
-        if found is None or (named_only and not is_below(index, found, self._sources)):
-            found = await self._taken_over(command, container_config)
-        if found is None and files is not None:
-            found = await self._import_from_cache(files, command, container_config)
-        if found is None:
+        if cached_image is None or (named_only and not is_below(index, cached_image, self._sources)):
+            cached_image = await self._taken_over(command, container_config)
+        if cached_image is None and files is not None:
+            cached_image = await self._import_from_cache(files, command, container_config)
+        if cached_image is None:
             return False
-        self._take(found)
+        self._take(cached_image)
         return True
 
-    def _take(self, found: str) -> None:
+    def _take(self, cached_image: str) -> None:
         """Go on from the image of the same step, made before."""
         self.reporter.mark_cached()
-        self.stand_on(found)
-        self.state.config["Image"] = found
+        self.stand_on(cached_image)
+        self.state.config["Image"] = cached_image
 
     async def _taken_over(self, command: list[str], container_config: Config) -> str | None:
         """The image of this step, made from one of the user's cache images; None if none of them contains the step."""
@@ -175,7 +175,7 @@ class LayerBuilder:
         tools = self.job.tools
         for steps in self.job.caches:
             try:
-                known = next((each for key in files.keys if (each := steps.find(key)) is not None), None)
+                known = next((cached for key in files.keys if (cached := steps.find(key)) is not None), None)
                 if known is not None:
                     bring = partial(CacheImporter(tools.registries).fetch_layers, steps, known)
                     image = await tools.committer.adopt(self._new_image(command, container_config), known, bring)

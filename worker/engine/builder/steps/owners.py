@@ -30,10 +30,10 @@ def owner_of(chown: str, merged: Path, *, classic: bool) -> OwnerIds:
     passwd, groups = read_text(root, "/etc/passwd"), read_text(root, "/etc/group")
     if classic:
         return OwnerIds(_resolve_classic(chown, passwd, groups))
-    found = owner_by(chown, passwd, groups)
-    if found.unknown and root.is_empty():
-        raise InvalidArgument(f"{_UNCLEAR}: an empty image has no user or group {found.unknown[0]}")
-    return found
+    owner = owner_by(chown, passwd, groups)
+    if owner.unknown and root.is_empty():
+        raise InvalidArgument(f"{_UNCLEAR}: an empty image has no user or group {owner.unknown[0]}")
+    return owner
 
 
 def owner_by(chown: str, passwd: str, groups: str) -> OwnerIds:
@@ -62,8 +62,8 @@ def _parse_id(text: str) -> int | None:
     """The id that needs no look into files; None for a name."""
     if text in ("", "root"):
         return 0
-    found = parse_whole_number(text)
-    return found if found is not None and found <= MAX_ID else None
+    number = parse_whole_number(text)
+    return number if number is not None and number <= MAX_ID else None
 
 
 def _resolve_classic(chown: str, passwd: str, groups: str) -> tuple[int, int]:

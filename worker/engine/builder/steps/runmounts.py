@@ -56,7 +56,7 @@ class RunMounts:
     async def words(self) -> list[str]:
         """A description of the mounts for the history, by which the cache finds the step. The content of caches and
         secrets is not part of it."""
-        found = []
+        words = []
         for mount in self._requests:
             if mount.origin:  # resolved now, because building another stage takes the locks of its steps
                 await self._resolve_origin(mount.origin)
@@ -65,8 +65,8 @@ class RunMounts:
                 word += f",source={mount.source or '.'},{await self._digest_mount(mount)}"
             elif mount.env:
                 word += f",env={mount.env}"
-            found.append(word + (f",id={mount.id}" if mount.id != mount.target else ""))
-        return found
+            words.append(word + (f",id={mount.id}" if mount.id != mount.target else ""))
+        return words
 
     async def _resolve_origin(self, name: str) -> Origin:
         """`name`: "" is the build context."""
@@ -86,11 +86,11 @@ class RunMounts:
             root = origin.layers[0]
             if origin.image:
                 root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
-            found = await tools.disk.run(
+            matches = await tools.disk.run(
                 sources.find_sources, open_on_stack(stack, root), "/" if whole else _escape_pattern(mount.source),
                 what="RUN --mount", unpack=False, from_context=not mount.origin, owned=True, strict=False,
             )  # fmt: skip
-            return await tools.disk.run(sources.mounted_digest, found)
+            return await tools.disk.run(sources.mounted_digest, matches)
 
     async def sources_by_origin(self, foreseen: Mapping[str, Files] | None = None) -> dict[str, Copied]:
         """The mounted files by origin, for keys. `foreseen`: origins that are not here."""
@@ -100,20 +100,20 @@ class RunMounts:
                 paths.setdefault(mount.origin, []).append(mount.source)
         known = foreseen or {}
         return {
-            name: Copied(known[name], each)
+            name: Copied(known[name], origin_paths)
             if name in known
-            else await self._describe_source(await self._resolve_origin(name), each)
-            for name, each in paths.items()
+            else await self._describe_source(await self._resolve_origin(name), origin_paths)
+            for name, origin_paths in paths.items()
         }
 
     async def _describe_source(self, origin: Origin, paths: Sequence[str]) -> Copied:
         tools = self._job.tools
-        found = {path or "/": [path] for path in paths}
+        paths_by_source = {path or "/": [path] for path in paths}
         async with contextlib.AsyncExitStack() as stack:
             root = origin.layers[0]
             if origin.image:
                 root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
-            content = await tools.disk.run(checksum, open_on_stack(stack, root), found, sent=not origin.image)
+            content = await tools.disk.run(checksum, open_on_stack(stack, root), paths_by_source, sent=not origin.image)
         return Copied(origin.files, paths, content)
 
     # --- when the step really runs ---
@@ -239,11 +239,11 @@ def _resolve_within(root: Path, path: str) -> Path:
     finally:
         os.close(top)
     try:
-        found = Path(os.readlink(f"/proc/self/fd/{fd}"))
+        resolved = Path(os.readlink(f"/proc/self/fd/{fd}"))
         # The kernel calls a removed file "NAME (deleted)", and the context may have a link with that name.
         with contextlib.suppress(OSError):
-            if os.path.samestat(found.lstat(), os.fstat(fd)):
-                return found
+            if os.path.samestat(resolved.lstat(), os.fstat(fd)):
+                return resolved
         raise InvalidArgument(f"failed to open the source of a mount: {path}: it was removed")
     finally:
         os.close(fd)
@@ -273,16 +273,16 @@ def _write(directory: Path, data: bytes, mode: int, uid: int, gid: int) -> Path:
 
 def _find_missing_paths(root: Path, targets: Sequence[str]) -> list[str]:
     """Relative paths that have to be made for mounts at these targets, deepest first."""
-    found: set[str] = set()
+    missing: set[str] = set()
     for target in targets:
         path = resolve_in_root(Root(root), target).strip("/")
         while path and not _is_there(root, path):
-            found.add(path)
+            missing.add(path)
             path = path.rpartition("/")[0]
-    return sorted(found, key=lambda path: (-path.count("/"), path))
+    return sorted(missing, key=lambda path: (-path.count("/"), path))
 
 
 def _is_there(root: Path, path: str) -> bool:
     """A link that `resolve_in_root` has left dangles in the image, and must not be followed on the host."""
-    found = layered.find([str(root)], path)
-    return found is not None and found.path == f"/{path}"
+    entry = layered.find([str(root)], path)
+    return entry is not None and entry.path == f"/{path}"

@@ -184,9 +184,9 @@ class Runner:
 
 async def remove_leftovers(containers: Containers) -> None:
     """Remove the containers of builds that a crash has ended."""
-    for found in await containers.list(all=True, filters={"label": [f"{BUILD_LABEL}=temporary"]}):
+    for container in await containers.list(all=True, filters={"label": [f"{BUILD_LABEL}=temporary"]}):
         with contextlib.suppress(ShoalError):
-            await containers.remove(found.id, force=True, volumes=True)
+            await containers.remove(container.id, force=True, volumes=True)
 
 
 def host_config(request: BuildRequest, command: Command) -> HostConfig:

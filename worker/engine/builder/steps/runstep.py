@@ -100,17 +100,17 @@ def _read(instruction: Instruction, state: State) -> tuple[Script, list[MountReq
     return script_of(instruction, state.config), parse_mounts(instruction.many.get("mount", ()), workdir, state.expand)
 
 
-def _missing_secrets(mounts: Sequence[MountRequest], given: Sequence[str]) -> list[str]:
+def _missing_secrets(mounts: Sequence[MountRequest], provided: Sequence[str]) -> list[str]:
     """Empty variables for the optional secrets that the client lacks, so that a script with `set -u` can test them."""
-    names = {entry.partition("=")[0] for entry in given}
+    names = {entry.partition("=")[0] for entry in provided}
     return [f"{mount.env}=" for mount in mounts if mount.env and mount.env not in names]
 
 
-def _check_hostname(given: str | None) -> str:
+def _check_hostname(hostname: str | None) -> str:
     """Raises InvalidArgument for a name that can't stand in a hosts file."""
-    if given and not re.fullmatch(r"[\w.-]{1,64}", given, re.ASCII):
-        raise InvalidArgument(f"{_HOSTNAME}: {given!r} is not a valid host name")
-    return given or SANDBOX
+    if hostname and not re.fullmatch(r"[\w.-]{1,64}", hostname, re.ASCII):
+        raise InvalidArgument(f"{_HOSTNAME}: {hostname!r} is not a valid host name")
+    return hostname or SANDBOX
 
 
 def _own_command(config: Config) -> list[str]:

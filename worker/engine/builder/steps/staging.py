@@ -48,10 +48,10 @@ class Staging:
         """Once the root is not mounted. Raises OSError."""
         with directory_fd(upper) as top:
             for number, path in enumerate(self._paths):
-                made = self.directory / str(number)
+                staged = self.directory / str(number)
                 with _open_for_change(top, path) as into:
-                    for name in Root(made).names():
-                        os.rename(made / name, name, dst_dir_fd=into)
+                    for name in Root(staged).names():
+                        os.rename(staged / name, name, dst_dir_fd=into)
             for first, second in self._links:
                 above, name = posixpath.split(first)
                 path, other = posixpath.split(second)

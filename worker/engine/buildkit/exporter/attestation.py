@@ -40,12 +40,12 @@ async def add_attestations(
         finished_ns=times_ns[1],
     )
     attestations, images = build_provenance(options, story), built.platforms.values() or [built.image]
-    return replace(built, attestations={each: [*built.attestations.get(each, ()), attestations] for each in images})
+    return replace(built, attestations={image: [*built.attestations.get(image, ()), attestations] for image in images})
 
 
 async def _list_materials(store: ImageStore, taken: BuildInputs) -> list[Material]:
     """The images that a build took by their names, each with the digest of its manifest."""
-    index, found = store.index, []
+    index, materials = store.index, []
     for name, image in taken.images:
         if is_full_id(name):  # an image of the same client's earlier build
             continue
@@ -55,5 +55,5 @@ async def _list_materials(store: ImageStore, taken: BuildInputs) -> list[Materia
             size = len(await store.config_bytes(image))
             digest = described_manifest(image, size, index.layers_of(image))["digest"]
         uri = package_url(reference, platform_of(index.configs[image]), "oci" if name.startswith(LAYOUT) else "docker")
-        found.append(Material(uri, "sha256", digest.removeprefix("sha256:")))
-    return found
+        materials.append(Material(uri, "sha256", digest.removeprefix("sha256:")))
+    return materials

@@ -141,19 +141,23 @@ class BuildExporter:
 
     async def with_cache(self, built: Built, steps: Sequence[MadeStep]) -> Built:
         """The result with images that name their steps."""
-        made: dict[str, str] = {}
+        with_metadata: dict[str, str] = {}
         for image in dict.fromkeys([built.image, *built.platforms.values()]):
             store = self._images.store
             async with store.ingest() as ingestion:
                 for diff_id in store.index.configs[image].rootfs.diff_ids:
                     ingestion.reuse_layer(diff_id)
                 raw = with_steps(await store.config_bytes(image), store.index.images[image].chains, steps)
-                made[image] = await ingestion.register(raw, parent=image)
+                with_metadata[image] = await ingestion.register(raw, parent=image)
         return replace(
             built,
-            image=made[built.image],
-            platforms={platform: made[image] for platform, image in built.platforms.items()},
-            attestations={made[image]: reported for image, reported in built.attestations.items() if image in made},
+            image=with_metadata[built.image],
+            platforms={platform: with_metadata[image] for platform, image in built.platforms.items()},
+            attestations={
+                with_metadata[image]: reported
+                for image, reported in built.attestations.items()
+                if image in with_metadata
+            },
         )
 
     async def export_cache(self, built: Built, steps: Sequence[MadeStep], entry: CacheEntry) -> dict[str, str]:
@@ -185,8 +189,8 @@ class BuildExporter:
         """The client adds the manifest to the directory's index."""
         with self._progress.begin("exporting cache to client directory"):
             content_store = Contents(self._session, directory)
-            made = await CacheExporter(self._registries).to_backend(content_store, images, ignore_progress, steps)
-        about = {"mediaType": made.mediaType, "digest": made.digest, "size": made.size}
+            descriptor = await CacheExporter(self._registries).to_backend(content_store, images, ignore_progress, steps)
+        about = {"mediaType": descriptor.mediaType, "digest": descriptor.digest, "size": descriptor.size}
         return {"cache.manifest": msgspec.json.encode(about).decode()}
 
     async def _store(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
@@ -286,16 +290,16 @@ class BuildExporter:
     async def _open_roots(self, built: Built) -> AsyncIterator[dict[str, int]]:
         """The files of the image, as a descriptor with the name ""; with several platforms a descriptor for each, by
         the name of its directory. Attestations are files, too."""
-        wanted = {platform.replace("/", "_"): each for platform, each in built.platforms.items()} or {"": built.image}
+        wanted = {platform.replace("/", "_"): image for platform, image in built.platforms.items()} or {"": built.image}
         async with contextlib.AsyncExitStack() as stack:
-            found: dict[str, int] = {}
-            for name, each in wanted.items():
-                view = await self._images.store.resolve(each)
+            roots: dict[str, int] = {}
+            for name, image_id in wanted.items():
+                view = await self._images.store.resolve(image_id)
                 mounted = await stack.enter_async_context(self._directories.workspace.root(view.layers))
-                found[name] = stack.enter_context(directory_fd(mounted.merged))
-                if reported := built.attestations.get(each):
-                    await self._directories.disk.run(write_statements, found[name], reported)
-            yield found
+                roots[name] = stack.enter_context(directory_fd(mounted.merged))
+                if reported := built.attestations.get(image_id):
+                    await self._directories.disk.run(write_statements, roots[name], reported)
+            yield roots
 
     async def _send_bytes(
         self, pieces: AsyncIterator[bytes], options: Mapping[str, Sequence[str]], step: ProgressStep
@@ -339,13 +343,13 @@ def _is_pushed_by_digest(attributes: Mapping[str, str]) -> bool:
 
 
 def _parse_references(attributes: Mapping[str, str]) -> list[Reference]:
-    found = [image_reference.parse(name.strip()) for name in attributes.get("name", "").split(",") if name.strip()]
+    references = [image_reference.parse(name.strip()) for name in attributes.get("name", "").split(",") if name.strip()]
     if not _is_pushed_by_digest(attributes):
-        found = [reference.tagged() for reference in found]
-    for reference in found:
+        references = [reference.tagged() for reference in references]
+    for reference in references:
         if reference.digest:
             raise InvalidArgument(f"a digest can't be given to an image: {reference}")
-    return found
+    return references
 
 
 def _parse_bool(attributes: Mapping[str, str], name: str) -> bool:

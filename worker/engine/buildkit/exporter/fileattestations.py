@@ -15,11 +15,11 @@ from worker.engine.images.attestations import Subject, encode_statement
 def write_statements(root: int, attestations: Sequence[Attestation]) -> None:
     """Write each statement into the directory, about all files that are there."""
     subjects = sorted(_iter_regular_files(root), key=lambda subject: subject.name)
-    for each in attestations:
-        remove_at(root, each.file)  # a file of the image may have this name
+    for attestation in attestations:
+        remove_at(root, attestation.file)  # a file of the image may have this name
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        with os.fdopen(os.open(each.file, flags, 0o600, dir_fd=root), "wb") as file:
-            file.write(encode_statement(each, subjects))
+        with os.fdopen(os.open(attestation.file, flags, 0o600, dir_fd=root), "wb") as file:
+            file.write(encode_statement(attestation, subjects))
 
 
 def _iter_regular_files(root: int) -> Iterator[Subject]:

@@ -133,13 +133,15 @@ class Receiver:
             raise InvalidArgument(f"more than {DEPTH_MAX} directories inside each other: {entry.path[:200]!r}")
         if not stays:
             os.mkdir(name, 0o700, dir_fd=parent.made)
-        made = os.open(name, _DIRECTORY, dir_fd=parent.made)
+        new_directory = os.open(name, _DIRECTORY, dir_fd=parent.made)
         before = -1
         if parent.before >= 0:
             with contextlib.suppress(OSError):  # none, or something else
                 before = os.open(name, _DIRECTORY, dir_fd=parent.before)
-        self._above.append(_Above(name, made, before, entry.modified_ns, set(Root(made).names()) if stays else set()))
-        os.fchmod(made, modes.to_unix_permissions(entry.mode))
+        self._above.append(
+            _Above(name, new_directory, before, entry.modified_ns, set(Root(new_directory).names()) if stays else set())
+        )
+        os.fchmod(new_directory, modes.to_unix_permissions(entry.mode))
 
     def _leave(self, depth: int) -> None:
         """Close the directories below this depth, which are complete."""
@@ -244,14 +246,14 @@ def _finish(fd: int, entry: Stat) -> None:
 
 def _is_unchanged(directory: int, name: str, entry: Stat) -> bool:
     try:
-        found = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        file_stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except OSError:
         return False
     return (
-        stat.S_ISREG(found.st_mode)
-        and found.st_size == entry.size
-        and found.st_mtime_ns == entry.modified_ns
-        and stat.S_IMODE(found.st_mode) == modes.to_unix_permissions(entry.mode)
+        stat.S_ISREG(file_stat.st_mode)
+        and file_stat.st_size == entry.size
+        and file_stat.st_mtime_ns == entry.modified_ns
+        and stat.S_IMODE(file_stat.st_mode) == modes.to_unix_permissions(entry.mode)
     )
 
 

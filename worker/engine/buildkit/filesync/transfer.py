@@ -40,7 +40,7 @@ async def receive_directory(
 
     async def ask() -> None:
         while True:
-            await stream.send(*(Packet(type=REQ, id=each) for each in await wanted.get()))
+            await stream.send(*(Packet(type=REQ, id=file_id) for file_id in await wanted.get()))
 
     try:
         async with asyncio.TaskGroup() as group:
@@ -86,11 +86,11 @@ async def send_directory(stream: Packets, sender: Sender, disk: Pool) -> None:
 
     async def respond() -> None:
         while True:
-            each = await requested.get()
-            with sender.open(each) as file:
+            file_id = await requested.get()
+            with sender.open(file_id) as file:
                 while data := await to_its_end(disk.run(file.read, sender.CHUNK)):
-                    await stream.send(Packet(type=DATA, id=each, data=data))
-            await stream.send(Packet(type=DATA, id=each))
+                    await stream.send(Packet(type=DATA, id=file_id, data=data))
+            await stream.send(Packet(type=DATA, id=file_id))
 
     async def listen() -> None:
         while packets := await stream.receive():

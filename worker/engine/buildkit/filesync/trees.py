@@ -158,7 +158,7 @@ class Trees:
         self._trim()
 
     def _trim(self) -> None:
-        while len(self._kept) > KEPT_MAX or sum(each.size for each in self._kept.values()) > KEPT_BYTES_MAX:
+        while len(self._kept) > KEPT_MAX or sum(kept.size for kept in self._kept.values()) > KEPT_BYTES_MAX:
             self._drop(next(iter(self._kept)))
 
     def _drop(self, key: str) -> None:

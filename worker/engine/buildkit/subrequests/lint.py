@@ -32,14 +32,14 @@ def check(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     except ValueError as error:
         raise InvalidArgument(f"{source.filename}: {error}") from None
     warnings = []
-    for found in findings:
-        at = {"line": found.line}
+    for warning in findings:
+        at = {"line": warning.line}
         where = {"sourceIndex": 0, "ranges": [{"start": at, "end": at}]}
-        warnings.append({"ruleName": found.rule, "url": found.url, "detail": found.text, "location": where})
+        warnings.append({"ruleName": warning.rule, "url": warning.url, "detail": warning.text, "location": where})
     sources = [{"filename": source.filename, "data": base64.b64encode(source.data).decode()}]
     return {
         "result.json": json.dumps({"warnings": warnings, "sources": sources}, indent=2).encode(),
-        "result.txt": "".join(f"{found.short}\n" for found in findings).encode(),
+        "result.txt": "".join(f"{warning.short}\n" for warning in findings).encode(),
         "result.statuscode": b"1" if any(finding.is_violation for finding in findings) else b"0",
         "version": _VERSION,
     }

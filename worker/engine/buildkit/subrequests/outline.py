@@ -32,7 +32,7 @@ Entry = dict[str, Any]
 def list_targets(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """All stages that can be built. Raises BuildFailed for an invalid Dockerfile."""
     todo = _read(source)
-    found: list[Entry] = []
+    targets: list[Entry] = []
     for stage in todo.stages:
         start = stage.start
         about = {
@@ -42,15 +42,15 @@ def list_targets(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
             "base": start.args[0],
             "platform": start.flags.get("platform", ""),
         }
-        found.append({**_omit_empty(about), "location": _location_of(start)})
+        targets.append({**_omit_empty(about), "location": _location_of(start)})
     rows = [
         (
-            " ".join(filter(None, [each.get("name", ""), "(default)" if "default" in each else ""])),
-            each.get("description", ""),
+            " ".join(filter(None, [target.get("name", ""), "(default)" if "default" in target else ""])),
+            target.get("description", ""),
         )
-        for each in found
+        for target in targets
     ]
-    return _build_response({"targets": found}, source, _format_table(("TARGET", "DESCRIPTION"), rows))
+    return _build_response({"targets": targets}, source, _format_table(("TARGET", "DESCRIPTION"), rows))
 
 
 def build_outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
@@ -60,7 +60,7 @@ def build_outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]
     own = automatic_arguments(HOST, HOST, todo.stages[-1].name)
     arguments = BuildArguments(request.build_args, own)
     declare_arguments(arguments, todo.meta, todo.escape)
-    found: dict[str, dict[str, Entry]] = {"args": {}, "secrets": {}, "ssh": {}}
+    outline: dict[str, dict[str, Entry]] = {"args": {}, "secrets": {}, "ssh": {}}
     for stage in stages_for(todo, todo.stages[-1], arguments):
         state = State(default_settings(), arguments.for_stage(), escape=todo.escape, last_wins=True)
         for step in stage.steps:
@@ -72,14 +72,14 @@ def build_outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]
                     if name not in own:
                         value = request.build_args.get(name) or value
                         about: Entry = {"name": name, "description": descriptions.get(name, ""), "value": value}
-                        found["args"][name] = {**_omit_empty(about), "location": _location_of(step)}
+                        outline["args"][name] = {**_omit_empty(about), "location": _location_of(step)}
                     evaluate(replace(step, args=(word,)), state)
             if step.name == "ENV":
                 state.config, _ = evaluate(step, state)
             for mount in parse_mounts(step.many.get("mount", ()), "/", state.expand):
                 if mount.kind in ("secret", "ssh"):
                     about = {"name": mount.id, "required": mount.required}
-                    group = found["ssh" if mount.kind == "ssh" else "secrets"]
+                    group = outline["ssh" if mount.kind == "ssh" else "secrets"]
                     group[str(about["name"])] = {**_omit_empty(about), "location": _location_of(step)}
     last = todo.stages[-1]
     result: Entry = _omit_empty({"name": last.name, "description": _parse_descriptions(last.start).get(last.name, "")})
@@ -90,10 +90,10 @@ def build_outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]
         ("secrets", ("SECRET", "REQUIRED")),
         ("ssh", ("SSH", "REQUIRED")),
     ):
-        entries = sorted(found[kind].values(), key=lambda each: each["location"]["ranges"][0]["start"]["line"])
+        entries = sorted(outline[kind].values(), key=lambda entry: entry["location"]["ranges"][0]["start"]["line"])
         if entries:
             result[kind] = entries
-            words = [[each.get(word, "") for word in _KEYS[kind]] for each in entries]
+            words = [[entry.get(word, "") for word in _KEYS[kind]] for entry in entries]
             shown += "\n" + _format_table(head, [["true" if word is True else word for word in row] for row in words])
     return _build_response(result, source, shown)
 

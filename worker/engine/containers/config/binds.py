@@ -123,7 +123,7 @@ def _is_mode(text: str) -> bool:
     return (
         len(chosen) == len(options)
         and chosen <= set().union(*groups)
-        and all(len(chosen & each) <= 1 for each in groups)
+        and all(len(chosen & group) <= 1 for group in groups)
     )
 
 

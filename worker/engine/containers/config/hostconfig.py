@@ -111,12 +111,12 @@ def check_options(host: HostConfig, *, quotas: bool = False) -> None:
 def storage_size(host: HostConfig) -> int:
     """The limit of the writable layer in bytes; 0 for none. Raises InvalidArgument."""
     text = next((value for name, value in (host.storage_opt or {}).items() if name.lower() == "size"), "0")
-    found = parse_byte_size(text)
-    if found is None:
+    size = parse_byte_size(text)
+    if size is None:
         raise InvalidArgument(f"invalid size: {text!r:.60}")
-    if 0 < found < STORAGE_BYTES_MIN:
+    if 0 < size < STORAGE_BYTES_MIN:
         raise InvalidArgument(f"--storage-opt size must be at least 1MiB, or 0 for no limit: {text}")
-    return found
+    return size
 
 
 def check_isolation(host: HostConfig) -> None:
@@ -208,9 +208,11 @@ def parse_device_limits(limits: Resources) -> dict[str, list[tuple[str, int]]]:
         "throttleReadIOPSDevice": limits.blkio_device_read_iops,
         "throttleWriteIOPSDevice": limits.blkio_device_write_iops,
     }
-    found = {name: [(each.path, _parse_rate(each.rate)) for each in devices or []] for name, devices in rates.items()}
-    found["weightDevice"] = [(each.path, each.weight) for each in limits.blkio_weight_device or []]
-    return {name: devices for name, devices in found.items() if devices}
+    by_kind = {
+        name: [(device.path, _parse_rate(device.rate)) for device in devices or []] for name, devices in rates.items()
+    }
+    by_kind["weightDevice"] = [(device.path, device.weight) for device in limits.blkio_weight_device or []]
+    return {name: devices for name, devices in by_kind.items() if devices}
 
 
 def _parse_rate(value: int | str) -> int:
@@ -263,13 +265,13 @@ _CPUSET_WORDS = {"cpus": "CPUs", "mems": "memory nodes"}
 
 def _format_ranges(numbers: Collection[int]) -> str:
     """`0-3,8` for the numbers 0, 1, 2, 3 and 8."""
-    found: list[list[int]] = []
+    ranges: list[list[int]] = []
     for number in sorted(numbers):
-        if found and number == found[-1][1] + 1:
-            found[-1][1] = number
+        if ranges and number == ranges[-1][1] + 1:
+            ranges[-1][1] = number
         else:
-            found.append([number, number])
-    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in found)
+            ranges.append([number, number])
+    return ",".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)
 
 
 def _check_cpuset(text: str, field: str, available: Collection[int]) -> None:

@@ -79,25 +79,25 @@ def host_entry(linked: Linked) -> str:
 def link_variables(parent: str, linked: Linked) -> list[str]:
     """Variables of the container `parent` about its linked container, named by the alias in capitals."""
     prefix = linked.alias.replace("-", "_").upper()
-    found: list[str] = []
+    variables: list[str] = []
     ports = sorted(_split(linked.ports))
     if ports:
         number, protocol = ports[0]
-        found.append(f"{prefix}_PORT={protocol}://{linked.address}:{number}")
+        variables.append(f"{prefix}_PORT={protocol}://{linked.address}:{number}")
     for number, protocol in ports:
         one = f"{prefix}_PORT_{number}_{protocol.upper()}"
-        found += [
+        variables += [
             f"{one}={protocol}://{linked.address}:{number}",
             f"{one}_ADDR={linked.address}",
             f"{one}_PORT={number}",
             f"{one}_PROTO={protocol}",
         ]
-    found.append(f"{prefix}_NAME=/{parent}/{linked.alias}")
+    variables.append(f"{prefix}_NAME=/{parent}/{linked.alias}")
     for entry in linked.env:
         name, equals, value = entry.partition("=")
         if equals and name not in _LEFT_OUT:
-            found.append(f"{prefix}_ENV_{name}={value}")
-    return found
+            variables.append(f"{prefix}_ENV_{name}={value}")
+    return variables
 
 
 def _split(ports: Iterable[str]) -> Iterable[tuple[int, str]]:
@@ -108,5 +108,5 @@ def _split(ports: Iterable[str]) -> Iterable[tuple[int, str]]:
 
 def format_for_inspect(links: Iterable[str], parent: str, names: Mapping[str, str]) -> list[str] | None:
     """As inspected: `/name:/parent/alias`; `names` by the reference in the link."""
-    found = [f"/{names.get(name, name)}:/{parent}/{alias}" for name, alias in map(parse_link, links)]
-    return found or None
+    formatted = [f"/{names.get(name, name)}:/{parent}/{alias}" for name, alias in map(parse_link, links)]
+    return formatted or None

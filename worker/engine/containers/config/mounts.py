@@ -44,10 +44,10 @@ def plan_mounts(
         mounts_of: the mounts of a container named in `VolumesFrom`.
         data_root: the engine's, with the mounts of all containers.
     """
-    found: dict[str, MountRecord] = {}
+    by_target: dict[str, MountRecord] = {}
     for text in host.volumes_from or []:
         for mount in _inherit_mounts(text, mounts_of):
-            found[mount.destination] = mount
+            by_target[mount.destination] = mount
     own = [_of_bind(parse_bind(text), host.volume_driver) for text in host.binds or []]
     if readonly_recursive:
         own = [mount if mount.rw else msgspec.structs.replace(mount, readonly_below="wanted") for mount in own]
@@ -58,21 +58,21 @@ def plan_mounts(
         if mount.destination in seen:
             raise InvalidArgument(f"Duplicate mount point: {mount.destination}")
         seen.add(mount.destination)
-        found[mount.destination] = mount
+        by_target[mount.destination] = mount
     for mount in own:
         if mount.type == "volume" and mount.name and mount.driver in ("", "local"):
             check_name(mount.name)
     for destination in config.volumes or {}:
-        if destination not in found and destination not in (host.tmpfs or {}):
-            found[destination] = _of_bind(Bind("", destination), host.volume_driver)
-    for mount in found.values():
+        if destination not in by_target and destination not in (host.tmpfs or {}):
+            by_target[destination] = _of_bind(Bind("", destination), host.volume_driver)
+    for mount in by_target.values():
         check_over_proc(mount.destination, mount.source)
-    return [mount for _, mount in sorted(found.items())]
+    return [mount for _, mount in sorted(by_target.items())]
 
 
 def parse_mounts_field(host: HostConfig) -> list[MountRecord]:
     """The mounts of the field `Mounts`. Raises InvalidArgument."""
-    return [_of_mount(each) for each in host.mounts or []]
+    return [_of_mount(mount) for mount in host.mounts or []]
 
 
 def filled_from_image(mounts: Sequence[MountRecord], host: HostConfig) -> list[str]:

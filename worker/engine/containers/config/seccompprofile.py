@@ -64,8 +64,8 @@ def oci_seccomp(profile: str | Mapping[str, Any], capabilities: Collection[str],
     if "defaultErrnoRet" in profile:
         result["defaultErrnoRet"] = profile["defaultErrnoRet"]
     native = ARCHITECTURES.get(host.architecture, ())[:1]
-    mapped = [each for each in shape.arch_map or [] if each.architecture in native]
-    names = [name for each in mapped for name in (each.architecture, *(each.sub_architectures or []))]
+    mapped = [mapping for mapping in shape.arch_map or [] if mapping.architecture in native]
+    names = [name for mapping in mapped for name in (mapping.architecture, *(mapping.sub_architectures or []))]
     if architectures := profile.get("architectures") or names:
         result["architectures"] = architectures
     return result

@@ -47,8 +47,8 @@ class Inspector:
         layout = self._deps.layout
         directory = layout.directory(record.id)
         # The files are made by the first start.
-        made = record.started_ns != 0 or container.running
-        to_file = made and record.host_config.log_config.type == "json-file"
+        has_started = record.started_ns != 0 or container.running
+        to_file = has_started and record.host_config.log_config.type == "json-file"
         return ContainerInspect(
             id=record.id,
             created=rfc3339nano(record.created_ns),
@@ -56,14 +56,14 @@ class Inspector:
             args=record.args,
             state=state_of(container),
             image=record.image_id,
-            resolv_conf_path=str(sandbox.resolv_conf if sandbox else directory / "resolv.conf") if made else "",
-            hostname_path=str(sandbox.hostname if sandbox else directory / "hostname") if made else "",
-            hosts_path=str(sandbox.hosts if sandbox else directory / "hosts") if made else "",
+            resolv_conf_path=str(sandbox.resolv_conf if sandbox else directory / "resolv.conf") if has_started else "",
+            hostname_path=str(sandbox.hostname if sandbox else directory / "hostname") if has_started else "",
+            hosts_path=str(sandbox.hosts if sandbox else directory / "hosts") if has_started else "",
             log_path=str(layout.log(record.id)) if to_file else "",
             name=f"/{record.name}",
             restart_count=record.restart_count,
             app_armor_profile=apparmor_profile(record.host_config, self._deps.host)
-            if made
+            if has_started
             else named_apparmor(record.host_config.security_opt or []),
             driver=DRIVER,
             exec_ids=sorted(container.execs) or None,
@@ -100,8 +100,8 @@ class Inspector:
             return host
         if not on_default_bridge(host):  # other networks have their own
             return msgspec.structs.replace(host, links=None)
-        found = {name: self._deps.store.find(name) for name, _ in map(parse_link, host.links)}
-        names = {name: other.record.name for name, other in found.items() if other is not None}
+        linked = {name: self._deps.store.find(name) for name, _ in map(parse_link, host.links)}
+        names = {name: other.record.name for name, other in linked.items() if other is not None}
         return msgspec.structs.replace(host, links=format_for_inspect(host.links, record.name, names))
 
 

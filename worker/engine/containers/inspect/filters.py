@@ -140,14 +140,14 @@ class PortRange(NamedTuple):
 
 def _parse_ports(name: str, values: Sequence[str]) -> list[PortRange]:
     """`80`, `80/udp` or `80-90/tcp`. Raises InvalidArgument."""
-    found = []
+    ranges = []
     for value in values:
         match = _PORTS.fullmatch(value)
         first, last = (int(match[1]), int(match[2] or match[1])) if match else (0, -1)
         if match is None or not first <= last <= 65535:
             raise InvalidArgument(f"error while looking up for {name} {value}: it is PORT or FROM-TO, with /PROTOCOL")
-        found.append(PortRange(first, last, match[3] or "tcp"))
-    return found
+        ranges.append(PortRange(first, last, match[3] or "tcp"))
+    return ranges
 
 
 def _is_port_among(wanted: Sequence[PortRange], number: int, protocol: str) -> bool:

@@ -53,7 +53,7 @@ class Lister:
         )
         ancestors = await self._images_descending_from(filters.get("ancestor", ()))
         stopped_too = all or limit > 0 or bool(since or before) or rules.shows_stopped(filters)
-        found: list[ContainerSummary] = []
+        listed: list[ContainerSummary] = []
         images: dict[str, set[str]] = {}
         linked = self._linked_names()
         for container in self._deps.store.all():
@@ -77,20 +77,20 @@ class Lister:
             if size:
                 writable, whole = await self._sizes.of(container.record)
                 summary = msgspec.structs.replace(summary, size_rw=writable, size_root_fs=whole)
-            found.append(summary)
-            if 0 < limit <= len(found):
+            listed.append(summary)
+            if 0 < limit <= len(listed):
                 break
-        return found
+        return listed
 
     def _linked_names(self) -> Mapping[str, Sequence[str]]:
         """`/parent/alias` for each link on the default bridge, by the id of the container that the link leads to."""
-        found: defaultdict[str, set[str]] = defaultdict(set)
+        link_names: defaultdict[str, set[str]] = defaultdict(set)
         for container in self._deps.store.all():
             host = container.record.host_config
             for name, alias in map(parse_link, (host.links or ()) if on_default_bridge(host) else ()):
                 if (other := self._deps.store.find(name)) is not None:
-                    found[other.id].add(f"/{container.record.name}/{alias}")
-        return {target: sorted(names) for target, names in found.items()}
+                    link_names[other.id].add(f"/{container.record.name}/{alias}")
+        return {target: sorted(names) for target, names in link_names.items()}
 
     def _creation_time_bound(self, references: Sequence[str], *, newest: bool) -> int | None:
         """The tightest creation time among the containers of `since` / `before`."""
@@ -108,10 +108,10 @@ class Lister:
     async def _images_of(self, reference: str) -> set[str]:
         """`sha256:...`, of each platform; nothing for an unknown name."""
         try:
-            found = await self._deps.images.resolve(reference)
+            image = await self._deps.images.resolve(reference)
         except (NotFound, InvalidArgument):
             return set()
-        return {found.id, *found.platforms.values()}
+        return {image.id, *image.platforms.values()}
 
     def _network_names(self, record: ContainerRecord, sandbox: Sandbox | None) -> set[str]:
         endpoints = seen_networks(record, sandbox, self._deps.networks)

@@ -140,14 +140,14 @@ def read_counters(groups: Groups) -> CounterSample | None:
 
 def parse_net_dev(text: str) -> dict[str, dict[str, int]]:
     """/proc/<pid>/net/dev by interface, loopback left out."""
-    found: dict[str, dict[str, int]] = {}
+    by_interface: dict[str, dict[str, int]] = {}
     for line in text.splitlines()[2:]:
         name, _, rest = line.partition(":")
         numbers = rest.split()
         if name.strip() != "lo":
             values = (int(numbers[column]) for column in _DEV_COLUMNS)
-            found[name.strip()] = dict(zip(_COUNTERS, values, strict=True))
-    return found
+            by_interface[name.strip()] = dict(zip(_COUNTERS, values, strict=True))
+    return by_interface
 
 
 def _read_cpu(groups: Groups) -> dict[str, Any]:
@@ -205,8 +205,8 @@ def _read_memory(groups: Groups) -> dict[str, Any]:
         limit = usage.read_number(directory / "memory.max") or _UNLIMITED
     if limit >= _UNLIMITED:
         limit = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    found = {"usage": used, "max_usage": largest, "limit": limit, "stats": details}
-    return found | ({"failcnt": failures} if failures else {})
+    stats = {"usage": used, "max_usage": largest, "limit": limit, "stats": details}
+    return stats | ({"failcnt": failures} if failures else {})
 
 
 def _read_blkio(groups: Groups) -> dict[str, Any]:
@@ -224,12 +224,12 @@ def _read_blkio(groups: Groups) -> dict[str, Any]:
 
 def parse_blkio(text: str) -> list[dict[str, Any]]:
     """Lines of `MAJOR:MINOR OPERATION NUMBER`."""
-    found = []
+    entries = []
     for line in text.splitlines():
         words = line.replace(":", " ").split()
         if len(words) == 4:
-            found.append({"major": int(words[0]), "minor": int(words[1]), "op": words[2], "value": int(words[3])})
-    return found
+            entries.append({"major": int(words[0]), "minor": int(words[1]), "op": words[2], "value": int(words[3])})
+    return entries
 
 
 def parse_io_stat(text: str) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
@@ -247,9 +247,9 @@ def parse_io_stat(text: str) -> tuple[list[dict[str, Any]], list[dict[str, Any]]
 
 def _read_pids(groups: Groups) -> dict[str, int]:
     directory = groups.directory("pids")
-    found = {"current": usage.read_number(directory / "pids.current")}
+    stats = {"current": usage.read_number(directory / "pids.current")}
     limit = usage.read_number(directory / "pids.max")
-    return found | ({"limit": limit} if limit else {})
+    return stats | ({"limit": limit} if limit else {})
 
 
 def _read_pairs(path: Path) -> dict[str, int]:

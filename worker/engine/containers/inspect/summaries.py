@@ -119,13 +119,13 @@ def _port_number(port: str) -> int:
 
 def ports_of(sandbox: Sandbox | None) -> list[Port]:
     """The list's `Ports`: exposed ports without a host side, published ports once for each binding."""
-    found: list[Port] = []
-    for key, bindings in sorted(port_map(sandbox).items(), key=lambda each: (_port_number(each[0]), each[0])):
+    ports: list[Port] = []
+    for key, bindings in sorted(port_map(sandbox).items(), key=lambda entry: (_port_number(entry[0]), entry[0])):
         number, _, protocol = key.partition("/")
         if not bindings:
-            found.append(Port(private_port=int(number), type=protocol))
+            ports.append(Port(private_port=int(number), type=protocol))
         for binding in bindings or []:
-            found.append(
+            ports.append(
                 Port(
                     ip=binding.host_ip,
                     private_port=int(number),
@@ -133,4 +133,4 @@ def ports_of(sandbox: Sandbox | None) -> list[Port]:
                     type=protocol,
                 )
             )
-    return found
+    return ports

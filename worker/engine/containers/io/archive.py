@@ -86,7 +86,7 @@ class Archiver:
         async with contextlib.AsyncExitStack() as stack:
             access = await stack.enter_async_context(self._open_view(container))
             view = access.view
-            found = await access.run(_look, view.root, archive_path, ref)
+            path_stat = await access.run(_look, view.root, archive_path, ref)
             with _translate_errors(archive_path, ref):  # the container may go away meanwhile
                 start = await access.run(_real_path, view.root, archive_path)
                 tar = Tree(view.root, start, archive_path.name, ids=self._deps.remap_of(container.record).ids).pieces()
@@ -95,7 +95,7 @@ class Archiver:
             pieces = self._stream_chunks(access, first, tar, stack.pop_all())
         self._deps.events.publish("container", "archive-path", container.id, container.attributes())
         await anext(pieces)  # the view is the generator's from here on, however early the client leaves
-        return found, pieces
+        return path_stat, pieces
 
     async def _stream_chunks(
         self, access: ViewAccess, first: bytes, rest: Iterator[bytes], stack: contextlib.AsyncExitStack

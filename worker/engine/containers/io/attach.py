@@ -162,7 +162,7 @@ class Attacher:
 def _end_of(log: Path) -> LogEnd:
     """The end of a log without a writer."""
     try:
-        found = log.stat()
+        log_stat = log.stat()
     except FileNotFoundError:
         return LogEnd(0, 0)
-    return LogEnd(found.st_ino, found.st_size)
+    return LogEnd(log_stat.st_ino, log_stat.st_size)

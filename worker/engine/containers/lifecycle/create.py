@@ -184,12 +184,12 @@ class Creator:
         """As the modes of these fields are kept: `container:<name>` by id, so a rename does not break them. Raises
         InvalidArgument."""
         modes = {field: getattr(host, field) for field in fields}
-        found = {
+        resolved = {
             field: "container:" + self._find_other_container(mode.removeprefix("container:")).id
             for field, mode in modes.items()
             if mode.startswith("container:")
         }
-        return msgspec.structs.replace(host, **found)
+        return msgspec.structs.replace(host, **resolved)
 
     def _resolve_link(self, link: str) -> str:
         """The link as it is kept. A link to a container that shares a network leads to the network's owner, and
@@ -269,13 +269,13 @@ def _check_platform(name: str, image: ImageView, wanted: str, warnings: list[str
 
 def _requested_endpoints(body: CreateBody, host: HostConfig) -> dict[str, EndpointSettings]:
     wanted = dict(body.networking_config.endpoints_config or {})
-    found = {name or host.network_mode: settings for name, settings in wanted.items()}
+    endpoints = {name or host.network_mode: settings for name, settings in wanted.items()}
     if host.links and not on_default_bridge(host):
-        settings = found.get(host.network_mode) or EndpointSettings()
+        settings = endpoints.get(host.network_mode) or EndpointSettings()
         known = {parse_link(link) for link in settings.links or ()}  # the docker CLI names them in both places
-        links = [":".join(each) for each in map(parse_link, host.links) if each not in known]
-        found[host.network_mode] = msgspec.structs.replace(settings, links=[*(settings.links or []), *links])
-    return found
+        links = [":".join(link) for link in map(parse_link, host.links) if link not in known]
+        endpoints[host.network_mode] = msgspec.structs.replace(settings, links=[*(settings.links or []), *links])
+    return endpoints
 
 
 def _replaces_mode(endpoints: Collection[str], mode: str) -> bool:

@@ -38,14 +38,14 @@ class ExecRecords:
     def load(self) -> list[ExecRecord]:
         """All readable records. Files torn by a crash are removed."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-        found = []
+        loaded = []
         for file in sorted(self._directory.iterdir()):
             try:
-                found.append(msgspec.msgpack.decode(file.read_bytes(), type=ExecRecord))
+                loaded.append(msgspec.msgpack.decode(file.read_bytes(), type=ExecRecord))
             except (OSError, msgspec.MsgspecError) as error:
                 log.warning("record of an exec can't be read file=%s error=%s", file, error)
                 file.unlink(missing_ok=True)
-        return found
+        return loaded
 
     def save(self, record: ExecRecord) -> None:
         """Raises OSError."""

@@ -195,13 +195,13 @@ class Execs:
 
     def get(self, exec_id: str) -> Exec:
         """By id or unique prefix. Raises NotFound."""
-        found = self._execs.get(exec_id)
-        if found is None:
+        instance = self._execs.get(exec_id)
+        if instance is None:
             matches = with_prefix(exec_id, self._execs)
-            found = self._execs[matches[0]] if len(matches) == 1 else None
-        if found is None:
+            instance = self._execs[matches[0]] if len(matches) == 1 else None
+        if instance is None:
             raise NotFound(f"No such exec instance: {exec_id}")
-        return found
+        return instance
 
     async def start(
         self, exec_id: str, *, detach: bool, tty: bool, console_size: list[int] | None = None

@@ -139,8 +139,8 @@ class HealthChecks:
             async with asyncio.TaskGroup() as group:
                 waits = [group.create_task(event.wait()) for event in (watch.changed, container.run_ended)]
                 await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-                for each in waits:
-                    each.cancel()
+                for wait in waits:
+                    wait.cancel()
 
     def get_early_ns(self, ref: str) -> int:
         """Returns `Watch.early_ns` of the present run. Raises NotFound."""

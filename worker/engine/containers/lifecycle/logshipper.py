@@ -76,8 +76,12 @@ class LogShipper:
 
     def unsent(self) -> list[tuple[ContainerRecord, str]]:
         """The running containers whose receiver is unreachable, each with the error."""
-        waiting = (each for each, _ in self._shipments.values() if not each.reachable and each.container.running)
-        return [(each.container.record, each.error) for each in waiting]
+        waiting = (
+            shipment
+            for shipment, _ in self._shipments.values()
+            if not shipment.reachable and shipment.container.running
+        )
+        return [(shipment.container.record, shipment.error) for shipment in waiting]
 
     def _make_driver(self, record: ContainerRecord) -> Driver | PluginDriver:
         """Raises InvalidArgument for a malformed tag."""
@@ -94,10 +98,10 @@ class LogShipper:
 
     async def finish(self, container_id: str) -> None:
         """The log is about to be removed: wait a while for unsent lines."""
-        found = self._shipments.get(container_id)
-        if found is None:
+        entry = self._shipments.get(container_id)
+        if entry is None:
             return
-        shipment, task = found
+        shipment, task = entry
         done, _ = await asyncio.wait([task], timeout=UNREACHABLE_S)
         if not done and shipment.reachable:
             await asyncio.wait([task], timeout=FINISH_S - UNREACHABLE_S)

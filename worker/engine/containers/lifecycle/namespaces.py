@@ -97,11 +97,11 @@ async def resolve_links(deps: Deps, record: ContainerRecord) -> list[links.Linke
 async def link_env(deps: Deps, record: ContainerRecord) -> list[str]:
     """Variables of the container's links, for a command in it. Links whose target has stopped or gone have none: the
     command can run without them."""
-    found: list[str] = []
+    variables: list[str] = []
     for name, alias in _parse_links(record):
         with contextlib.suppress(Conflict, NotFound):
-            found += links.link_variables(record.name, await _resolve_target(deps, record, name, alias))
-    return found
+            variables += links.link_variables(record.name, await _resolve_target(deps, record, name, alias))
+    return variables
 
 
 def _parse_links(record: ContainerRecord) -> list[tuple[str, str]]:

@@ -169,10 +169,12 @@ def chosen_capabilities(host_config: HostConfig, host: Host) -> tuple[str, ...]:
 
 def process_env(record: ContainerRecord, identity: Identity, env: Sequence[str], *, tty: bool) -> list[str]:
     """Docker's defaults, then `env`. HOME comes from the user unless `env` has a value for it, and then stands last."""
-    found = [entry for entry in build_environment(env, hostname=record.config.hostname, tty=tty) if entry != "HOME="]
-    if not any(entry.startswith("HOME=") for entry in found):
-        found.append(f"HOME={identity.home}")
-    return found
+    variables = [
+        entry for entry in build_environment(env, hostname=record.config.hostname, tty=tty) if entry != "HOME="
+    ]
+    if not any(entry.startswith("HOME=") for entry in variables):
+        variables.append(f"HOME={identity.home}")
+    return variables
 
 
 def build_resources(limits: Limits) -> Resources:
@@ -201,29 +203,29 @@ def build_resources(limits: Limits) -> Resources:
 
 def build_mounts(record: ContainerRecord, around: StartInputs, host: Host) -> list[Mount]:
     """Network files, volumes and binds, tmpfs; a user's own mount at a path takes the place of ours."""
-    found: dict[str, Mount] = {}
+    by_target: dict[str, Mount] = {}
     access = "ro" if record.host_config.readonly_rootfs else "rw"
     for target, path in (
         ("/etc/resolv.conf", around.sandbox.resolv_conf),
         ("/etc/hostname", around.sandbox.hostname),
         ("/etc/hosts", around.sandbox.hosts),
     ):
-        found[target] = Mount(target, str(around.remap.remapped_path(path)), "bind", ("rbind", access, "rprivate"))
+        by_target[target] = Mount(target, str(around.remap.remapped_path(path)), "bind", ("rbind", access, "rprivate"))
     for mount in record.mounts:
         if mount.type == "tmpfs":
-            found[mount.destination] = Mount(
+            by_target[mount.destination] = Mount(
                 mount.destination, "tmpfs", "tmpfs", _tmpfs_options(mount.tmpfs, mount.destination, around)
             )
         else:
             whole = _is_recursively_readonly(mount, host) and mount.destination not in around.flat
             limits = around.limits.get(mount.destination, ())
-            found[mount.destination] = _bind(
+            by_target[mount.destination] = _bind(
                 mount, around.sources[mount.destination], readonly_below=whole, limits=limits
             )
     for target, options in (record.host_config.tmpfs or {}).items():
-        found[target] = Mount(target, "tmpfs", "tmpfs", _tmpfs_options(options, target, around))
+        by_target[target] = Mount(target, "tmpfs", "tmpfs", _tmpfs_options(options, target, around))
     # mounts closer to the root come first, so none hides another
-    return sorted(found.values(), key=lambda mount: mount.target.rstrip("/").count("/"))
+    return sorted(by_target.values(), key=lambda mount: mount.target.rstrip("/").count("/"))
 
 
 def _is_recursively_readonly(mount: MountRecord, host: Host) -> bool:

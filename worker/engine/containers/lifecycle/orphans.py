@@ -35,7 +35,7 @@ class Orphans:
     async def list(self) -> Sequence[Orphan]:
         """By id."""
         processes = set(await self._deps.runtime.known_ids()) if self.ids else set()
-        return [await self._look(each, running=each in processes) for each in sorted(self.ids)]
+        return [await self._look(container_id, running=container_id in processes) for container_id in sorted(self.ids)]
 
     async def _look(self, container_id: str, *, running: bool) -> Orphan:
         written = await self._deps.disk.run(tree_bytes, [self._deps.layout.upper(container_id)])
@@ -44,12 +44,12 @@ class Orphans:
     def select(self, ids: Collection[str]) -> Sequence[str]:
         """Full ids for ids or prefixes of ids. Raises NotFound, InvalidArgument (ambiguous)."""
         chosen = []
-        for given in ids:
-            matches = with_prefix(given, self.ids)
+        for container_id in ids:
+            matches = with_prefix(container_id, self.ids)
             if not matches:
-                raise NotFound(f"{given}: nothing unknown has this id")
+                raise NotFound(f"{container_id}: nothing unknown has this id")
             if len(matches) > 1:
-                raise InvalidArgument(f"{given}: {len(matches)} ids begin so")
+                raise InvalidArgument(f"{container_id}: {len(matches)} ids begin so")
             chosen += matches
         return chosen
 

@@ -53,14 +53,14 @@ class VolumePopulator:
         if not names:
             return
         earlier = [
-            each
-            for each in self._deps.store.all()
-            if each.record.created_ns < record.created_ns
-            and any(mount.copy_up and mount.name in names for mount in each.record.mounts)
+            other
+            for other in self._deps.store.all()
+            if other.record.created_ns < record.created_ns
+            and any(mount.copy_up and mount.name in names for mount in other.record.mounts)
         ]
-        for each in sorted(earlier, key=lambda each: each.record.created_ns):
-            async with each.lock:  # always that of an earlier container: two can't wait for each other
-                await self.try_to_fill(each)
+        for other in sorted(earlier, key=lambda other: other.record.created_ns):
+            async with other.lock:  # always that of an earlier container: two can't wait for each other
+                await self.try_to_fill(other)
 
     async def try_to_fill(self, container: Container) -> None:
         """As `fill`; a failure is logged, for somebody else's command goes on."""

@@ -81,8 +81,8 @@ def _propagation_error(mount: MountRecord, data_root: Path) -> str:
     wanted = mount.propagation.removeprefix("r")
     if wanted not in ("shared", "slave") or overlaps_data_root(mount.source, data_root):
         return ""
-    point, found = propagation_of(Path(mount.source))
-    if found == "private" or (wanted, found) == ("shared", "slave"):
+    point, propagation = propagation_of(Path(mount.source))
+    if propagation == "private" or (wanted, propagation) == ("shared", "slave"):
         kind = "a shared" if wanted == "shared" else "a shared or slave"
         return f"path {mount.source} is mounted on {point} but it is not {kind} mount"
     return ""

@@ -142,7 +142,7 @@ class Starter:
                     around = replace(
                         around,
                         private_env=[*container.private_env, *await self.secret_env.prepare_for_start(record)],
-                        link_env=[line for each in linked for line in links.link_variables(record.name, each)],
+                        link_env=[line for link in linked for line in links.link_variables(record.name, link)],
                         secret_paths=await made_for_runtime.enter_async_context(files),
                     )
                     if self._needs_links(record):
@@ -346,14 +346,14 @@ def _mount_points(record: ContainerRecord, root: Root, remap: Remap, sources: di
 def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) -> dict[str, tuple[str, ...]]:
     """A tmpfs takes the mode of the image's directory below it. Directories that only a start has made count for
     nothing: every user may write there, at each start."""
-    found: dict[str, tuple[str, ...]] = {}
+    modes: dict[str, tuple[str, ...]] = {}
     for target in [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]:
         path = resolve_in_root(root, target)
         # By `layered`, which follows no link to the host's directories.
         in_image = layered.find(list(map(str, layers)), path)
         if in_image is not None and in_image.is_directory and (present := root.stat_directory(path)) is not None:
-            found[target] = (f"mode={stat.S_IMODE(present.st_mode):o}",)
-    return found
+            modes[target] = (f"mode={stat.S_IMODE(present.st_mode):o}",)
+    return modes
 
 
 def _device_paths(record: ContainerRecord) -> list[str]:
@@ -378,7 +378,9 @@ def _list_devices(record: ContainerRecord) -> list[DeviceNode]:
 def device_throttles(wanted: dict[str, list[tuple[str, int]]], host: Host) -> dict[str, list[Throttle]]:
     """Without the limits that this machine lacks: their devices need not be there."""
     return {
-        name: [Throttle(node.major, node.minor, value) for node, value in ((device_node(path), n) for path, n in each)]
-        for name, each in wanted.items()
+        name: [
+            Throttle(node.major, node.minor, value) for node, value in ((device_node(path), n) for path, n in devices)
+        ]
+        for name, devices in wanted.items()
         if throttles_devices(name, host)
     }

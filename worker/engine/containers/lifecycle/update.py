@@ -67,7 +67,7 @@ class Updater:
         alone = msgspec.structs.replace(body, memory_swap=swap, cpu_shares=0, blkio_weight=0)
         resources_ok(alone, cpus.cpus_for_containers(), [], memory_nodes())
         container = self._deps.store.get(ref)
-        found: list[str] = []
+        warnings: list[str] = []
         async with container.lock:
             if container.record.status in (Status.REMOVING, Status.DEAD):
                 raise Conflict(f"Container {container.id} is marked for removal and cannot be updated")
@@ -82,18 +82,18 @@ class Updater:
             checked = after if together else msgspec.structs.replace(after, memory_reservation=0)
             resources_ok(checked, cpus.cpus_for_containers(), [], memory_nodes())
             if body.kernel_memory:
-                found.append(NO_KERNEL_MEMORY)
+                warnings.append(NO_KERNEL_MEMORY)
             # Only the changed limits cause warnings: users heard of the others when they were set.
-            found += resource_warnings(build_resources(merge(HostConfig(), body)), self._deps.host)
+            warnings += resource_warnings(build_resources(merge(HostConfig(), body)), self._deps.host)
             try:
                 if parse_device_limits(after) != parse_device_limits(before):
-                    found += await self._deps.disk.run(self._change_devices, container, after)
+                    warnings += await self._deps.disk.run(self._change_devices, container, after)
                 if container.running and _limits_of(after) != _limits_of(before):
-                    found += await self._apply(container, before, after)
+                    warnings += await self._apply(container, before, after)
                 await self._deps.store.save(container, host_config=after)
             finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
                 self._deps.events.publish("container", "update", container.id, container.attributes())
-        return WarningsResponse(warnings=found)
+        return WarningsResponse(warnings=warnings)
 
     async def _apply(self, container: Container, before: HostConfig, after: HostConfig) -> list[str]:
         """Change the limits of a running container. Returns warnings. Raises Conflict."""

@@ -65,17 +65,19 @@ def choose_layer(layers: Sequence[Path], common: Path, own: Path, *, marked: boo
 @lru_cache(maxsize=128)
 def _find_custom_attributes(layers: tuple[str, ...]) -> dict[str, Attributes]:
     """Attributes of our directories in the image, where they differ from the default. Layers never change."""
-    found = [(name, _read_attributes(layers, name)) for name in DIRECTORIES]
-    return {name: each for name, each in found if each is not None and each != Attributes()}
+    directories = [(name, _read_attributes(layers, name)) for name in DIRECTORIES]
+    return {
+        name: attributes for name, attributes in directories if attributes is not None and attributes != Attributes()
+    }
 
 
 def _read_attributes(layers: Sequence[str], name: str) -> Attributes | None:
     """The attributes of the image's directory `name`. None if the image has no directory there."""
-    found = layered.find(layers, name)
-    if found is None or not found.is_directory:
+    entry = layered.find(layers, name)
+    if entry is None or not entry.is_directory:
         return None
-    info = found.info
-    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _read_xattrs(found.host_path))
+    info = entry.info
+    return Attributes(stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid), _read_xattrs(entry.host_path))
 
 
 def _read_xattrs(path: str) -> tuple[tuple[str, bytes], ...]:

@@ -69,8 +69,8 @@ def resolve_in_root(root: Root, path: str) -> str:
                 there, _, name = there.rstrip("/").rpartition("/")
                 rest = f"/{name}{rest}"
         with closing_fd(fd):
-            base, found = os.readlink(f"/proc/self/fd/{top}"), os.readlink(f"/proc/self/fd/{fd}")
-    return posixpath.normpath("/" + found.removeprefix(base).strip("/") + rest).replace("//", "/")
+            base, resolved = os.readlink(f"/proc/self/fd/{top}"), os.readlink(f"/proc/self/fd/{fd}")
+    return posixpath.normpath("/" + resolved.removeprefix(base).strip("/") + rest).replace("//", "/")
 
 
 def make_working_directory(record: ContainerRecord, root: Root, remap: Remap = NOT_REMAPPED) -> None:
@@ -92,6 +92,6 @@ def copy_up(root: Root, path: str, volume: Path) -> None:
             return
     with closing_fd(source), open_descriptor(volume, _DIRECTORY) as target:
         copy_tree(source, target)
-        found = os.fstat(source)
-        os.fchown(target, found.st_uid, found.st_gid)
-        os.fchmod(target, stat.S_IMODE(found.st_mode))
+        source_stat = os.fstat(source)
+        os.fchown(target, source_stat.st_uid, source_stat.st_gid)
+        os.fchmod(target, stat.S_IMODE(source_stat.st_mode))

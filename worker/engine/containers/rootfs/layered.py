@@ -65,21 +65,21 @@ def _find_merged(layers: Sequence[str], path: str) -> list[Entry]:
 def check_working_directory(layers: Sequence[Path], path: str) -> None:
     """Raises InvalidArgument, in dockerd's words, if the image has a file in its place. A file behind a link is found
     by the start."""
-    if (found := find([os.fspath(layer) for layer in layers], path)) is not None and found.is_file:
-        raise InvalidArgument(f"Cannot mkdir: {found.path} is not a directory")
+    if (entry := find([os.fspath(layer) for layer in layers], path)) is not None and entry.is_file:
+        raise InvalidArgument(f"Cannot mkdir: {entry.path} is not a directory")
 
 
 def check_volume_targets(layers: Sequence[Path], volumes: Iterable[str]) -> None:
     """As `check_working_directory`, for the mount points of volumes."""
     paths = [os.fspath(layer) for layer in layers]
     for path in volumes:
-        if (found := find(paths, path)) is not None and found.is_file:
-            raise InvalidArgument(f"cannot mount volume over existing file, file exists {found.path}")
+        if (entry := find(paths, path)) is not None and entry.is_file:
+            raise InvalidArgument(f"cannot mount volume over existing file, file exists {entry.path}")
 
 
 def _visible_entries(directories: Sequence[str], name: str, path: str) -> list[Entry]:
     """The entries of this name that the overlay shows, topmost first: several directories, or a single other entry."""
-    found: list[Entry] = []
+    entries: list[Entry] = []
     for directory in directories:
         host_path = f"{directory}/{name}"
         try:
@@ -92,8 +92,8 @@ def _visible_entries(directories: Sequence[str], name: str, path: str) -> list[E
             continue
         if not entry.is_directory:
             whiteout = stat.S_ISCHR(entry.info.st_mode) and not entry.info.st_rdev
-            return found if found or whiteout else [entry]
-        found.append(entry)
+            return entries if entries or whiteout else [entry]
+        entries.append(entry)
         if overlayxattrs.OPAQUE in os.listxattr(host_path):
             break
-    return found
+    return entries

@@ -100,8 +100,8 @@ class Rootfs:
         return await self._disk.run(self._has_abandoned_mark, container_id)
 
     def _has_abandoned_mark(self, container_id: str) -> bool:
-        found = list(self._layout.containers.glob(f"{container_id}*"))
-        return len(found) == 1 and mirror.is_abandoned(found[0])
+        directories = list(self._layout.containers.glob(f"{container_id}*"))
+        return len(directories) == 1 and mirror.is_abandoned(directories[0])
 
     async def mount(
         self, container_id: str, layers: Sequence[Path], remap: Remap = NOT_REMAPPED, *, step: bool = False

@@ -93,13 +93,13 @@ def _lay_out(directory: Path, files: Sequence[SecretFile], ids: IdMap) -> list[M
     take_away(directory)
     directory.mkdir(mode=DIRECTORY_MODE, parents=True)
     mounts.mount("ramfs", directory, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
-    found = []
+    laid_out = []
     for number, file in enumerate(files):
         path = (_unpack if file.is_archive else _write)(directory / str(number), file, ids)
-        found.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
+        laid_out.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
     _make_read_only(directory)
     faultpoint.reach("files.handed")
-    return found
+    return laid_out
 
 
 def _make_read_only(directory: Path) -> None:

@@ -128,8 +128,8 @@ async def connect(transport: str, host: str, port: int = 0, tls: ssl.SSLContext 
             if transport == "unixgram":
                 return DatagramLink(await _open_datagram_socket(socket.AF_UNIX, host))
             loop = asyncio.get_running_loop()
-            found = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-            return DatagramLink(await _open_datagram_socket(found[0][0], found[0][4]))
+            address_infos = await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+            return DatagramLink(await _open_datagram_socket(address_infos[0][0], address_infos[0][4]))
     except OSError as error:
         reason = "i/o timeout" if isinstance(error, TimeoutError) else _describe_error(error)
         address = host if transport.startswith("unix") else f"{host}:{port}"

@@ -42,7 +42,7 @@ class Splunk:
         self._host = about.hostname
         tag = about.tag if options.get("tag", "x") else ""  # an empty one takes the tag away
         self._about = ({"tag": tag} if tag else {}) | ({"attrs": dict(about.extra)} if about.extra else {})
-        self._prefix = "".join(f"{each} " for each in (tag, *(f"{k}={v}" for k, v in about.extra.items())) if each)
+        self._prefix = "".join(f"{part} " for part in (tag, *(f"{k}={v}" for k, v in about.extra.items())) if part)
 
     def messages(self, line: LogLine) -> list[bytes]:
         text = line.data.removesuffix(b"\n").decode("utf-8", "replace")
@@ -129,8 +129,8 @@ class Collector:
                 ) as response,
             ):
                 if response.status != 200:
-                    said = (await response.content.read(1000)).decode(errors="replace")
-                    words = f"splunk: failed to {what} - {response.status} {response.reason} - {said}"
+                    response_text = (await response.content.read(1000)).decode(errors="replace")
+                    words = f"splunk: failed to {what} - {response.status} {response.reason} - {response_text}"
                     raise OSError(errno.EIO, words)
         except (aiohttp.ClientError, ValueError) as error:
             refused = isinstance(error, aiohttp.ClientConnectorError) and error.errno

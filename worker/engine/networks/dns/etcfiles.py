@@ -28,7 +28,7 @@ ff02::2\tip6-allrouters
 
 def hosts_text(entries: Iterable[tuple[str, str]], *, without_ipv6: bool = False) -> str:
     """Loopback names, then `address<TAB>names` for each entry."""
-    shown = [each for each in entries if not (without_ipv6 and ":" in each[0])]
+    shown = [entry for entry in entries if not (without_ipv6 and ":" in entry[0])]
     loopback = _LOOPBACK if without_ipv6 else _LOOPBACK + _LOOPBACK6
     return loopback + "".join(f"{to_one_line(address)}\t{to_one_line(names)}\n" for address, names in shown)
 

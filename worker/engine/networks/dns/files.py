@@ -63,7 +63,7 @@ def follow_leaving(
 ) -> None:
     """Update the files of a running container after some of its endpoints were removed. A hosts file without an address
     of these endpoints stays as it is. Raises OSError."""
-    gone = {address for made in left for address in made.addresses}
+    gone = {address for endpoint in left for address in endpoint.addresses}
     lines = map(str.split, _read(Path(record.directory) / "hosts").splitlines())
     if any(gone.intersection(words[:1]) for words in lines):
         write_hosts(record, config, names)
@@ -80,7 +80,7 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
         return
     first = record.way_out
     gateways = config.host_gateway_ips or (first.host or first.gateway if first else "127.0.0.1",)
-    extra = [each for text in record.extra_hosts for each in etcfiles.parse_extra_host(text, gateways)]
+    extra = [entry for text in record.extra_hosts for entry in etcfiles.parse_extra_host(text, gateways)]
     if record.mode in (HOST, CONTAINER):
         text = _read(config.hosts) or etcfiles.hosts_text(())
         text += "" if text.endswith("\n") else "\n"
@@ -91,7 +91,7 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
             [
                 *extra,
                 *names.linked_hosts(record.endpoints),
-                *((address, own) for made in where_found(record.endpoints) for address in made.addresses),
+                *((address, own) for endpoint in where_found(record.endpoints) for address in endpoint.addresses),
             ],
             without_ipv6=record.without_ipv6,
         )
@@ -101,8 +101,8 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
 def where_found(endpoints: Sequence[EndpointRecord]) -> Sequence[EndpointRecord]:
     """Where other containers find this one. Programs tell their peers the address of their own host name, so the
     ingress network and the way out count only if there is nothing else."""
-    meant = [made for made in endpoints if made.network_name != GATEWAY_NETWORK]
-    return [made for made in meant if not made.ingress] or meant or endpoints
+    meant = [endpoint for endpoint in endpoints if endpoint.network_name != GATEWAY_NETWORK]
+    return [endpoint for endpoint in meant if not endpoint.ingress] or meant or endpoints
 
 
 def resolver_text(record: SandboxRecord, config: NetworkConfig) -> str:

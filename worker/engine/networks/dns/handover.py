@@ -51,12 +51,12 @@ class Handover:
         deadline = time.monotonic() + HANDOVER_S
         while time.monotonic() < deadline:
             packet, sockets = protocol.receive_nowait(connection)
-            kinds = [(each.family, each.type) for each in sockets]
+            kinds = [(sock.family, sock.type) for sock in sockets]
             name = packet.decode(errors="replace")
             if kinds == [(socket.AF_INET, socket.SOCK_DGRAM), (socket.AF_INET, socket.SOCK_STREAM)]:
                 sockets, self.sockets[name] = self.sockets.get(name, []), sockets
-            for each in sockets:
-                each.close()
+            for sock in sockets:
+                sock.close()
             if packet == protocol.HANDOVER_END:
                 return
             if not packet:
@@ -73,8 +73,8 @@ class Handover:
 
     def close(self) -> None:
         """Idempotent."""
-        for each in (*self._connections.values(), *(each for pair in self.sockets.values() for each in pair)):
-            each.close()
+        for sock in (*self._connections.values(), *(sock for pair in self.sockets.values() for sock in pair)):
+            sock.close()
         self._connections, self.sockets = {}, {}
 
 

@@ -63,16 +63,16 @@ class NameIndex:
         known: list[str] | None = None
         for endpoint in _overlay_endpoints(sandbox):
             for wanted in dict.fromkeys((name, name.removesuffix("." + endpoint.network_name.lower()))):
-                found = self._swarm.lookup(endpoint.network_id, wanted, endpoint.address)
-                if found:
-                    return found
-                known = known if found is None else found
+                addresses = self._swarm.lookup(endpoint.network_id, wanted, endpoint.address)
+                if addresses:
+                    return addresses
+                known = known if addresses is None else addresses
         return self._local.lookup(sandbox, name) or known
 
     def _reverse_lookup(self, sandbox: SandboxRecord, address: str) -> str | None:
         for endpoint in _overlay_endpoints(sandbox):
-            if (found := self._swarm.reverse_lookup(endpoint.network_id, address)) is not None:
-                return f"{found}.{endpoint.network_name}"
+            if (name := self._swarm.reverse_lookup(endpoint.network_id, address)) is not None:
+                return f"{name}.{endpoint.network_name}"
         return self._local.reverse_lookup(sandbox, address)
 
 

@@ -85,7 +85,7 @@ async def send(connection: socket.socket, packet: bytes, sockets: Sequence[socke
     loop = asyncio.get_running_loop()
     while True:
         try:
-            socket.send_fds(connection, [packet], [each.fileno() for each in sockets])
+            socket.send_fds(connection, [packet], [sock.fileno() for sock in sockets])
         except BlockingIOError:
             writable, descriptor = asyncio.Event(), connection.fileno()
             loop.add_writer(descriptor, writable.set)
@@ -101,7 +101,7 @@ def receive_nowait(connection: socket.socket) -> tuple[bytes, list[socket.socket
     """The next packet with its sockets; no bytes at the end of the connection. Raises BlockingIOError, OSError."""
     packet, descriptors, _, _ = socket.recv_fds(connection, PACKET_BYTES + 1, 2)
     sockets = [socket.socket(fileno=descriptor) for descriptor in descriptors]
-    for each in sockets:
-        each.set_inheritable(False)
-        each.setblocking(False)
+    for sock in sockets:
+        sock.set_inheritable(False)
+        sock.setblocking(False)
     return packet, sockets

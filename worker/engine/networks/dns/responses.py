@@ -125,9 +125,11 @@ def _build_records(
 ) -> list[dns.rrset.RRset]:
     """Empty for a known name without a record of the asked type."""
     if name is not None:
-        found = dns_name(name)
+        target = dns_name(name)
         return (
-            [dns.rrset.from_text(question_rrset.name, TTL_S, "IN", "PTR", found.to_text())] if found is not None else []
+            [dns.rrset.from_text(question_rrset.name, TTL_S, "IN", "PTR", target.to_text())]
+            if target is not None
+            else []
         )
     word = {dns.rdatatype.A: "A", dns.rdatatype.AAAA: "AAAA"}.get(question_rrset.rdtype, "")
     fitting = [address for address in addresses if word == ("AAAA" if ":" in address else "A")]

@@ -77,8 +77,8 @@ class DnsServer:
     async def close(self) -> None:
         asyncio.get_running_loop().remove_reader(self._udp.fileno())
         await self._owner.close()
-        for each in self.sockets:
-            each.close()
+        for sock in self.sockets:
+            sock.close()
 
     # --- UDP --------------------------------------------------------------------------------------------------
 
@@ -91,8 +91,8 @@ class DnsServer:
         if isinstance(question, Reply):
             self._send(question.wire, addr)
             return
-        found = self._find(question)
-        todo = answer(question, found.addresses, found.name, self._chance, udp=True)
+        result = self._find(question)
+        todo = answer(question, result.addresses, result.name, self._chance, udp=True)
         if isinstance(todo, Reply):
             self._send(todo.wire, addr)
         elif self._waiting >= FORWARDS_MAX:
@@ -154,8 +154,8 @@ class DnsServer:
         question = read(data)
         if isinstance(question, Reply):
             return question.wire
-        found = self._find(question)
-        todo = answer(question, found.addresses, found.name, self._chance, udp=False)
+        result = self._find(question)
+        todo = answer(question, result.addresses, result.name, self._chance, udp=False)
         if isinstance(todo, Reply):
             return todo.wire
         return await self._forward(data, todo.failure, _ask_tcp)

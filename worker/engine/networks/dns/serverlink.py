@@ -160,8 +160,8 @@ class DnsServers:
         served = self._served.pop(namespace.name, None)
         if served is None:
             return
-        for each in served.sockets:
-            each.close()
+        for sock in served.sockets:
+            sock.close()
         self._send_sockets(namespace.name)
         if self._queue is not None and not await self._sync(RELEASE_S):
             log.warning("the DNS process keeps a container's sockets container=%s", served.container_id[:12])
@@ -183,8 +183,8 @@ class DnsServers:
         if not self._served:
             self._socket_path.unlink(missing_ok=True)
         for served in self._served.values():
-            for each in served.sockets:
-                each.close()
+            for sock in served.sockets:
+                sock.close()
         self._served.clear()
         await asyncio.to_thread(self._pool.close)
 

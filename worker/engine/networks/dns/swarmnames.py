@@ -31,9 +31,9 @@ class OverlayNames:
 
     def remove(self, service: OverlayService) -> None:
         for name, _ in _iter_names(service):
-            found = self._forward.get((service.network_id, name), {})
-            found.pop(service.id, None)
-            if not found:
+            by_owner = self._forward.get((service.network_id, name), {})
+            by_owner.pop(service.id, None)
+            if not by_owner:
                 self._forward.pop((service.network_id, name), None)
         for address, _ in _reverse_entries(service):
             self._backward.pop((service.network_id, address), None)
@@ -45,8 +45,8 @@ class OverlayNames:
         the container that asks."""
         if (own := self._own.get((network_id, asking))) is not None and name.lower() in own[0]:
             return own[1]
-        found = self._forward.get((network_id, name.lower()))
-        return None if found is None else [address for addresses in found.values() for address in addresses]
+        by_owner = self._forward.get((network_id, name.lower()))
+        return None if by_owner is None else [address for addresses in by_owner.values() for address in addresses]
 
     def reverse_lookup(self, network_id: str, address: str) -> str | None:
         return self._backward.get((network_id, address))

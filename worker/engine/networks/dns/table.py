@@ -32,9 +32,9 @@ class NameTable:
         """Idempotent."""
         for name in endpoint.names:
             key = (endpoint.network_id, name.lower())
-            found = self._forward.get(key, {})
-            found.pop(endpoint.id, None)
-            if not found:
+            by_owner = self._forward.get(key, {})
+            by_owner.pop(endpoint.id, None)
+            if not by_owner:
                 self._forward.pop(key, None)
         for address in endpoint.addresses:
             self._backward.pop((endpoint.network_id, address), None)
@@ -47,24 +47,24 @@ class NameTable:
         name = name.rstrip(".").lower()
         for endpoint in sandbox.endpoints:
             for target, alias in map(split_link, endpoint.links):
-                if alias.lower() == name and (found := self._look_up_on(endpoint, target)):
-                    return found
+                if alias.lower() == name and (matches := self._look_up_on(endpoint, target)):
+                    return matches
         for endpoint in sandbox.endpoints:
             bare = name.removesuffix("." + endpoint.network_name.lower())
-            if found := self._look_up_on(endpoint, name) or self._look_up_on(endpoint, bare):
-                return found
+            if matches := self._look_up_on(endpoint, name) or self._look_up_on(endpoint, bare):
+                return matches
         return None
 
     def _look_up_on(self, endpoint: EndpointRecord, name: str) -> list[str]:
-        found = self._forward.get((endpoint.network_id, name.lower()), {})
-        return [address for addresses in found.values() for address in addresses]
+        by_owner = self._forward.get((endpoint.network_id, name.lower()), {})
+        return [address for addresses in by_owner.values() for address in addresses]
 
     def reverse_lookup(self, sandbox: SandboxRecord, address: str) -> str | None:
         """`name.network` for an address on one of the sandbox's networks."""
         for endpoint in sandbox.endpoints:
-            found = self._backward.get((endpoint.network_id, address))
-            if found is not None:
-                return ".".join(found)
+            entry = self._backward.get((endpoint.network_id, address))
+            if entry is not None:
+                return ".".join(entry)
         return None
 
     def linked_hosts(self, endpoints: Iterable[EndpointRecord]) -> list[tuple[str, str]]:

@@ -44,7 +44,7 @@ class UpdateQueue:
                 update, sockets = describe()
                 first, *rest = split_into_packets(update)
                 assert not (rest and sockets)
-                socket.send_fds(self._connection, [first], [each.fileno() for each in sockets])
+                socket.send_fds(self._connection, [first], [sock.fileno() for sock in sockets])
                 self._rest.extend(rest)
                 del self._waiting[key]
         except BlockingIOError:

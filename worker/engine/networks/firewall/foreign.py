@@ -85,7 +85,7 @@ class Firewalls:
         if theirs is None:
             return False
         others = {name: await self._read_chain(foreign_chain, name) for name in (self._own, *theirs.calls())}
-        known = {name: each for name, each in others.items() if each}
+        known = {name: other for name, other in others.items() if other}
         step = await self._decide(foreign_chain, networks, theirs, known)
         if step is not None:
             await self._nft.run(foreignrules.as_nft(foreign_chain, step))

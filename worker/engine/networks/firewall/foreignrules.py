@@ -69,12 +69,12 @@ class Chain(msgspec.Struct, frozen=True):
 def read(listing: str) -> Chain:
     """Parse the JSON output of `list chain`."""
     refuses, rules = False, []
-    for each in msgspec.json.decode(listing)["nftables"]:
-        if "chain" in each:
-            refuses = each["chain"].get("policy") == "drop"
-        elif "rule" in each:
-            texts = [_format_statement(name, value) for part in each["rule"]["expr"] for name, value in part.items()]
-            rules.append((" ".join(filter(None, texts)), each["rule"]["handle"]))
+    for entry in msgspec.json.decode(listing)["nftables"]:
+        if "chain" in entry:
+            refuses = entry["chain"].get("policy") == "drop"
+        elif "rule" in entry:
+            texts = [_format_statement(name, value) for part in entry["rule"]["expr"] for name, value in part.items()]
+            rules.append((" ".join(filter(None, texts)), entry["rule"]["handle"]))
     return Chain(refuses, tuple(rules))
 
 
@@ -121,8 +121,8 @@ def ways_out(routes: str, routes6: str) -> set[str]:
     """Links with a gateway, from /proc/net/route and /proc/net/ipv6_route."""
     four = (line.split() for line in routes.splitlines()[1:])
     six = (line.split() for line in routes6.splitlines())
-    found = {fields[0] for fields in four if len(fields) > 2 and fields[2].strip("0")}
-    return found | {fields[-1] for fields in six if len(fields) > 4 and fields[4].strip("0")}
+    links = {fields[0] for fields in four if len(fields) > 2 and fields[2].strip("0")}
+    return links | {fields[-1] for fields in six if len(fields) > 4 and fields[4].strip("0")}
 
 
 def build_rules(

@@ -174,7 +174,7 @@ class HostRules:
         ours = await self._pool.run(self._forwarding.families_enabled_by_us, needed)
         if IPV6.word in ours and IPV6 not in self._families:
             self._families += (IPV6,)
-        closed = [each for each in (IPV4, IPV6) if each.word in ours - self._firewalls.deciding]
+        closed = [family for family in (IPV4, IPV6) if family.word in ours - self._firewalls.deciding]
         if self._open_router or not closed:
             return {}
         if look or self._outward_bridges is None:
@@ -249,7 +249,7 @@ class HostRules:
 
     async def _find_differences(self) -> set[tuple[str, str, str]]:
         """Differences between our tables and the expected rules: (name, found, expected)."""
-        found: set[tuple[str, str, str]] = set()
+        differences: set[tuple[str, str, str]] = set()
         for family, written in list((self._written or {}).items()):
             if family not in self._listings or self._listings[family][0] != written.chains:
                 listed = await self._pool.run(_as_listed, written.chains, family, self.table)
@@ -262,16 +262,16 @@ class HostRules:
             right = self._listings[family][1]
             for name in right.keys() | parts.keys():
                 if right.get(name) != parts.get(name):
-                    found.add((f"{family.word} {name}", parts.get(name, ""), right.get(name, "")))
+                    differences.add((f"{family.word} {name}", parts.get(name, ""), right.get(name, "")))
             ports = {rules.port_element(port) for port in self._ports if rules.family_of(port) is family}
             wanted = {(name, f"{key} : {target}" if target else key) for name, key, target in ports | written.members}
             odd = set(map(_normalize_element, elements - wanted)) ^ set(map(_normalize_element, wanted - elements))
-            found |= {(f"{family.word} {name} {text}", "", "") for name, text in odd}
-        return found
+            differences |= {(f"{family.word} {name} {text}", "", "") for name, text in odd}
+        return differences
 
 
 def _chains_by_family(written: dict[Family, Written]) -> dict[Family, str]:
-    return {family: each.chains for family, each in written.items()}
+    return {family: table.chains for family, table in written.items()}
 
 
 def _needed_families(networks: Sequence[NetworkRecord]) -> list[Family]:
@@ -316,7 +316,7 @@ def _parse_listing(listing: str) -> tuple[dict[str, str], set[tuple[str, str]]]:
         text, _, rest = part[head.end() :].partition("elements = {")
         inside, _, after = rest.partition("}")
         texts[head[1]] = (text + after).strip()
-        elements |= {(head[1], each.strip()) for each in inside.split(",") if inside}
+        elements |= {(head[1], element.strip()) for element in inside.split(",") if inside}
     return texts, elements
 
 

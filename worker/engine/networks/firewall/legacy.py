@@ -46,9 +46,9 @@ def read(listing: str, chain: str) -> Chain:
 
 
 def _to_nft_syntax(rule: str) -> str:
-    found = _LINK.fullmatch(rule)
-    if found is not None:
-        return f'{found["side"]}ifname "{found["link"]}" {found["verdict"].lower()}'
+    match = _LINK.fullmatch(rule)
+    if match is not None:
+        return f'{match["side"]}ifname "{match["link"]}" {match["verdict"].lower()}'
     if rule.startswith("-j REJECT"):
         return "reject"
     verb, _, chain = rule.partition(" ")
@@ -62,8 +62,10 @@ def as_restored(foreign_chain: ForeignChain, step: Step) -> str:
     uncalled = [f"-D {foreign_chain.chain} -j {step.own}"] * len(step.calls)
     lines = ["*filter", f":{step.own} - [0:0]"]
     if step.rules:
-        found = filter(None, map(_RULE.fullmatch, step.rules))
-        lines += [f'-A {step.own} -{each["side"]} "{each["link"]}" -j {each["verdict"].upper()}' for each in found]
+        matches = filter(None, map(_RULE.fullmatch, step.rules))
+        lines += [
+            f'-A {step.own} -{match["side"]} "{match["link"]}" -j {match["verdict"].upper()}' for match in matches
+        ]
         number = step.before - sum(call < step.before for call in step.calls) if step.before is not None else 0
         where = f"-I {foreign_chain.chain} {number}" if number else f"-A {foreign_chain.chain}"
         lines += [*uncalled, f"{where} -j {step.own}"]

@@ -171,10 +171,10 @@ def _render_by_family(
     write: Callable[[str, Family, Iterable[Element]], str], table: str, ports: Iterable[PublishedPort]
 ) -> str:
     ports = list(ports)
-    found = (
+    scripts = (
         write(table, family, [port_element(port) for port in ports if family_of(port) is family]) for family in FAMILIES
     )
-    return "\n".join(filter(None, found))
+    return "\n".join(filter(None, scripts))
 
 
 def add(table: str, family: Family, elements: Iterable[Element]) -> str:
@@ -194,7 +194,8 @@ def _render_elements(verb: str, table: str, family: Family, elements: Iterable[t
     for name, text in sorted(elements):
         texts.setdefault(name, []).append(text)
     return "\n".join(
-        f"{verb} element {family.word} {table} {name} {{ {', '.join(each)} }}" for name, each in texts.items()
+        f"{verb} element {family.word} {table} {name} {{ {', '.join(element_texts)} }}"
+        for name, element_texts in texts.items()
     )
 
 
@@ -244,36 +245,36 @@ def render_chains(
 def bridge_set_elements(bridges: Iterable[BridgeRules], family: Family = IPV4) -> frozenset[Element]:
     """The elements of all sets of bridges and subnets."""
     bridges = list(bridges)
-    found = []
+    elements = []
     for bridge in bridges:
-        found += [("bridges", bridge.name), ("same", f"{bridge.name} . {bridge.name}")]
+        elements += [("bridges", bridge.name), ("same", f"{bridge.name} . {bridge.name}")]
         if bridge.icc:
-            found.append(("talking", bridge.name))
+            elements.append(("talking", bridge.name))
         if bridge.internal:
-            found.append(("internal", bridge.name))
+            elements.append(("internal", bridge.name))
         else:
-            found.append(("own", f"{bridge.addresses} . {bridge.name}"))
+            elements.append(("own", f"{bridge.addresses} . {bridge.name}"))
             if bridge.mode == UNPROTECTED:
-                found.append(("unprotected", bridge.name))
+                elements.append(("unprotected", bridge.name))
             elif bridge.mode == ROUTED:
-                found.append(("routed", bridge.name))
+                elements.append(("routed", bridge.name))
     masqueraded = [bridge for bridge in bridges if bridge.translated and not bridge.source]
-    found += [("masqueraded", subnet) for subnet in _without_nested_subnets(masqueraded)]
+    elements += [("masqueraded", subnet) for subnet in _without_nested_subnets(masqueraded)]
     if family is IPV6:
-        found += [("subnets", subnet) for subnet in _without_nested_subnets(bridges)]
-    return frozenset((name, key, "") for name, key in found)
+        elements += [("subnets", subnet) for subnet in _without_nested_subnets(bridges)]
+    return frozenset((name, key, "") for name, key in elements)
 
 
 def _without_nested_subnets(bridges: Iterable[BridgeRules]) -> list[str]:
     """The subnets, without those inside another: the kernel refuses sets of subnets that overlap, and the operator may
     give the default bridge any address (`bip`)."""
-    found: list[str] = []
+    outermost: list[str] = []
     end = -1
     for _, minus_last, text in sorted(_subnet_bounds(bridge.addresses) for bridge in bridges if bridge.subnet):
         if -minus_last > end:
-            found.append(text)
+            outermost.append(text)
             end = -minus_last
-    return found
+    return outermost
 
 
 @lru_cache(4096)

@@ -87,19 +87,19 @@ class RuleWatcher:
 
     def _read(self) -> None:
         assert self._socket is not None
-        found = False
+        has_changed = False
         while True:
             try:
                 data = self._socket.recv(_RECEIVE_BYTES)
             except BlockingIOError:
                 break
             except OSError:
-                found = True  # messages were lost, and one of them may concern us
+                has_changed = True  # messages were lost, and one of them may concern us
                 continue
             for change in parse_changes(data):
                 if isinstance(change, Change):
                     self._suspect = self._suspect or self._concerns(change)
                 else:
-                    found, self._suspect = found or (self._suspect and not change.by_shoald), False
-        if found:
+                    has_changed, self._suspect = has_changed or (self._suspect and not change.by_shoald), False
+        if has_changed:
             self._noticed()

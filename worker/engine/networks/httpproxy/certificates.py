@@ -25,11 +25,11 @@ class CertificateFiles:
     def is_current(self, certificates: Iterable[HostCertificate]) -> bool:
         """Whether `write` would change nothing."""
         known = self.ids | self.rejected.keys()
-        return known == {each.id for each in certificates if each.pem or each.id in known}
+        return known == {certificate.id for certificate in certificates if certificate.pem or certificate.id in known}
 
     def write(self, certificates: Iterable[HostCertificate]) -> None:
         """Keep exactly these. One without `pem` comes from the stored state, and keeps its file. Blocking."""
-        wanted = {each.id: each for each in certificates if TOKEN.fullmatch(each.id)}
+        wanted = {certificate.id: certificate for certificate in certificates if TOKEN.fullmatch(certificate.id)}
         (self._directory / config.CERTIFICATE_DIRECTORY).mkdir(mode=0o700, exist_ok=True)
         for certificate in wanted.values():
             if certificate.pem and certificate.id not in self.ids and certificate.id not in self.rejected:

@@ -293,13 +293,13 @@ def render_files(
     names = backend_names(len(plain))
     backends = dict(zip(plain, names, strict=False)) | {pool: backend_with_rules(pool) for pool in desired.rules}
     rules = desired.rules.values()
-    lua = any(each.forward_auth for each in rules)
+    lua = any(rule.forward_auth for rule in rules)
     parts = [
         _render_frontend(listeners, http_fds, https_fds, description, user, connections, lua=lua, departing=departing)
     ]
     if lua:
         parts.append(forwardauth.FRONTEND.format(chroot=CHROOT, socket=forwardauth.SOCKET, user=user, routes=ROUTES))
-    if userlists := sorted({each.userlist for each in rules if each.userlist}):
+    if userlists := sorted({rule.userlist for rule in rules if rule.userlist}):
         parts += (policy.LOGIN_TABLES, *userlists)
     for pool, name in backends.items():
         parts += (_BACKEND.format(name=name), desired.rules[pool].text if pool in desired.rules else "")
@@ -308,9 +308,11 @@ def render_files(
     return {
         CONFIG: "".join(parts).encode(),
         ROUTES: _render_lines(map_entries(desired, backends).items()),
-        CERTIFICATES: _render_lines((certificate_file(each), host) for each, host in desired.certificates.items()),
+        CERTIFICATES: _render_lines(
+            (certificate_file(certificate_id), host) for certificate_id, host in desired.certificates.items()
+        ),
         forwardauth.FILE: forwardauth.SCRIPT.encode(),
-        **{policy.page_file(each.page): each.page for each in rules if each.page},
+        **{policy.page_file(rule.page): rule.page for rule in rules if rule.page},
     }
 
 
@@ -378,7 +380,9 @@ def _render_frontend(
 def _render_subnets(texts: Iterable[str]) -> str:
     """Rebuilt from their numbers, because the zone of an IPv6 address may be any text."""
     subnets = map(ip_network, texts)
-    return " ".join(f"{type(each.network_address)(int(each.network_address))}/{each.prefixlen}" for each in subnets)
+    return " ".join(
+        f"{type(subnet.network_address)(int(subnet.network_address))}/{subnet.prefixlen}" for subnet in subnets
+    )
 
 
 def _real_ip(trusted: str) -> Iterator[str]:

@@ -150,14 +150,16 @@ def _find_protected_subpaths(
         protected: by host, the prefixes of routes with access control.
         unstripped: by service, those of them that its tasks see.
     """
-    found = {(host, prefix) for host in claim.hosts for prefix in protected.get(host, ())}
+    subpaths = {(host, prefix) for host in claim.hosts for prefix in protected.get(host, ())}
     route_policy = claim.route.policy or NO_POLICY
     if route_policy.strip_prefix:
         seen = unstripped.get(claim.service.id, ())
         stripped = route_policy.stripped or claim.paths
-        found |= {(host, own + prefix[1:]) for host in claim.hosts for own in stripped for prefix in seen}
+        subpaths |= {(host, own + prefix[1:]) for host in claim.hosts for own in stripped for prefix in seen}
     own_paths = tuple(claim.paths)
-    return sorted((host, prefix) for host, prefix in found if prefix not in own_paths and prefix.startswith(own_paths))
+    return sorted(
+        (host, prefix) for host, prefix in subpaths if prefix not in own_paths and prefix.startswith(own_paths)
+    )
 
 
 def _route_rules(

@@ -51,7 +51,7 @@ class LogFiles:
         entries: list[AccessEntry] = []
         for number in (number for number in self._file_numbers() if number >= cursor.file):
             for offset, chunk in self._read_chunks(number, cursor.offset if number == cursor.file else 0):
-                lines = (found[0] for found in selector.finditer(chunk) if int(found[1]) >= since_us)
+                lines = (match[0] for match in selector.finditer(chunk) if int(match[1]) >= since_us)
                 entries += filter(None, map(logformat.parse_entry, lines))
                 cursor = AccessCursor(file=number, offset=offset + len(chunk))
                 if len(entries) >= PAGE_ENTRIES:

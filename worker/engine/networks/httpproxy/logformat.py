@@ -69,7 +69,7 @@ def with_task_names(lines: bytes, names: Mapping[bytes, bytes]) -> bytes:
     """`names`: by server name, both between tabs."""
     if b"\tonce\t" in lines:
         lines = _CLOSED_TWICE.sub(b"", lines).replace(b"\tonce\t-\t", b"\t-\t-\t")
-    return _SERVER.sub(lambda found: names.get(found[0], found[0]), lines)
+    return _SERVER.sub(lambda match: names.get(match[0], match[0]), lines)
 
 
 def compile_selector(service_ids: Sequence[str]) -> re.Pattern[bytes]:

@@ -80,18 +80,18 @@ def _check_version(program: str) -> None:
     """An older version would only report an unknown keyword."""
     with contextlib.suppress(subprocess.TimeoutExpired):
         done = subprocess.run([program, "-v"], capture_output=True, env={"PATH": os.defpath}, timeout=START_S)
-        found = re.search(rb"version (\d+)\.(\d+)", done.stdout)
-        if found and (version := (int(found[1]), int(found[2]))) < config.OLDEST_VERSION:
-            has, needs = (".".join(map(str, each)) for each in (version, config.OLDEST_VERSION))
+        match = re.search(rb"version (\d+)\.(\d+)", done.stdout)
+        if match and (version := (int(match[1]), int(match[2]))) < config.OLDEST_VERSION:
+            has, needs = (".".join(map(str, numbers)) for numbers in (version, config.OLDEST_VERSION))
             raise Internal(f"{program} is HAProxy {has}, and Shoal needs {needs} or later. Upgrade it on this node")
 
 
 def _connected_clients() -> set[str]:
     """As HAProxy prints them. Blocking."""
     return {
-        f"{socket.inet_ntop(socket.AF_INET if len(each.remote) == 4 else socket.AF_INET6, each.remote)}"
-        f":{int.from_bytes(each.remote_port)}"
-        for each in tcpsockets.list_connections([tcpsockets.ESTABLISHED])
+        f"{socket.inet_ntop(socket.AF_INET if len(connection.remote) == 4 else socket.AF_INET6, connection.remote)}"
+        f":{int.from_bytes(connection.remote_port)}"
+        for connection in tcpsockets.list_connections([tcpsockets.ESTABLISHED])
     }
 
 
@@ -126,8 +126,8 @@ class HaproxyProcess:
     @classmethod
     def find_all(cls, directory: Path) -> list[HaproxyProcess]:
         """Including replaced processes that still have open connections. Blocking."""
-        found = (cls._open(directory, int(name)) for name in os.listdir("/proc") if name.isdecimal())
-        return [process for process in found if process is not None]
+        processes = (cls._open(directory, int(name)) for name in os.listdir("/proc") if name.isdecimal())
+        return [process for process in processes if process is not None]
 
     @classmethod
     def _open(cls, directory: Path, pid: int) -> HaproxyProcess | None:
@@ -237,14 +237,18 @@ class HaproxyProcess:
         begun |= {stream.id for stream in streams if stream.silent_s and not self._is_page.get(stream.id)}
         streams = [stream for stream in streams if stream.id not in begun]
         # HAProxy does not read from a client of HTTP/1 while it waits, so only the kernel knows that one has left.
-        left = {each.client for each in streams if not each.is_new and not each.client.startswith("unix:")}
+        left = {stream.client for stream in streams if not stream.is_new and not stream.client.startswith("unix:")}
         if left:
             left -= await asyncio.to_thread(_connected_clients)
         return [
             OpenRequest(
-                each.id, pools[each.backend], each.is_closed or each.client in left, each.is_arriving, each.silent_s
+                stream.id,
+                pools[stream.backend],
+                stream.is_closed or stream.client in left,
+                stream.is_arriving,
+                stream.silent_s,
             )
-            for each in streams
+            for stream in streams
         ], begun
 
     async def _find_pages(self, api: RuntimeApi, silent: Sequence[Stream]) -> None:

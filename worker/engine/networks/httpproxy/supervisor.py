@@ -121,11 +121,11 @@ class HttpProxy:
         error = self._error or next(iter(self._certificates.rejected.values()), "")
         counts: dict[str, RequestCounts] = {}
         forwarded: dict[str, ForwardedCounts] = {}
-        for pool, each in self._counters.items():
+        for pool, pool_counters in self._counters.items():
             passed, begun = forwarded.get(service_of(pool), (0, 0))
-            forwarded[service_of(pool)] = ForwardedCounts(passed + each.forwarded, begun + each.begun)
+            forwarded[service_of(pool)] = ForwardedCounts(passed + pool_counters.forwarded, begun + pool_counters.begun)
             requests, errors = counts.get(service_of(pool), (0, 0))
-            counts[service_of(pool)] = RequestCounts(requests + each.requests, errors + each.errors)
+            counts[service_of(pool)] = RequestCounts(requests + pool_counters.requests, errors + pool_counters.errors)
         unreachable = {service_of(pool) for pool in self._unreachable if self._desired.servers.get(pool)}
         routes = self._traffic.report(self._desired.servers)
         return ProxyUsage(
@@ -181,7 +181,7 @@ class HttpProxy:
 
     async def _health_checks(self, *, of_replaced: bool = False) -> HealthChecks:
         """`of_replaced`: a process that has only just started has seen no check yet, so ask the earlier ones too."""
-        found = HealthChecks({}, set())
+        total = HealthChecks({}, set())
         async with self._lock:
             processes = list(self._replaced) if of_replaced else []
             if self._current is not None:
@@ -189,9 +189,9 @@ class HttpProxy:
             for process in processes:
                 with contextlib.suppress(OSError):  # the monitor replaces a process that does not respond
                     checks = await process.api.health_checks()
-                    found.counts.update(checks.counts)
-                    found.floating.update(checks.floating)
-        return found
+                    total.counts.update(checks.counts)
+                    total.floating.update(checks.floating)
+        return total
 
     async def drain(self) -> None:
         """Before the host shuts down: refuse new connections, so that clients try another node, and wait for the open
@@ -276,11 +276,11 @@ class HttpProxy:
             return
         try:
             await process.connect(self._changed.set)
-            for each in process.listening_sockets():
-                if each.family == socket.AF_UNIX:
-                    self._log_socket = each
+            for sock in process.listening_sockets():
+                if sock.family == socket.AF_UNIX:
+                    self._log_socket = sock
                 else:
-                    self._sockets[each.family, each.getsockname()[1]] = each
+                    self._sockets[sock.family, sock.getsockname()[1]] = sock
         except (OSError, ValueError) as error:
             log.warning("cannot adopt the running HTTP proxy, replacing it pid=%d error=%r", process.pid, error)
             await process.kill()
@@ -289,7 +289,7 @@ class HttpProxy:
 
     async def _serve(self, assignment: Assignment) -> None:
         routed = [service.http for service in assignment.services if service.http]
-        certificates = [each for http in routed for each in http.certificates]
+        certificates = [certificate for http in routed for certificate in http.certificates]
         users = [route.users for http in routed for route in http.routes if route.users is not None]
         try:
             try:
@@ -333,7 +333,7 @@ class HttpProxy:
         program = _find_program()
         # After a reboot the stored routes name certificates whose keys only a leader can send. Clients try another node
         # if the connection is refused, but not if the handshake fails.
-        https = bool(self._desired.certificates) or all(each.pem for each in certificates)
+        https = bool(self._desired.certificates) or all(certificate.pem for certificate in certificates)
         facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https, self._departing)
         signature = config.restart_signature(assignment.listeners, *facts)
         if outdated or self._current is None or self._current.signature != signature:
@@ -387,10 +387,10 @@ class HttpProxy:
         if (began_s := time.monotonic()) < self._traffic_due_s:
             return
         await process.api.forget_maximums()
-        pools = {pool: each.outcomes for pool, each in counters.items()}
+        pools = {pool: counts.outcomes for pool, counts in counters.items()}
         try:
             requests, begun = (
-                await process.open_requests() if any(each.open for each in counters.values()) else ([], ())
+                await process.open_requests() if any(counts.open for counts in counters.values()) else ([], ())
             )
         except (OSError, asyncio.LimitOverrunError) as error:  # a long list is no reason to end its connections
             log.warning("cannot list the open requests of the HTTP proxy error=%r", error)
@@ -477,7 +477,7 @@ class HttpProxy:
                             f"cannot listen on port {port}: {os.strerror(error.errno or 0).lower()}. Stop the program "
                             "that uses it, or choose another port with shoal http set"
                         ) from None
-        return [each.fileno() for (_, number), each in self._sockets.items() if number == port]
+        return [sock.fileno() for (_, number), sock in self._sockets.items() if number == port]
 
     def _close_sockets(self, *, keep: Sequence[int]) -> None:
         for key in [key for key in self._sockets if key[1] not in keep]:
@@ -493,7 +493,7 @@ async def remove(directory: Path) -> None:
 
 def _find_program() -> str:
     """Raises Internal."""
-    found = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/local/sbin:/usr/sbin")
-    if found is None:
+    program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/local/sbin:/usr/sbin")
+    if program is None:
         raise Internal("haproxy is not installed. Install it on this node: apt install haproxy")
-    return found
+    return program

@@ -32,5 +32,5 @@ class UserFiles:
         self.lines = wanted
 
     def _lines_by_secret(self, users: Sequence[HttpUsers]) -> dict[str, str]:
-        found = ((user.id, user.lines or self.lines.get(user.id, "")) for user in users if TOKEN.fullmatch(user.id))
-        return {secret_id: lines for secret_id, lines in found if lines}
+        pairs = ((user.id, user.lines or self.lines.get(user.id, "")) for user in users if TOKEN.fullmatch(user.id))
+        return {secret_id: lines for secret_id, lines in pairs if lines}

@@ -28,11 +28,11 @@ def host_addresses(owner: str) -> list[AddressSeen]:
     Raises OSError."""
     seen: list[AddressSeen] = []
     with RouteSocket() as route:
-        found = route.addresses()
-        for index in dict.fromkeys(index for index, _ in found):
+        addresses = route.addresses()
+        for index in dict.fromkeys(index for index, _ in addresses):
             with suppress(OSError):  # the link has just gone
                 name, ours = socket.if_indextoname(index), route.owner(index) == owner
-                seen += [AddressSeen(name, address, ours) for on, address in found if on == index]
+                seen += [AddressSeen(name, address, ours) for on, address in addresses if on == index]
     return seen
 
 
@@ -57,8 +57,8 @@ def addresses_of(link: str) -> list[IPv4Interface | IPv6Interface]:
         return route.list_subnets(index)
 
 
-def group_by_interface(found: Iterable[AddressSeen]) -> dict[str, tuple[str, ...]]:
+def group_by_interface(addresses: Iterable[AddressSeen]) -> dict[str, tuple[str, ...]]:
     grouped: dict[str, tuple[str, ...]] = {}
-    for each in found:
-        grouped[each.interface] = (*grouped.get(each.interface, ()), each.address)
+    for entry in addresses:
+        grouped[entry.interface] = (*grouped.get(entry.interface, ()), entry.address)
     return grouped

@@ -18,13 +18,13 @@ _WAITING: Final = {"tcp": "0A", "udp": "07"}
 
 def list_listeners(protocols: Collection[str], ignored_inodes: Collection[str] = ()) -> list[Listener]:
     """Blocking."""
-    found = set()
+    listeners = set()
     for protocol in protocols:
         for row in (*list_sockets(protocol), *list_sockets(f"{protocol}6")):
             local, state, inode = row[1], row[3], row[9]
             if state == _WAITING[protocol] and inode not in ignored_inodes:
-                found.add((int(local.partition(":")[2], 16), protocol, str(socket_address(local))))
-    return [Listener(protocol=protocol, address=address, port=port) for port, protocol, address in sorted(found)]
+                listeners.add((int(local.partition(":")[2], 16), protocol, str(socket_address(local))))
+    return [Listener(protocol=protocol, address=address, port=port) for port, protocol, address in sorted(listeners)]
 
 
 def of_other_programs() -> list[Listener]:

@@ -29,12 +29,12 @@ def encode_attribute(kind: int, data: bytes) -> bytes:
 
 def parse_attributes(data: bytes) -> dict[int, bytes]:
     """Payloads by type. A truncated attribute ends the list."""
-    found: dict[int, bytes] = {}
+    payloads: dict[int, bytes] = {}
     at = 0
     while at + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, at)
         if length < 4 or at + length > len(data):
             break
-        found[kind & _TYPE_MASK] = data[at + 4 : at + length]
+        payloads[kind & _TYPE_MASK] = data[at + 4 : at + length]
         at += (length + 3) & ~3
-    return found
+    return payloads

@@ -80,7 +80,7 @@ def encode_transaction(table: str, deleted: Collection[Element], added: Collecti
     return b"".join(
         (
             _encode_message(_BATCH_BEGIN, resource=_NFTABLES),
-            *_encode_messages(_DELETE_ELEMENTS, table, (each._replace(value=(), chain="") for each in deleted)),
+            *_encode_messages(_DELETE_ELEMENTS, table, (element._replace(value=(), chain="") for element in deleted)),
             *_encode_messages(_NEW_ELEMENTS, table, added),
             _encode_message(_BATCH_END, resource=_NFTABLES),
         )

@@ -25,7 +25,7 @@ def split_in_half(script: str) -> tuple[str, str] | None:
 
 def _split_statements(script: str) -> list[str]:
     """Each command, and each chain, set or map of a table block in a block of its own."""
-    found: list[str] = []
+    statements: list[str] = []
     lines: list[str] = []
     table, depth = "", 0
     for line in filter(None, map(str.strip, script.splitlines())):
@@ -37,6 +37,6 @@ def _split_statements(script: str) -> list[str]:
             lines.append(line)
             depth += line.count("{") - line.count("}")
             if depth == 0:
-                found.append("\n".join([table, *lines, "}"] if table else lines))
+                statements.append("\n".join([table, *lines, "}"] if table else lines))
                 lines = []
-    return found
+    return statements

@@ -240,31 +240,31 @@ class RouteSocket:
 
     def addresses(self) -> list[tuple[int, str]]:
         """Every address that is of use outside of this host, with the index of its link."""
-        found = []
+        addresses = []
         for message in self._request_dump(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
             _, _, _, scope, index = struct.unpack_from("=BBBBi", message)
             about = parse_attributes(message[8:])
             packed = about.get(_IFA_LOCAL) or about.get(_IFA_ADDRESS)
             if scope == _SCOPE_UNIVERSE and packed:
-                found.append((index, str(ipaddress.ip_address(packed))))
-        return found
+                addresses.append((index, str(ipaddress.ip_address(packed))))
+        return addresses
 
     def list_subnets(self, link: int) -> list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]:
         """A link's addresses with their prefix lengths, without those of IPv6 that are link-local."""
-        found = []
+        subnets = []
         for message in self._request_dump(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0), "list of addresses"):
             _, length, _, scope, index = struct.unpack_from("=BBBBi", message)
             about = parse_attributes(message[8:])
             packed = about.get(_IFA_LOCAL) or about.get(_IFA_ADDRESS)
             if index == link and packed and (scope == _SCOPE_UNIVERSE or len(packed) == 4):
-                found.append(ipaddress.ip_interface((packed, length)))
-        return found
+                subnets.append(ipaddress.ip_interface((packed, length)))
+        return subnets
 
     def _request_dump(self, request: int, body: bytes, what: str) -> list[bytes]:
         """The messages of a list."""
         self._sequence += 1
         self._socket.send(struct.pack("=IHHII", 16 + len(body), request, _REQUEST | _DUMP, self._sequence, 0) + body)
-        found: list[bytes] = []
+        messages: list[bytes] = []
         while True:
             data, at = self._socket.recv(_DUMP_BYTES), 0
             while at + 16 <= len(data):
@@ -273,11 +273,11 @@ class RouteSocket:
                 if sequence != self._sequence:
                     continue
                 if kind == _DONE:
-                    return found
+                    return messages
                 if kind == _ERROR:
                     code = -struct.unpack_from("=i", message)[0]
                     raise OSError(code, f"{what}: {os.strerror(code)}")
-                found.append(message)
+                messages.append(message)
 
     def name_owner(self, index: int, owner: str) -> None:
         """Store the owner of a link as the link's alias, which `ip link` shows."""
@@ -394,25 +394,25 @@ class RouteSocket:
 
     def set_neighbour(self, index: int, address: str, mac: str) -> None:
         """Set a permanent neighbour entry."""
-        found = ipaddress.ip_address(address)
-        body = _encode_neighbour(_family_of(found), index, 0, found, mac)
+        parsed = ipaddress.ip_address(address)
+        body = _encode_neighbour(_family_of(parsed), index, 0, parsed, mac)
         self._request(_NEWNEIGH, _CREATE | _REPLACE, body, f"neighbour {address}")
 
     def list_neighbours(self, index: int, family: int) -> list[Neighbour]:
         """The complete entries of a link's table for AF_INET or AF_INET6; for AF_BRIDGE, its forwarding table."""
-        found = []
+        neighbours = []
         for message in self._request_dump(_GETNEIGH, _NEIGHBOUR.pack(family, 0, 0, 0, 0, 0, 0), "list of neighbours"):
             _, _, _, link, state, _, _ = _NEIGHBOUR.unpack_from(message)
             about = parse_attributes(message[_NEIGHBOUR.size :])
             if link == index and about.get(_NDA_DST) and about.get(_NDA_LLADDR):
                 address = str(ipaddress.ip_address(about[_NDA_DST]))
-                found.append(Neighbour(address, about[_NDA_LLADDR].hex(":"), bool(state & _PERMANENT)))
-        return found
+                neighbours.append(Neighbour(address, about[_NDA_LLADDR].hex(":"), bool(state & _PERMANENT)))
+        return neighbours
 
     def delete_neighbour(self, index: int, address: str) -> None:
         """Idempotent."""
-        found = ipaddress.ip_address(address)
-        body = _encode_neighbour(_family_of(found), index, 0, found, "")
+        parsed = ipaddress.ip_address(address)
+        body = _encode_neighbour(_family_of(parsed), index, 0, parsed, "")
         self._request(_DELNEIGH, 0, body, f"remove neighbour {address}", gone=errno.ENOENT)
 
     def set_forwarding(self, index: int, mac: str, node: str, *, permanent: bool = True) -> None:

@@ -19,9 +19,9 @@ def write_sysctl(path: str, value: str) -> None:
 
 def find_differing(wanted: Mapping[str, str]) -> dict[str, str]:
     """Those of the settings that have another value now. Both are by path, as for `write_sysctl`."""
-    found = {}
+    differing = {}
     for path, value in wanted.items():
         with suppress(FileNotFoundError):  # its link or its module is gone
             if (NET / path).read_text().strip() != value:
-                found[path] = value
-    return found
+                differing[path] = value
+    return differing

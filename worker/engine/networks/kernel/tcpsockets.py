@@ -43,11 +43,11 @@ def abort(connections: Sequence[Connection]) -> None:
 
 def list_connections(states: Container[int]) -> list[Connection]:
     """Those in one of the kernel's states, in the calling thread's namespace. Blocking."""
-    found = []
+    connections = []
     for _, local, remote, state, *_ in (*list_sockets("tcp"), *list_sockets("tcp6")):
         if int(state, 16) in states:
-            found.append(Connection(*_parse_endpoint(local), *_parse_endpoint(remote)))
-    return found
+            connections.append(Connection(*_parse_endpoint(local), *_parse_endpoint(remote)))
+    return connections
 
 
 def _parse_endpoint(text: str) -> tuple[bytes, bytes]:

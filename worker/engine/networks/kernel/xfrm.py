@@ -138,8 +138,8 @@ def read_policy(body: bytes) -> Policy | None:
     if (family, protocol, port[:2]) != (_FAMILY, _UDP, PORT.to_bytes(2, "big")) or direction not in (_IN, _OUT):
         return None
     (spi,) = struct.unpack("!I", _policy_signature(body)[2][16:20] or bytes(4))
-    found = Policy(direction == _IN, _format_address(receiver), spi)
-    return found if _policy_signature(body) == _policy_signature(put_policy(found)) else replace(found, intact=False)
+    policy = Policy(direction == _IN, _format_address(receiver), spi)
+    return policy if _policy_signature(body) == _policy_signature(put_policy(policy)) else replace(policy, intact=False)
 
 
 def _policy_signature(policy: bytes) -> tuple[int, int, bytes]:

@@ -135,15 +135,15 @@ class Attachments:
         """Report a running container's new name to the managers, so that other hosts find the container by this
         name."""
         mine = self._attachments_of(record.container_id)
-        for made in record.endpoints:
-            if made.overlay and any(self._state.services[key].network_id == made.network_id for key in mine):
-                self._owner.spawn(self._report_name(record, made), name="name")
+        for endpoint in record.endpoints:
+            if endpoint.overlay and any(self._state.services[key].network_id == endpoint.network_id for key in mine):
+                self._owner.spawn(self._report_name(record, endpoint), name="name")
 
-    async def _report_name(self, record: SandboxRecord, made: EndpointRecord) -> None:
-        address = EndpointIPAMConfig(ipv4_address=made.address)
-        settings = EndpointSettings(aliases=list(made.aliases), ipam_config=address)
+    async def _report_name(self, record: SandboxRecord, endpoint: EndpointRecord) -> None:
+        address = EndpointIPAMConfig(ipv4_address=endpoint.address)
+        settings = EndpointSettings(aliases=list(endpoint.aliases), ipam_config=address)
         try:
-            await self._ask(made.network_id, record.container_id, record.container_name, settings, record.hostname)
+            await self._ask(endpoint.network_id, record.container_id, record.container_name, settings, record.hostname)
         except ShoalError as error:
             log.warning(
                 "failed to report a container's new name to the swarm container=%s error=%s", record.container_id, error
@@ -206,14 +206,16 @@ class Attachments:
         if self._state.find_assigned_task(attachment.network_id, request.name, attachment.address) is None:
             return False
         own = (self._state.services[key] for key in self._attachments_of(request.container_id))
-        return not any(each.network_id == attachment.network_id and each.id in self._returned for each in own)
+        return not any(service.network_id == attachment.network_id and service.id in self._returned for service in own)
 
     def _check_ipv6_address(self, attachment: AttachResponse, name: str, requested: str) -> None:
         """Raises InvalidArgument, with the reason, if the assigned IPv6 address is not the requested address."""
         held = self._state.find_assigned_task(attachment.network_id, name, attachment.address)
-        given = held.address6 if held is not None else ""
-        if str(parse_address6("IPv6Address", requested)) != given:
-            why = f"the one that goes with {attachment.address} is {given}" if given else "the network has no IPv6"
+        assigned = held.address6 if held is not None else ""
+        if str(parse_address6("IPv6Address", requested)) != assigned:
+            why = (
+                f"the one that goes with {attachment.address} is {assigned}" if assigned else "the network has no IPv6"
+            )
             raise InvalidArgument(f"invalid IPv6Address {requested} on network {attachment.network_name}: {why}")
 
     # --- the managers' state ----------------------------------------------------------------------------------
@@ -234,7 +236,7 @@ class Attachments:
             self._returning = self._owner.supervise(self._give_back, name="places", on_failure=OnFailure.RESTART)
 
     def _used_network_ids(self) -> set[str]:
-        return {made.network_id for box in self._sandboxes() for made in box.endpoints}
+        return {endpoint.network_id for box in self._sandboxes() for endpoint in box.endpoints}
 
     async def _remove_networks(self, network_ids: Iterable[str]) -> None:
         for network_id in network_ids:
@@ -255,7 +257,7 @@ class Attachments:
     def _find_surplus(self) -> list[str]:
         if not self._state.standalone:
             return []
-        held = {(made.network_id, box.container_id) for box in self._sandboxes() for made in box.endpoints}
+        held = {(endpoint.network_id, box.container_id) for box in self._sandboxes() for endpoint in box.endpoints}
         return [
             service.id
             for service in self._state.standalone.values()

@@ -73,15 +73,15 @@ class XfrmSocket:
 
     def _dump(self, kind: int, body_bytes: int) -> list[bytes]:
         self._send(kind, _DUMP, bytes(body_bytes))
-        found: list[bytes] = []
+        messages: list[bytes] = []
         while True:
             for answered, body in parse_messages(self._socket.recv(_RECEIVE_BYTES)):
                 if answered == _DONE:
-                    return found
+                    return messages
                 if answered == _ERROR:
                     code = -struct.unpack_from("=i", body)[0]
                     raise OSError(code, f"list of IPsec states and policies: {os.strerror(code)}")
-                found.append(body)
+                messages.append(body)
 
     def read(self) -> Kernel:
         """List the states and policies of this program."""
@@ -222,10 +222,10 @@ class Esp:
         encrypted = [network for network in networks if network.encrypted]
         if self._keys is None or not encrypted:
             return 0
-        said = sendingkeys.desired_keys(encrypted)
-        steps = await self._pool.run(self._write, said)
+        desired = sendingkeys.desired_keys(encrypted)
+        steps = await self._pool.run(self._write, desired)
         now_s = self._clock.monotonic()
-        unheard = said is not None and said.known != {own.key.spi for own in steps.keys.all()}
+        unheard = desired is not None and desired.known != {own.key.spi for own in steps.keys.all()}
         if unheard and now_s - self._announced >= ANNOUNCE_S:
             self._announced = now_s
             self.announce()
@@ -269,18 +269,18 @@ class Esp:
             else:
                 self._save(OwnKeys(now=generate_key(), next=generate_key()), clean=True)
 
-    def _write(self, said: DesiredKeys | None) -> Steps:
+    def _write(self, desired: DesiredKeys | None) -> Steps:
         assert self._keys is not None
         self._save(self._keys, clean=False)
         _raise_fence()
         with closing(XfrmSocket()) as kernel:
             seen = kernel.read()
-            if said is None:
+            if desired is None:
                 steps = Steps(self._keys, put=[guard for guard in xfrm.GUARDS if guard not in seen.policies])
             else:
                 now_s = self._clock.monotonic()
-                self._heard = {spi: self._heard.get(spi, now_s) for spi in said.known}
-                heard = replace(said, known=self._settled_spis())
+                self._heard = {spi: self._heard.get(spi, now_s) for spi in desired.known}
+                heard = replace(desired, known=self._settled_spis())
                 now_ns = self._clock.now_ns()
                 steps = sendingkeys.plan_steps(self._keys, heard, seen, generate_key, now_ns, replace_key=self._replace)
             if steps.keys.now.key != self._keys.now.key:
@@ -307,10 +307,10 @@ class Esp:
     def _read(self) -> _File | None:
         """The content of the file if it is from this boot; None for a missing or damaged file."""
         try:
-            found = msgspec.json.decode(self._path.read_bytes(), type=_File)
+            stored = msgspec.json.decode(self._path.read_bytes(), type=_File)
         except (FileNotFoundError, msgspec.MsgspecError):
             return None
-        return found if found.boot == BOOT_ID.read_text() else None
+        return stored if stored.boot == BOOT_ID.read_text() else None
 
     def _save(self, keys: OwnKeys, *, clean: bool) -> None:
         """Write the keys to disk before the kernel gets them. After a crash, the file then shows which keys may have

@@ -179,9 +179,9 @@ class Ingress:
         now_s = time.monotonic()
         if now_s - self._addresses_s < ADDRESSES_S:
             return
-        found = await self._pool.run(host_addresses, self._owner)
-        ipv6 = any(":" in each.address and not each.ours for each in found)
-        self._addresses = HostAddresses(group_by_interface(found), ipv6)
+        host_entries = await self._pool.run(host_addresses, self._owner)
+        ipv6 = any(":" in entry.address and not entry.ours for entry in host_entries)
+        self._addresses = HostAddresses(group_by_interface(host_entries), ipv6)
         self._addresses_s = now_s
 
     async def _write_ingress_sandbox(self, namespace: Path) -> None:
@@ -191,14 +191,16 @@ class Ingress:
         if opened := udp_opened(before, after):
             forget = partial(forget_udp, opened, socket.AF_INET, untranslated=True)
             await self._pool.run(netns.call, namespace, forget)
-        had, has = ({address for targets in each.values() for address, _ in targets} for each in (before, after))
+        had, has = ({address for targets in version.values() for address, _ in targets} for version in (before, after))
         if had - has:
             await self._forget_in(
                 namespace, forget_unanswered, addresses_on_silent_nodes(self._plan.published.values(), had - has)
             )
         tasks = self._plan.tasks
         await self._forget_in(
-            namespace, forget_ended, [each for each in tasks.take_changed() if each not in tasks.values]
+            namespace,
+            forget_ended,
+            [changed_task for changed_task in tasks.take_changed() if changed_task not in tasks.values],
         )
 
     async def _forget_in(
@@ -227,7 +229,9 @@ class Ingress:
         known = self._sandboxes().get(model.INGRESS_SANDBOX)
         address = ingress.gate.partition("/")[0]
         key = (ingress.id, address)  # another ingress network may have the same addresses
-        stands = known is not None and any((made.network_id, made.address) == key for made in known.endpoints)
+        stands = known is not None and any(
+            (endpoint.network_id, endpoint.address) == key for endpoint in known.endpoints
+        )
         if known is not None and stands and await self._pool.run(netns.is_namespace, Path(known.netns)):
             return known
         if not address:
@@ -244,9 +248,9 @@ class Ingress:
                 directory=self._directory,
             )
         )
-        made = self._sandboxes()[model.INGRESS_SANDBOX]
-        await self._pool.run(netns.call, Path(made.netns), lambda: write_sysctl("ipv4/ip_forward", "1"))
-        return made
+        ingress_sandbox = self._sandboxes()[model.INGRESS_SANDBOX]
+        await self._pool.run(netns.call, Path(ingress_sandbox.netns), lambda: write_sysctl("ipv4/ip_forward", "1"))
+        return ingress_sandbox
 
     def _hold(self, wanted: set[tuple[str, str, int]]) -> None:
         """Bind sockets to the published ports, so that no other program can use these ports."""
@@ -264,13 +268,13 @@ class Ingress:
     def shared_ports(self) -> dict[str, list[str]]:
         """See `NetworkUsage`. SCTP is left out: most kernels cannot bind it, although they forward it."""
         shared = {(kind, port) for kind, _, port in self._plan.reserved.values.keys() - self._held if kind != "sctp"}
-        found: dict[str, list[str]] = {}
+        by_service: dict[str, list[str]] = {}
         if shared:
             for service in self._plan.published.values():
                 for port in service.entrances:
                     if (port.protocol, port.published) in shared:
-                        found.setdefault(service.id, []).append(f"{port.published}/{port.protocol}")
-        return found
+                        by_service.setdefault(service.id, []).append(f"{port.published}/{port.protocol}")
+        return by_service
 
     def absent_addresses(self) -> dict[str, list[str]]:
         """See `NetworkUsage`."""
@@ -302,14 +306,14 @@ class Ingress:
     ) -> int:
         """Send the proxy its ports, except those that another program uses. Returns the number of changed ports. Raises
         Internal, OSError."""
-        held = {each: self._ports.lend_socket("tcp", *listen_address(each)) for each in wanted}
-        listeners = {each: listener for each, listener in held.items() if listener is not None}
+        held = {proxy_key: self._ports.lend_socket("tcp", *listen_address(proxy_key)) for proxy_key in wanted}
+        listeners = {proxy_key: listener for proxy_key, listener in held.items() if listener is not None}
         self._proxied = {}
         if not wanted:
             return 0
         await self._pool.run(netns.call, Path(ingress_sandbox.netns), _many_connections)
         changed = await self._proxy_client.serve(wanted, listeners, Path(ingress_sandbox.netns), all_of_it=all_of_it)
-        self._proxied = {each: entry for each, entry in wanted.items() if each in listeners}
+        self._proxied = {proxy_key: entry for proxy_key, entry in wanted.items() if proxy_key in listeners}
         return changed
 
     async def _is_same_proxy(self, ingress_sandbox: SandboxRecord | None) -> bool:

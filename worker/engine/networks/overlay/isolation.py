@@ -160,7 +160,9 @@ class BridgeFilters:
             with suppress(ShoalError):  # the table is gone
                 await self._pool.run(_write, path, _source_elements(joining))
                 return
-        endpoints = [each for box in self._sandboxes() for each in box.endpoints if each.network_id == network.id]
+        endpoints = [
+            endpoint for box in self._sandboxes() for endpoint in box.endpoints if endpoint.network_id == network.id
+        ]
         try:
             await self._pool.run(_write, path, _source_rules(endpoints), SOURCES)
         except ShoalError as error:  # published ports still work on a kernel without the bridge family

@@ -82,8 +82,8 @@ def keep_slot_order(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
     wanted = dict.fromkeys(after)
     prefix = before[: len(wanted)]
     placed = set(prefix)
-    others = (each for each in wanted if each not in placed)
-    return (*[each if each in wanted else next(others) for each in prefix], *others)
+    others = (backend for backend in wanted if backend not in placed)
+    return (*[backend if backend in wanted else next(others) for backend in prefix], *others)
 
 
 def diff_elements(before: Backends | Publications, after: Backends | Publications) -> tuple[set[Element], set[Element]]:

@@ -46,7 +46,7 @@ def host_targets(
         local: addresses on this host's gateway bridge by task name.
         ingress_sandbox: the ingress sandbox's address on that bridge; empty without an ingress sandbox.
     """
-    found: dict[Entrance, list[Target]] = {}
+    by_entrance: dict[Entrance, list[Target]] = {}
     for service in services:
         here = [local[task.name] for task in service.tasks if task.serving and task.name in local]
         reachable = bool(ingress_sandbox and serving_addresses(service))
@@ -60,10 +60,10 @@ def host_targets(
                 targets = []
             for address in addresses(port):
                 if address == ANY:
-                    found[port.protocol, port.published] = targets
+                    by_entrance[port.protocol, port.published] = targets
                 elif ":" not in address:
-                    found[port.protocol, port.published, address] = targets
-    return found
+                    by_entrance[port.protocol, port.published, address] = targets
+    return by_entrance
 
 
 def proxy_entries(
@@ -73,7 +73,7 @@ def proxy_entries(
 
     Services whose tasks are to see each client's own address get no IPv6 connections: the proxy can't keep the
     address."""
-    found: dict[int, Entry] = {}
+    entries: dict[int, Entry] = {}
     for service in services:
         entrances = [
             (address, port)
@@ -87,8 +87,8 @@ def proxy_entries(
         near = tuple(task.address for task in service.tasks if task.serving and task.node == local)
         far = tuple(task.address for task in service.tasks if task.serving and task.node != local)
         for address, port in entrances:
-            found[listener_number((address, port.published))] = Entry(port.target, near, far, plain=not port.proxied)
-    return found
+            entries[listener_number((address, port.published))] = Entry(port.target, near, far, plain=not port.proxied)
+    return entries
 
 
 def udp_gone(before: Publications, after: Publications) -> set[str]:
@@ -113,7 +113,9 @@ def udp_opened(before: Publications, after: Publications) -> set[int]:
 
 def on_gateway(sandbox: SandboxRecord) -> str:
     """The address on the gateway bridge, if any."""
-    return next((made.address for made in sandbox.endpoints if made.network_name == model.GATEWAY_NETWORK), "")
+    return next(
+        (endpoint.address for endpoint in sandbox.endpoints if endpoint.network_name == model.GATEWAY_NETWORK), ""
+    )
 
 
 class MeshPlan:
@@ -151,7 +153,7 @@ class MeshPlan:
                 self.routed[key] = service
             else:
                 self.routed.pop(key, None)
-            tasks = [task for each in published for task in each.tasks]
+            tasks = [task for published_port in published for task in published_port.tasks]
             self.tasks.put(key, {task.address: None for task in tasks})
             self._service_of_task.put(key, {task.name: key for task in tasks})
             self.sandbox.put(key, ingress_targets(published))
@@ -175,9 +177,11 @@ class MeshPlan:
             published = [self.published[key]] if key in self.published else []
             targets = host_targets(published, self._local.values, ingress_sandbox, listen_addresses)
             proxied = proxy_entries(published, ingress.local, listen_addresses)
-            reserved = [(each[0], ANY if len(each) == 2 else each[2], each[1]) for each in targets]
+            reserved = [(entrance[0], ANY if len(entrance) == 2 else entrance[2], entrance[1]) for entrance in targets]
             self.host.put(key, targets)
             self.proxied.put(key, proxied)
-            self.reserved.put(key, dict.fromkeys([*reserved, *(("tcp", *listen_address(each)) for each in proxied)]))
+            self.reserved.put(
+                key, dict.fromkeys([*reserved, *(("tcp", *listen_address(proxy_key)) for proxy_key in proxied)])
+            )
         for unused in (self._service_of_task, self.proxied, self.reserved):
             unused.take_changed()

@@ -23,14 +23,14 @@ Member = tuple[str, str]
 
 def members_of(sandbox: SandboxRecord) -> list[Member]:
     """None unless other hosts can reach the container: through the routing mesh, or by a port of its own. Pure."""
-    target = next((made.address for made in sandbox.endpoints if made.network_name == GATEWAY_NETWORK), "")
-    if not target or not (sandbox.published or any(made.ingress for made in sandbox.endpoints)):
+    target = next((endpoint.address for endpoint in sandbox.endpoints if endpoint.network_name == GATEWAY_NETWORK), "")
+    if not target or not (sandbox.published or any(endpoint.ingress for endpoint in sandbox.endpoints)):
         return []
     return [
         (str(IPv4Network(subnet, strict=False)), target)
-        for made in sandbox.endpoints
-        if made.overlay and made.address
-        for subnet in (f"{made.address}/{made.prefix_len}", *(subnet for subnet, _ in made.routes))
+        for endpoint in sandbox.endpoints
+        if endpoint.overlay and endpoint.address
+        for subnet in (f"{endpoint.address}/{endpoint.prefix_len}", *(subnet for subnet, _ in endpoint.routes))
     ]
 
 
@@ -45,7 +45,9 @@ def table_text(table: str, all_members: Collection[Member]) -> str:
         for subnet, targets in by_subnet.items():
             lines.append(f"  set {_set_name(subnet)} {{ type ipv4_addr; elements = {{ {', '.join(targets)} }}; }}")
         lines.append("  chain postrouting { type nat hook postrouting priority 99; policy accept;")
-        lines += (f"    ip saddr {each} ip daddr @{_set_name(each)} ct status dnat masquerade" for each in by_subnet)
+        lines += (
+            f"    ip saddr {subnet} ip daddr @{_set_name(subnet)} ct status dnat masquerade" for subnet in by_subnet
+        )
         lines += ["  }", "}"]
     return "\n".join(lines)
 
@@ -88,8 +90,8 @@ class OverlapRules:
         if any(subnet not in written for subnet, _ in changed):
             return False
         wanted = self._members.values
-        deleted = [each for each in changed if each not in wanted and each[1] in written[each[0]]]
-        added = [each for each in changed if each in wanted and each[1] not in written[each[0]]]
+        deleted = [member for member in changed if member not in wanted and member[1] in written[member[0]]]
+        added = [member for member in changed if member in wanted and member[1] not in written[member[0]]]
         for subnet, target in (*deleted, *added):
             written[subnet] ^= {target}
         if not all(written[subnet] for subnet, _ in deleted):

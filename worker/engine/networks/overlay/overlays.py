@@ -204,7 +204,7 @@ class Overlays:
     async def _abort_connections(self, effect: Effect) -> None:
         for network_id, addresses in effect.abandoned.items():
             for sandbox in list(self._sandboxes()):
-                if any(made.network_id == network_id for made in sandbox.endpoints):
+                if any(endpoint.network_id == network_id for endpoint in sandbox.endpoints):
                     with suppress(OSError):  # the container has just ended
                         await self._pool.run(netns.call, Path(sandbox.netns), partial(abort_connections, addresses))
 
@@ -231,8 +231,8 @@ class Overlays:
                 await self._pool.run(netns.call, self.path(network_id), vxlan.stop_learning)
                 async with self._lock:
                     wanted = self.state.peers(network_id)
-                    found = await self._pool.run(vxlan.find_differences, self.path(network_id), wanted)
-                    await self._pool.run(vxlan.change, self.path(network_id), found.missing, found.surplus)
+                    difference = await self._pool.run(vxlan.find_differences, self.path(network_id), wanted)
+                    await self._pool.run(vxlan.change, self.path(network_id), difference.missing, difference.surplus)
                     self._peers[network_id] = wanted
 
     async def _end_silence(self) -> None:
@@ -260,10 +260,10 @@ class Overlays:
         if network.id not in self._peers:
             return False
         containers = {
-            made.link: (Path(sandbox.netns), made.interface)
+            endpoint.link: (Path(sandbox.netns), endpoint.interface)
             for sandbox in self._sandboxes()
-            for made in sandbox.endpoints
-            if made.network_id == network.id
+            for endpoint in sandbox.endpoints
+            if endpoint.network_id == network.id
         }
         return await self._pool.run(vxlan.set_mtu, self.path(network.id), network.mtu, containers)
 
@@ -313,7 +313,11 @@ class Overlays:
             known.update(missing)
             for address in surplus:
                 del known[address]
-        if whole or self.state.networks[network_id].stale_addresses or any(each.isolated for each in (*old, *new)):
+        if (
+            whole
+            or self.state.networks[network_id].stale_addresses
+            or any(service.isolated for service in (*old, *new))
+        ):
             await self._filters.write(network_id)
         self._exact.add(network_id)
 
@@ -333,29 +337,31 @@ class Overlays:
 
     def check_endpoint(self, sandbox: SandboxRecord) -> None:
         """Raises Forbidden unless the managers have assigned these addresses to the container."""
-        for made in sandbox.endpoints:
-            if not made.overlay:
+        for endpoint in sandbox.endpoints:
+            if not endpoint.overlay:
                 continue
-            network = self.state.networks.get(made.network_id)
-            mine = self.state.find_assigned_task(made.network_id, sandbox.container_name, made.address) is not None
+            network = self.state.networks.get(endpoint.network_id)
+            mine = (
+                self.state.find_assigned_task(endpoint.network_id, sandbox.container_name, endpoint.address) is not None
+            )
             ingress_sandbox = (
                 sandbox.container_id == model.INGRESS_SANDBOX
                 and network is not None
-                and network.gate.startswith(made.address)
+                and network.gate.startswith(endpoint.address)
             )
             if not mine and not ingress_sandbox:
-                raise not_attachable_error(self._catalog.networks[made.network_id])
+                raise not_attachable_error(self._catalog.networks[endpoint.network_id])
 
     async def join(self, sandbox: SandboxRecord) -> None:
         """Make the namespaces of the sandbox's networks. Comes before the container's links. Raises Internal,
         OSError."""
-        for made in sandbox.endpoints:
-            if made.overlay:
-                network = self.state.networks.get(made.network_id)
+        for endpoint in sandbox.endpoints:
+            if endpoint.overlay:
+                network = self.state.networks.get(endpoint.network_id)
                 if network is not None and (removal := self._removals.get(network.vni)) is not None:
                     await asyncio.wait([removal])
-                async with self._standing.of(made.network_id):
-                    await self._set_up(made.network_id, made)
+                async with self._standing.of(endpoint.network_id):
+                    await self._set_up(endpoint.network_id, endpoint)
 
     async def _set_up(self, network_id: str, joining: EndpointRecord | None = None) -> None:
         """The caller has the lock of the network's namespace."""
@@ -367,30 +373,30 @@ class Overlays:
             async with self._lock:
                 await self.esp.guard()
         is_silent = bool(self._ended)
-        made = await self._pool.run(vxlan.ensure, self.path(network_id), network, is_silent=is_silent)
+        was_created = await self._pool.run(vxlan.ensure, self.path(network_id), network, is_silent=is_silent)
         if is_silent:
             self._silent.add(network_id)
             await self._end_silence()  # the managers' state may have changed meanwhile
-        if made or network_id not in self.generations:
-            if not made:
+        if was_created or network_id not in self.generations:
+            if not was_created:
                 await self._pool.run(vxlan.take_over, self.path(network_id))
             self.generations[network_id] = next(self._generation)
             self.changed.set()
             self._standby.start()
-        if made or network_id not in self._peers:
+        if was_created or network_id not in self._peers:
             async with self._lock:
                 wanted = self.state.peers(network_id)
-                found = vxlan.Difference(wanted, frozenset())  # a new namespace has no entries yet
-                if not made:
-                    found = await self._pool.run(vxlan.find_differences, self.path(network_id), wanted)
-                if found.missing:
-                    await self._pool.run(vxlan.change, self.path(network_id), found.missing, frozenset())
+                difference = vxlan.Difference(wanted, frozenset())  # a new namespace has no entries yet
+                if not was_created:
+                    difference = await self._pool.run(vxlan.find_differences, self.path(network_id), wanted)
+                if difference.missing:
+                    await self._pool.run(vxlan.change, self.path(network_id), difference.missing, frozenset())
                 # Entries that were learnt while no daemon ran are newer than the stored state. They stay until the
                 # managers' next change.
-                self._peers[network_id] = dict.fromkeys(found.surplus, "") | wanted
+                self._peers[network_id] = dict.fromkeys(difference.surplus, "") | wanted
                 self._exact.discard(network_id)
         async with self._lock:
-            if made:
+            if was_created:
                 self._filters.reset(network_id)
             await self._filters.write(network_id)
         await self._filters.write_sources(network, joining)
@@ -406,12 +412,14 @@ class Overlays:
         network that the managers have removed is deleted with its last container."""
         async with self._lock:
             self._vips.forget_ended(sandbox)
-        for made in sandbox.endpoints:
-            if made.overlay:
-                await self._run_or_log(self._drop_if_unused(made.network_id), f"removal of network {made.network_id}")
-                if made.network_id not in self._lingering:
-                    self._owner.spawn(self._remove_lingering(made.network_id), name=f"links {made.network_id}")
-                self._lingering.setdefault(made.network_id, set()).add(made.link)
+        for endpoint in sandbox.endpoints:
+            if endpoint.overlay:
+                await self._run_or_log(
+                    self._drop_if_unused(endpoint.network_id), f"removal of network {endpoint.network_id}"
+                )
+                if endpoint.network_id not in self._lingering:
+                    self._owner.spawn(self._remove_lingering(endpoint.network_id), name=f"links {endpoint.network_id}")
+                self._lingering.setdefault(endpoint.network_id, set()).add(endpoint.link)
 
     async def _remove_lingering(self, network_id: str) -> None:
         """A socket that waits for an unreachable peer keeps an ended container's namespace alive for minutes. Its link
@@ -471,18 +479,18 @@ class Overlays:
         return Report(self.state.index, self.applied_index, tuple(repairs), tuple(failures))
 
     def _is_in_use(self, network_id: str) -> bool:
-        return any(made.network_id == network_id for sandbox in self._sandboxes() for made in sandbox.endpoints)
+        return any(endpoint.network_id == network_id for sandbox in self._sandboxes() for endpoint in sandbox.endpoints)
 
     async def _run_check(
         self, work: Coroutine[Any, Any, Any], what: str, repairs: list[str], failures: list[str]
     ) -> None:
         try:
-            found = await work
+            repair = await work
         except (ShoalError, OSError) as error:
             failures.append(f"{what}: {error}")
             return
-        if found:
-            repairs.append(f"{what}: {found}")
+        if repair:
+            repairs.append(f"{what}: {repair}")
 
     async def _check_encryption(self) -> str:
         networks = self.state.networks
@@ -490,8 +498,12 @@ class Overlays:
             changes = await self.esp.follow(networks.values())
             return f"{changes} keys or policies missing, wrong or too many" if changes else ""
         # A namespace here may belong to an encrypted network that the managers have removed, also one in the making.
-        made = {made.network_id for sandbox in self._sandboxes() for made in sandbox.endpoints if made.overlay}
-        if all(network_id in networks for network_id in made.union(path.name for path in self.directory.glob("*"))):
+        network_ids = {
+            endpoint.network_id for sandbox in self._sandboxes() for endpoint in sandbox.endpoints if endpoint.overlay
+        }
+        if all(
+            network_id in networks for network_id in network_ids.union(path.name for path in self.directory.glob("*"))
+        ):
             await self.esp.clear()
         return ""
 
@@ -506,23 +518,23 @@ class Overlays:
                 return "namespace was missing" if stood else ""  # a container is about to join
             relinked = await self._pool.run(vxlan.repair_link, path, network)
             await self._filters.write_sources(network)
-            links = {made.link for sandbox in self._sandboxes() for made in sandbox.endpoints}
+            links = {endpoint.link for sandbox in self._sandboxes() for endpoint in sandbox.endpoints}
             links |= self._lingering.get(network.id, set())
             await self._pool.run(vxlan.remove_ports, path, lambda name: name not in links)  # left by the last daemon
             async with self._lock:
                 wanted = self.state.peers(network.id)
-                found = await self._pool.run(vxlan.find_differences, path, wanted)
+                difference = await self._pool.run(vxlan.find_differences, path, wanted)
                 self._peers[network.id] = wanted
                 await self._filters.write(network.id, force=True)
                 wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
                 if network.id in self._learning and not relinked:  # learnt entries are newer than the state
-                    found = vxlan.Difference({}, frozenset())
-                if not found and not relinked:
+                    difference = vxlan.Difference({}, frozenset())
+                if not difference and not relinked:
                     return "wrong MTU" if wrong_mtu else ""
-                await self._pool.run(vxlan.change, path, found.missing, found.surplus)
+                await self._pool.run(vxlan.change, path, difference.missing, difference.surplus)
         if relinked:
             return "the VXLAN link was down or missing"
-        return f"{len(found.missing)} entries missing or wrong, {len(found.surplus)} too many"
+        return f"{len(difference.missing)} entries missing or wrong, {len(difference.surplus)} too many"
 
     async def _sweep(self, repairs: list[str]) -> None:
         """Remove the namespaces of networks without containers."""
@@ -536,10 +548,12 @@ class Overlays:
         """After a restart of the daemon, repair the networks and tables of containers that ran on."""
         self._ended = self.state.local_tasks() - {sandbox.container_name for sandbox in self._sandboxes()}
         for sandbox in list(self._sandboxes()):
-            for made in sandbox.endpoints:
-                if made.overlay and made.network_id in self.state.networks:
-                    async with self._standing.of(made.network_id):
-                        await self._run_or_log(self._set_up(made.network_id, made), f"network {made.network_id}")
+            for endpoint in sandbox.endpoints:
+                if endpoint.overlay and endpoint.network_id in self.state.networks:
+                    async with self._standing.of(endpoint.network_id):
+                        await self._run_or_log(
+                            self._set_up(endpoint.network_id, endpoint), f"network {endpoint.network_id}"
+                        )
             if sandbox.owned and self._vips.networks_of(sandbox):
                 async with self._lock:
                     await self._run_or_log(self._vips.replace(sandbox), f"balancing of {sandbox.container_id}")

@@ -80,8 +80,8 @@ class PortTable:
                 apply_here(commands)
                 return list_here(f"ip {self._name}")
 
-            found = await self._run(namespace, lambda: list_here(f"ip {self._name}"))
-            self.written = loadbalancer.tokenize(found) == loadbalancer.tokenize(
+            listing = await self._run(namespace, lambda: list_here(f"ip {self._name}"))
+            self.written = loadbalancer.tokenize(listing) == loadbalancer.tokenize(
                 await self._pool.run(netns.run_in_new_namespace, list_expected)
             )
             self._verified = generation

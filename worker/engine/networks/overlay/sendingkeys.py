@@ -106,7 +106,7 @@ def is_rotation_due(keys: OwnKeys, now_ns: int) -> bool:
 
 def plan_steps(
     keys: OwnKeys,
-    said: DesiredKeys,
+    desired: DesiredKeys,
     kernel: Kernel,
     draw: Callable[[], OwnKey],
     now_ns: int,
@@ -119,20 +119,20 @@ def plan_steps(
         draw: makes a secret.
         replace_key: use the next key from now on, if the other hosts have this key.
     """
-    theirs = {spi for _, spi in said.keys}
+    theirs = {spi for _, spi in desired.keys}
     if keys.next.key.spi in theirs:  # another host uses the same SPI, so receivers could not tell the two keys apart
         keys = msgspec.structs.replace(keys, next=draw())
-    lost = broken = [peer for peer in said.peers if _is_state_lost(keys.now, said.local, peer, kernel)]
+    lost = broken = [peer for peer in desired.peers if _is_state_lost(keys.now, desired.local, peer, kernel)]
     wants = replace_key or is_rotation_due(keys, now_ns) or bool(lost) or keys.now.key.spi in theirs
-    turned = wants and keys.next.key.spi in said.known
+    turned = wants and keys.next.key.spi in desired.known
     if turned:
         keys = keys.rotate(draw())
-        lost = [peer for peer in said.peers if _is_state_lost(keys.now, said.local, peer, kernel)]
+        lost = [peer for peer in desired.peers if _is_state_lost(keys.now, desired.local, peer, kernel)]
 
-    reached = [peer for peer in said.peers if peer not in lost]
-    outward = {_outbound_state(keys.now, said.local, peer) for peer in reached}
-    inward = {State(said.local, key.spi, key.node, key.key) for key in said.keys.values()}
-    used = keys.now.used | {direction_name(said.local, peer) for peer in reached}
+    reached = [peer for peer in desired.peers if peer not in lost]
+    outward = {_outbound_state(keys.now, desired.local, peer) for peer in reached}
+    inward = {State(desired.local, key.spi, key.node, key.key) for key in desired.keys.values()}
+    used = keys.now.used | {direction_name(desired.local, peer) for peer in reached}
     if used != keys.now.used:
         now = msgspec.structs.replace(keys.now, used=used)
         keys = msgspec.structs.replace(keys, now=now, since_ns=keys.since_ns or now_ns)
@@ -144,7 +144,7 @@ def plan_steps(
         keys=keys,
         add=[state for state in (*inward, *outward) if state not in kernel.states],
         put=[policy for policy in policies if policy not in kernel.policies],
-        drop_policies=[each for each in kernel.policies if (each.inward, each.receiver) not in packets],
+        drop_policies=[policy for policy in kernel.policies if (policy.inward, policy.receiver) not in packets],
         drop_states=[
             state for state in kernel.states if state not in inward and not (state.sender == ANY and state.spi in own)
         ],

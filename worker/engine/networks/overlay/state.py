@@ -37,8 +37,10 @@ class Effect(msgspec.Struct):
 
     def changes_on(self, network_id: str) -> tuple[list[OverlayService], list[OverlayService]]:
         """The changed services of a network: as they were, and as they are."""
-        old = [each for each, _ in self.services if each is not None and each.network_id == network_id]
-        return old, [each for _, each in self.services if each is not None and each.network_id == network_id]
+        old = [service for service, _ in self.services if service is not None and service.network_id == network_id]
+        return old, [
+            service for _, service in self.services if service is not None and service.network_id == network_id
+        ]
 
     def __bool__(self) -> bool:
         return bool(self.networks or self.removed or self.services or self.assigned)
@@ -235,7 +237,7 @@ def ended_tasks(effect: Effect, network_ids: Iterable[str]) -> set[str]:
     wanted = set(network_ids)
 
     def held_addresses(services: Iterable[OverlayService | None]) -> set[str]:
-        tasks = (task for each in services if each and each.network_id in wanted for task in each.tasks)
+        tasks = (task for service in services if service and service.network_id in wanted for task in service.tasks)
         return {address for task in tasks for address in addresses_of(task)}
 
     return held_addresses(old for old, _ in effect.services) - held_addresses(new for _, new in effect.services)

@@ -97,7 +97,7 @@ class VipTables:
         """The networks on which a container can reach VIPs. The ingress network serves only the routing mesh."""
         if sandbox.container_id == model.INGRESS_SANDBOX:
             return []
-        known = (self._state.networks.get(made.network_id) for made in sandbox.endpoints if made.overlay)
+        known = (self._state.networks.get(endpoint.network_id) for endpoint in sandbox.endpoints if endpoint.overlay)
         return [network.id for network in known if network is not None and not network.ingress]
 
     # --- changes of services --------------------------------------------------------------------------------------
@@ -112,7 +112,7 @@ class VipTables:
             old, new = changed_backends(effect, [network_id])
             before, after, *_ = self._move(network_id, {*old, *new}, new)
             ended = ended_tasks(effect, [network_id])
-            left = {each for vip, had in before.items() for each in set(had).difference(after.get(vip, ()))}
+            left = {backend for vip, had in before.items() for backend in set(had).difference(after.get(vip, ()))}
             dead = addresses_on_silent_nodes(effect.changes_on(network_id)[1], left) if left else ()
             if before != after or ended:
                 changes[network_id] = Change(before, after, left - ended, ended, dead)
@@ -152,7 +152,9 @@ class VipTables:
         for table in behind:
             key = table.networks, table.ipv6
             if key not in steps:
-                steps[key] = _make_step([changes[each] for each in table.networks if each in changes], ipv6=table.ipv6)
+                steps[key] = _make_step(
+                    [changes[network] for network in table.networks if network in changes], ipv6=table.ipv6
+                )
             work.append((table, steps[key]))
         if work:
             await to_its_end(self._pool.run(_adjust_all, work))
@@ -172,7 +174,7 @@ class VipTables:
 
     async def replace(self, sandbox: SandboxRecord) -> None:
         """Write a container's table, or remove it after the last overlay. Raises Internal, OSError."""
-        if any(made.overlay for made in sandbox.endpoints):
+        if any(endpoint.overlay for endpoint in sandbox.endpoints):
             await self._replace(self._tables.setdefault(sandbox.id, _Table(sandbox)), sandbox)
         else:
             await self._pool.run(netns.call, Path(sandbox.netns), lambda: remove_here(loadbalancer.TABLE))
@@ -180,7 +182,7 @@ class VipTables:
 
     async def _replace(self, table: _Table, sandbox: SandboxRecord) -> None:
         table.sandbox, table.networks = sandbox, tuple(self.networks_of(sandbox))
-        table.ipv6 |= any(made.overlay and made.address6 for made in sandbox.endpoints)
+        table.ipv6 |= any(endpoint.overlay and endpoint.address6 for endpoint in sandbox.endpoints)
         table.missed, table.generation = 2, None
         backends = self._wanted_backends(table)
         table.slots = loadbalancer.slots_for(backends.values())
@@ -194,7 +196,11 @@ class VipTables:
         table.missed = 0
 
     def _wanted_backends(self, table: _Table) -> Backends:
-        return {vip: each for network_id in table.networks for vip, each in self._backends.get(network_id, {}).items()}
+        return {
+            vip: backends
+            for network_id in table.networks
+            for vip, backends in self._backends.get(network_id, {}).items()
+        }
 
     def forget_ended(self, sandbox: SandboxRecord) -> None:
         """Forget the table unless the container still has this sandbox."""
@@ -233,11 +239,11 @@ class VipTables:
             return list_here(*names)
 
         try:
-            generation, found = await self._pool.run(
+            generation, listing = await self._pool.run(
                 netns.call, Path(sandbox.netns), lambda: (nftelements.read_generation(), list_here(*names))
             )
             right = loadbalancer.tokenize(await self._pool.run(netns.run_in_new_namespace, list_expected))
-            if not table.missed and loadbalancer.tokenize(found) == right:
+            if not table.missed and loadbalancer.tokenize(listing) == right:
                 table.generation = generation
                 return ""
             await self._replace(table, table.sandbox)
@@ -249,8 +255,8 @@ class VipTables:
 
 
 def _make_step(changes: Sequence[Change], *, ipv6: bool) -> _Step:
-    before = {vip: each for change in changes for vip, each in change.before.items() if ipv6 or ":" not in vip}
-    after = {vip: each for change in changes for vip, each in change.after.items() if ipv6 or ":" not in vip}
+    before = {vip: backends for change in changes for vip, backends in change.before.items() if ipv6 or ":" not in vip}
+    after = {vip: backends for change in changes for vip, backends in change.after.items() if ipv6 or ":" not in vip}
     try:
         encoded = nftelements.encode_transaction(loadbalancer.TABLE, *loadbalancer.diff_elements(before, after))
     except Internal:

@@ -71,7 +71,7 @@ def ensure(path: Path, overlay: Overlay, *, is_silent: bool = False) -> bool:
 
 def repair_link(path: Path, overlay: Overlay) -> bool:
     """Put the VXLAN link back if it was removed, set down or taken off the bridge. Returns whether it was."""
-    link = next((each for each in netns.call(path, all_links) if each.name == VXLAN), None)
+    link = next((candidate for candidate in netns.call(path, all_links) if candidate.name == VXLAN), None)
     if link is not None and link.up and link.master:
         return False
     if link is None:

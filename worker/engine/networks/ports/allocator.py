@@ -96,25 +96,25 @@ def port_requests(
 
     Raises InvalidArgument, NotSupported.
     """
-    found = []
+    requests = []
     for number, protocol, binding in list_bindings(ports, exposed, publish_all):
         proxied = carried and protocol != "sctp"
         reached = ipv6 or proxied
         host_ip = _host_ip(binding.host_ip or default_ip, reached, proxied)
         twin = ANY6 if reached and host_ip == ANY and not binding.host_ip else ""
-        found.append(PortRequest(protocol, number, host_ip, parse_host_ports(binding.host_port), twin))
-    return sorted(found, key=lambda requested: (requested.container_port, requested.protocol))
+        requests.append(PortRequest(protocol, number, host_ip, parse_host_ports(binding.host_port), twin))
+    return sorted(requests, key=lambda requested: (requested.container_port, requested.protocol))
 
 
 def list_bindings(
     ports: Mapping[str, Sequence[PortBinding]], exposed: Iterable[str], publish_all: bool
 ) -> list[tuple[int, str, PortBinding]]:
     """(container's port, protocol, binding) for each requested binding. Raises InvalidArgument."""
-    requested: dict[str, Sequence[PortBinding]] = {key: each for key, each in ports.items() if each}
+    requested: dict[str, Sequence[PortBinding]] = {key: bindings for key, bindings in ports.items() if bindings}
     if publish_all:
         for key in exposed:
             requested.setdefault(normalize_port(key), [PortBinding()])
-    return [(*parse_port(key), binding) for key, each in requested.items() for binding in each]
+    return [(*parse_port(key), binding) for key, bindings in requested.items() for binding in bindings]
 
 
 def normalize_port(key: str) -> str:

@@ -36,10 +36,12 @@ def with_ports(
         record.exposed,
         record.publish_all,
         default_ip,
-        ipv6=any(made.address6 for made in ends),
+        ipv6=any(endpoint.address6 for endpoint in ends),
         carried=publishes_on_ipv6(config),
     )
-    if not first.address and (four := next((each.host_ip for each in requested if ":" not in each.host_ip), "")):
+    if not first.address and (
+        four := next((port_request.host_ip for port_request in requested if ":" not in port_request.host_ip), "")
+    ):
         raise NotSupported(f"publishing a port on the IPv4 address {four} needs a network with IPv4")
     try:
         reserved = kernel.take_ports(_select_nat_requests(requested, ends), partial(_target_address, ends))
@@ -62,9 +64,9 @@ def retarget_ports(record: SandboxRecord) -> SandboxRecord:
 def _target_address(ends: Sequence[EndpointRecord], protocol: str, host_ip: str) -> str:
     """The container's address for a port at this address of the host. Empty if the port can't lead there."""
     if ":" not in host_ip:
-        return next((made.address for made in ends if made.address and not made.routed), "")
-    if any(made.address6 for made in ends):
-        return next((made.address6 for made in ends if made.address6 and not made.routed6), "")
+        return next((endpoint.address for endpoint in ends if endpoint.address and not endpoint.routed), "")
+    if any(endpoint.address6 for endpoint in ends):
+        return next((endpoint.address6 for endpoint in ends if endpoint.address6 and not endpoint.routed6), "")
     return _primary_endpoint(ends).address if ends and protocol != "sctp" else ""
 
 
@@ -73,7 +75,9 @@ def _select_nat_requests(
 ) -> Iterator[PortRequest]:
     """The requests without the host's addresses of a routed family: no port of the host is taken there."""
     for requested in requested_items:
-        if host_ips := [each for each in requested.host_ips if _target_address(ends, requested.protocol, each)]:
+        if host_ips := [
+            host_ip for host_ip in requested.host_ips if _target_address(ends, requested.protocol, host_ip)
+        ]:
             yield replace(requested, host_ip=host_ips[0], twin="".join(host_ips[1:]))
 
 
@@ -87,19 +91,19 @@ def _direct_ports(record: SandboxRecord) -> list[PublishedPort]:
     """The requested ports at the container's own addresses, where a routed network has the default route. Of a binding
     only the family of its address counts, as with dockerd."""
     ends = record.publishing
-    four = next((made.address if made.routed else "" for made in ends if made.address), "")
-    six = next((made.address6 if made.routed6 else "" for made in ends if made.address6), "")
+    four = next((endpoint.address if endpoint.routed else "" for endpoint in ends if endpoint.address), "")
+    six = next((endpoint.address6 if endpoint.routed6 else "" for endpoint in ends if endpoint.address6), "")
     if not (four or six):
         return []
-    found = (
+    direct = (
         PublishedPort(protocol=protocol, host_ip=every, host_port=0, container_ip=address, container_port=number)
         for number, protocol, binding in list_bindings(record.ports, record.exposed, record.publish_all)
         for every, address in ((ANY, four), (ANY6, six))
         if address and (not binding.host_ip or (":" in binding.host_ip) == (":" in every))
     )
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(direct))
 
 
 def _primary_endpoint(ends: Sequence[EndpointRecord]) -> EndpointRecord:
     """The endpoint for ports at IPv4 addresses of the host; any other if no network has IPv4."""
-    return next((made for made in ends if made.address), ends[0])
+    return next((endpoint for endpoint in ends if endpoint.address), ends[0])

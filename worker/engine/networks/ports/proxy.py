@@ -158,7 +158,7 @@ class PortProxy:
                     listeners[known] = listener
             try:
                 if listeners:
-                    await self._proxy_client.serve({each: wanted[each] for each in listeners}, listeners)
+                    await self._proxy_client.serve({listener: wanted[listener] for listener in listeners}, listeners)
                 await self._proxy_client.keep_only(listeners.keys() | self._found, ())
             except (ShoalError, OSError) as error:
                 log.error("containers are not reached by IPv6 error=%s", error)

@@ -39,7 +39,7 @@ class Paths:
 
 def find_paths(state: OverlayState, present: Collection[str]) -> Paths:
     """`present`: the ids of the networks that have a namespace on this host."""
-    found = Paths()
+    paths = Paths()
     networks = [network for network in state.networks.values() if network.id in present and network.pools]
     for network in sorted(networks, key=lambda network: network.encrypted):
         tasks = [task for service in state.services_assigned_on(network.id) for task in service.tasks]
@@ -47,12 +47,12 @@ def find_paths(state: OverlayState, present: Collection[str]) -> Paths:
         sources = [*([network.gate.partition("/")[0]] if network.gate else []), *(task.address for task in local)]
         if not sources:
             continue
-        found.sources[network.id] = sources
-        found.local = network.local
+        paths.sources[network.id] = sources
+        paths.local = network.local
         backends = {task.node for task in tasks if task.serving or task.node_down}
         for node in sorted(backends.union(endpoint.node for endpoint in network.ingress_endpoints)):
             if node and node != network.local and (":" in node) == (":" in network.local):
-                found.networks.setdefault(node, []).append(network.id)
+                paths.networks.setdefault(node, []).append(network.id)
                 if node in backends:
-                    found.backends.add(node)
-    return found
+                    paths.backends.add(node)
+    return paths

@@ -104,8 +104,8 @@ class Prober:
 
     async def close(self) -> None:
         await self._owner.close()
-        for each in (*self._senders.values(), *(receiver for _, receiver in self._receivers.values())):
-            each.close()
+        for sock in (*self._senders.values(), *(receiver for _, receiver in self._receivers.values())):
+            sock.close()
         await asyncio.to_thread(self._pool.close)
 
     def peers(self) -> list[PeerStatus]:
@@ -155,10 +155,10 @@ class Prober:
 
     async def _update_paths(self) -> None:
         state, present = self._overlays.state, dict(self._overlays.generations)
-        found = paths.find_paths(state, present)
-        needed = {network_id for networks in found.networks.values() for network_id in networks}
+        new_paths = paths.find_paths(state, present)
+        needed = {network_id for networks in new_paths.networks.values() for network_id in networks}
         gateways = {network_id: state.networks[network_id].pools[0].gateway for network_id in needed}
-        plain = {node for node, networks in found.networks.items() if not state.networks[networks[0]].encrypted}
+        plain = {node for node, networks in new_paths.networks.items() if not state.networks[networks[0]].encrypted}
         for network_id, (generation, receiver) in list(self._receivers.items()):
             if network_id not in needed or generation != present[network_id]:
                 del self._receivers[network_id]
@@ -176,12 +176,12 @@ class Prober:
                 self._receivers[network_id] = present[network_id], receiver
                 self._readable.register(receiver, select.POLLIN)
         if not needed <= self._receivers.keys():
-            found = paths.find_paths(state, self._receivers)
-        self._paths, self._paths_s = found, time.monotonic()
-        self._working = {node: known for node, known in self._working.items() if found.has(node, known[0])}
-        self._detector.watch(found.backends, found.networks, found.local)
+            new_paths = paths.find_paths(state, self._receivers)
+        self._paths, self._paths_s = new_paths, time.monotonic()
+        self._working = {node: known for node, known in self._working.items() if new_paths.has(node, known[0])}
+        self._detector.watch(new_paths.backends, new_paths.networks, new_paths.local)
         self._mtus.keep(plain)
-        self._encrypted = found.networks.keys() - plain
+        self._encrypted = new_paths.networks.keys() - plain
 
     def _receive(self, now_s: float) -> None:
         ready = dict(self._readable.poll(0))

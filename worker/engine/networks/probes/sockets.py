@@ -48,7 +48,9 @@ def open_receiver(namespace: Path, gateway: str) -> socket.socket:
             log.debug("replies to probes reach containers error=%s", error)
         receiver = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         try:
-            program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in packets.REPLY_FILTER))
+            program = ctypes.create_string_buffer(
+                b"".join(struct.pack("HBBI", *instruction) for instruction in packets.REPLY_FILTER)
+            )
             described = struct.pack("HP", len(packets.REPLY_FILTER), ctypes.addressof(program))
             receiver.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, described)
             receiver.setsockopt(_SOL_PACKET, _IGNORE_OUTGOING, 1)

@@ -66,7 +66,9 @@ class Attacher:
         record = await self._plan(request)
         if has_host_only_servers(record, self._deps.config):
             record = replace(record, embedded_dns=True)
-        record = await self._joiner.join(record, userns=request.userns, placed=lambda made: placed(views.to_view(made)))
+        record = await self._joiner.join(
+            record, userns=request.userns, placed=lambda endpoint: placed(views.to_view(endpoint))
+        )
         self._moved(record)
         self._emit_disconnects("connect", record)
         return views.to_view(record)
@@ -110,6 +112,6 @@ class Attacher:
     def _emit_disconnects(self, action: str, record: SandboxRecord) -> None:
         """Publish an event for each endpoint. An overlay has no name to report once the managers have taken the overlay
         away."""
-        for made in record.endpoints:
-            if (network := self._deps.catalog.networks.get(made.network_id)) is not None:
+        for endpoint in record.endpoints:
+            if (network := self._deps.catalog.networks.get(endpoint.network_id)) is not None:
                 self._deps.emit(action, network, record.container_id)

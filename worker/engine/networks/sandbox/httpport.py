@@ -33,10 +33,10 @@ TABLE = "shoal_http_port"
 
 def render_rules(record: SandboxRecord) -> str:
     """The table; empty if the container needs none."""
-    ingress = next((made for made in record.endpoints if made.ingress), None)
+    ingress = next((endpoint for endpoint in record.endpoints if endpoint.ingress), None)
     words = ingress.driver_options.get(httplabels.PORT, "").split(",") if ingress is not None else ()
     ports = ", ".join(str(port) for word in words if (port := parse_whole_number(word)))
-    own = next((made.address for made in where_found(record.endpoints) if made.address), "")
+    own = next((endpoint.address for endpoint in where_found(record.endpoints) if endpoint.address), "")
     if ingress is None or not ports or own == ingress.address:
         return ""
     subnet = ip_network(f"{ingress.address}/{ingress.prefix_len}", strict=False)
@@ -69,7 +69,7 @@ def closed_port(record: SandboxRecord, namespace_of: Callable[[str], Path], port
 
     The connection comes from the bridge's namespace (`namespace_of`), because a node may run no proxy.
     """
-    ingress = next((made for made in record.endpoints if made.ingress), None)
+    ingress = next((endpoint for endpoint in record.endpoints if endpoint.ingress), None)
     if ingress is None:
         return None  # the swarm has no ingress network, which is not the task's fault
     for port in ports:

@@ -74,7 +74,7 @@ class Joiner:
                 placed(record)
             new = sandbox_plan.subtract(record, before)
             await self._overlays.join(new)
-            interfaces = {made.interface for made in new.endpoints}
+            interfaces = {endpoint.interface for endpoint in new.endpoints}
             for plan in self._plan_links(record):
                 if plan.interface in interfaces:
                     await self._deps.kernel.join(record, plan)
@@ -132,7 +132,7 @@ class Joiner:
             await self._overlays.leave(left)
         if rest is not None:
             await self._deps.kernel.publish(sandbox_plan.subtract(rest, record).published)
-            if any(made.overlay for made in left.endpoints):
+            if any(endpoint.overlay for endpoint in left.endpoints):
                 await self._overlays.settle(rest)
             files.follow_leaving(rest, left.endpoints, self._effective_config(), self._deps.sandboxes.names)
 

@@ -23,26 +23,26 @@ def plan_links(
     first, first6 = sandbox.way_out, sandbox.way_out6
     return [
         EndpointPlan(
-            link=made.link,
-            bridge=overlay_bridge if made.overlay else catalog.networks[made.network_id].bridge,
-            interface=made.interface,
-            mac=made.mac,
-            address=made.address,
-            prefix_len=made.prefix_len,
-            gateway=made.gateway if made is first else "",
-            mtu=_mtu_of(catalog.networks[made.network_id]),
-            within=overlays / made.network_id if made.overlay else None,
-            routes=made.routes,
-            parent=made.parent,
-            mode=macvlan.parse_mode(catalog.networks[made.network_id].options) if made.parent else 0,
-            address6=made.address6,
-            prefix_len6=made.prefix_len6,
-            gateway6=made.gateway6 if made is first6 else "",
-            link_local=made.link_local,
-            sysctls=endpointoptions.parse_sysctls(made.driver_options, made.interface),
+            link=endpoint.link,
+            bridge=overlay_bridge if endpoint.overlay else catalog.networks[endpoint.network_id].bridge,
+            interface=endpoint.interface,
+            mac=endpoint.mac,
+            address=endpoint.address,
+            prefix_len=endpoint.prefix_len,
+            gateway=endpoint.gateway if endpoint is first else "",
+            mtu=_mtu_of(catalog.networks[endpoint.network_id]),
+            within=overlays / endpoint.network_id if endpoint.overlay else None,
+            routes=endpoint.routes,
+            parent=endpoint.parent,
+            mode=macvlan.parse_mode(catalog.networks[endpoint.network_id].options) if endpoint.parent else 0,
+            address6=endpoint.address6,
+            prefix_len6=endpoint.prefix_len6,
+            gateway6=endpoint.gateway6 if endpoint is first6 else "",
+            link_local=endpoint.link_local,
+            sysctls=endpointoptions.parse_sysctls(endpoint.driver_options, endpoint.interface),
         )
-        for made in sandbox.endpoints
-        if (made.link or made.parent) and made.network_id in catalog.networks
+        for endpoint in sandbox.endpoints
+        if (endpoint.link or endpoint.parent) and endpoint.network_id in catalog.networks
     ]
 
 

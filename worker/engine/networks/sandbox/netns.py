@@ -204,12 +204,12 @@ class SandboxKernel:
             await self._forget_flows(published)
         finally:
             in_use = {(port.protocol, port.host_ip, port.host_port) for port in keeping}
-            self.give_back(each for each in published if (each.protocol, each.host_ip, each.host_port) not in in_use)
+            self.give_back(port for port in published if (port.protocol, port.host_ip, port.host_port) not in in_use)
 
     async def _forget_flows(self, published: Sequence[PublishedPort]) -> None:
-        udp = [each for each in published if each.protocol == "udp" and not each.direct]
+        udp = [port for port in published if port.protocol == "udp" and not port.direct]
         for family, six in ((socket.AF_INET, False), (socket.AF_INET6, True)):
-            ports = {each.host_port for each in udp if (":" in each.host_ip) == six}
+            ports = {port.host_port for port in udp if (":" in port.host_ip) == six}
             if ports:
                 await self._pool.run(conntrack.forget_udp, ports, family)
 
@@ -218,28 +218,28 @@ class SandboxKernel:
         await self._run(Links.add_endpoint, plan, Path(record.netns))
         faultpoint.reach("link.made")
 
-    async def remove_endpoint(self, record: SandboxRecord, made: EndpointRecord) -> None:
+    async def remove_endpoint(self, record: SandboxRecord, endpoint: EndpointRecord) -> None:
         """Remove the links of an endpoint of a running sandbox. Idempotent."""
-        if made.parent or made.overlay:
-            await self._pool.run(links.remove_inside, Path(record.netns), made.interface)
+        if endpoint.parent or endpoint.overlay:
+            await self._pool.run(links.remove_inside, Path(record.netns), endpoint.interface)
         else:
-            await self.remove_link(made.link)
+            await self.remove_link(endpoint.link)
 
-    async def has_endpoint(self, record: SandboxRecord, made: EndpointRecord) -> bool:
+    async def has_endpoint(self, record: SandboxRecord, endpoint: EndpointRecord) -> bool:
         """Whether a running sandbox has the link of an endpoint. Links of overlays are not looked for."""
-        if made.overlay or not (made.link or made.parent):
+        if endpoint.overlay or not (endpoint.link or endpoint.parent):
             return True
-        if made.link:
-            return await self.link_exists(made.link)
-        return await self._pool.run(_has_link, Path(record.netns), made.interface)
+        if endpoint.link:
+            return await self.link_exists(endpoint.link)
+        return await self._pool.run(_has_link, Path(record.netns), endpoint.interface)
 
     async def unlink(self, record: SandboxRecord, left: Sequence[EndpointRecord], rest: Sequence[EndpointPlan]) -> None:
         """Remove the links of some endpoints of a running sandbox. Default routes by removed links lead by `rest` links
         from then on."""
-        for made in left:
-            await self.remove_endpoint(record, made)
+        for endpoint in left:
+            await self.remove_endpoint(record, endpoint)
             faultpoint.reach("link.removed")
-        if any(made.gateway for made in left):  # an earlier release may have ranked the networks in another way
+        if any(endpoint.gateway for endpoint in left):  # an earlier release may have ranked the networks in another way
             gateway = next((plan.gateway for plan in rest if plan.gateway), "")
             await self._pool.run(links.set_default_route, Path(record.netns), gateway)
         after = next((plan for plan in rest if plan.gateway6), None)
@@ -253,14 +253,14 @@ class SandboxKernel:
             await self.unpublish(record.published)
         finally:
             if record.owned and record.netns:
-                names = [made.interface for made in record.endpoints if made.parent]
+                names = [endpoint.interface for endpoint in record.endpoints if endpoint.parent]
                 await self._pool.clean_up(_remove_namespace, Path(record.netns), names)
                 faultpoint.reach("netns.removed")
 
     async def links_gone(self, record: SandboxRecord) -> None:
         """Wait until the kernel has dropped the links: a worker of the kernel drops links in batches, off everybody's
         way. After LINK_GONE_S (somebody still holds the namespace) remove the links by hand."""
-        names = [made.link for made in record.endpoints if made.link and not made.overlay]
+        names = [endpoint.link for endpoint in record.endpoints if endpoint.link and not endpoint.overlay]
         deadline = time.monotonic() + LINK_GONE_S
         while names and time.monotonic() < deadline:
             names = [name for name in names if await self.link_exists(name)]
@@ -272,7 +272,7 @@ class SandboxKernel:
     async def forget_flows_to(self, record: SandboxRecord) -> None:
         """Forget the flows from published ports and the routing mesh to endpoints that are gone."""
         reached = {port.container_ip for port in record.published}
-        reached |= {made.address for made in record.endpoints if made.network_name == GATEWAY_NETWORK}
+        reached |= {endpoint.address for endpoint in record.endpoints if endpoint.network_name == GATEWAY_NETWORK}
         try:
             await self._pool.run(conntrack.forget_ended, reached)
         except OSError as error:  # no connection tracking, no flows
@@ -285,7 +285,7 @@ class SandboxKernel:
         The kernel reuses the inode of a namespace that has ended, also within one boot. So the inode counts only with
         proof that the namespace lives: its container is `running`, or the host's end of one of its veth pairs exists.
         """
-        ends = [made.link for made in record.endpoints if made.link and not made.overlay]
+        ends = [endpoint.link for endpoint in record.endpoints if endpoint.link and not endpoint.overlay]
         lives = running or any([await self.link_exists(name) for name in ends])
         return await self._pool.run(_find_again, Path(record.netns), record.netns_inode if lives else 0)
 

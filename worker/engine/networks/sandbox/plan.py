@@ -50,15 +50,15 @@ def wanted_networks(request: NetworkRequest, catalog: NetworkStore) -> list[Netw
         return []
     absent = _DEFAULT if catalog.find_by_name(BRIDGE) is None else ()
     requested = [ref for ref in (request.mode or BRIDGE, *sorted(request.endpoints)) if ref not in absent]
-    found = list({network.id: network for network in map(catalog.resolve, requested)}.values())
-    if any(network.config_only for network in found):
+    networks = list({network.id: network for network in map(catalog.resolve, requested)}.values())
+    if any(network.config_only for network in networks):
         raise _config_only()
-    if len(found) > 1 and any(not network.joinable for network in found):
+    if len(networks) > 1 and any(not network.joinable for network in networks):
         raise Conflict("container cannot be connected to the networks host or none together with others")
     gateway = catalog.find_by_name(GATEWAY_NETWORK)
-    if gateway is not None and any(network.is_overlay and not network.internal for network in found):
-        found.append(gateway)
-    return found
+    if gateway is not None and any(network.is_overlay and not network.internal for network in networks):
+        networks.append(gateway)
+    return networks
 
 
 def settings_for(network: NetworkRecord, request: NetworkRequest) -> EndpointSettings:
@@ -132,7 +132,7 @@ def with_network(
         raise Forbidden(f"container cannot be connected to network {network.name}")
     if not network.is_overlay:
         addresses.parse_request(network, settings, catalog)
-    if any(made.network_id == network.id for made in sandbox.endpoints):
+    if any(endpoint.network_id == network.id for endpoint in sandbox.endpoints):
         raise Forbidden(f"endpoint with name {sandbox.container_name} already exists in network {network.name}")
     requests = [(network, replace(settings, mac_address=""))]  # as dockerd, which heeds the address only at a start
     gateway = catalog.find_by_name(GATEWAY_NETWORK)
@@ -144,7 +144,7 @@ def with_network(
 def without_network(sandbox: SandboxRecord, network: NetworkRecord, catalog: NetworkStore) -> SandboxRecord:
     """The sandbox of a running container without `network`. With the last overlay goes the container's way to the
     world. A container that leaves `none` may join others. Raises NotFound, Forbidden, InvalidArgument."""
-    left = next((made for made in sandbox.endpoints if made.network_id == network.id), None)
+    left = next((endpoint for endpoint in sandbox.endpoints if endpoint.network_id == network.id), None)
     if left is None:
         raise NotFound(f"container {sandbox.container_id} is not connected to network {network.name}")
     if sandbox.mode == HOST:
@@ -154,11 +154,11 @@ def without_network(sandbox: SandboxRecord, network: NetworkRecord, catalog: Net
     if sandbox.mode == NONE:
         return replace(sandbox, mode=BRIDGE, endpoints=())
     _refuse_shared(sandbox)
-    others = [made for made in sandbox.endpoints if made is not left]
+    others = [endpoint for endpoint in sandbox.endpoints if endpoint is not left]
     # The catalog may lack a network of the container's: an ingress network can be removed before the tasks have ended.
-    internal = {each.id for each in catalog.networks.values() if each.internal}
-    if left.overlay and not any(made.overlay and made.network_id not in internal for made in others):
-        others = [made for made in others if made.network_name != GATEWAY_NETWORK]
+    internal = {network.id for network in catalog.networks.values() if network.internal}
+    if left.overlay and not any(endpoint.overlay and endpoint.network_id not in internal for endpoint in others):
+        others = [endpoint for endpoint in others if endpoint.network_name != GATEWAY_NETWORK]
     return replace(sandbox, endpoints=tuple(others))
 
 
@@ -169,15 +169,15 @@ def subtract(record: SandboxRecord, other: SandboxRecord | None) -> SandboxRecor
     known = set(other.published)
     return replace(
         record,
-        endpoints=tuple(made for made in record.endpoints if made not in other.endpoints),
+        endpoints=tuple(endpoint for endpoint in record.endpoints if endpoint not in other.endpoints),
         published=tuple(port for port in record.published if port not in known),
     )
 
 
 def needs_dns(sandbox: SandboxRecord, catalog: NetworkStore) -> bool:
     """Whether the container is on a network of the user's, where the embedded DNS answers."""
-    found = (catalog.networks.get(made.network_id) for made in sandbox.endpoints)
-    return any(network is not None and not network.predefined for network in found)
+    networks = (catalog.networks.get(endpoint.network_id) for endpoint in sandbox.endpoints)
+    return any(network is not None and not network.predefined for network in networks)
 
 
 def _add_endpoints(

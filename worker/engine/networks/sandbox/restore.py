@@ -32,20 +32,20 @@ class SandboxRestorer:
 
     async def take_up(self) -> None:
         """Read the records of all sandboxes, and hold the addresses and ports again."""
-        found = await self._deps.records.all(model.SANDBOXES, SandboxRecord)
-        for sandbox in await self._drop_conflicting_records(list(found.values())):
+        stored = await self._deps.records.all(model.SANDBOXES, SandboxRecord)
+        for sandbox in await self._drop_conflicting_records(list(stored.values())):
             self._deps.sandboxes.take_up(sandbox)
             for port in sandbox.on_host:
                 key, ports = (port.protocol, port.host_ip, port.host_port), self._deps.kernel.ports
                 if ports.socket_of(*key) is None and not ports.hold_again(*key):
                     log.warning("published port is also used by another program port=%s", port.host_port)
 
-    async def _drop_conflicting_records(self, found: Sequence[SandboxRecord]) -> list[SandboxRecord]:
+    async def _drop_conflicting_records(self, stored: Sequence[SandboxRecord]) -> list[SandboxRecord]:
         """The records that can all be true. A crash may leave two records for a container, port or address: a past
         run's record, without a namespace, and the present run's record. The past run's record is removed."""
-        remaining = {record.id: record for record in found}
+        remaining = {record.id: record for record in stored}
         holders: dict[Hashable, str] = {}
-        for record in found:
+        for record in stored:
             claims = _exclusive_claims(record)
             rivals = {holders[claim] for claim in claims if claim in holders} & remaining.keys()
             lost = {record.id} if rivals and not await self._deps.kernel.has_namespace(record) else rivals
@@ -93,7 +93,7 @@ class SandboxRestorer:
         if not await self._deps.kernel.has_namespace(record, running=True):
             log.warning("the network namespace no longer exists container=%s", record.container_id)
             return
-        there = [made for made in record.endpoints if await self._deps.kernel.has_endpoint(record, made)]
+        there = [endpoint for endpoint in record.endpoints if await self._deps.kernel.has_endpoint(record, endpoint)]
         if len(there) < len(record.endpoints):
             log.info("half-made endpoints removed container=%s", record.container_id[:12])
             rest = port_mapper.retarget_ports(replace(record, endpoints=tuple(there)))
@@ -106,5 +106,5 @@ class SandboxRestorer:
 def _exclusive_claims(record: SandboxRecord) -> set[Hashable]:
     """Everything that no two sandboxes can share: the container, the ports of the host, the addresses."""
     ports = {(port.protocol, port.host_ip, port.host_port) for port in record.on_host}
-    joiner = {(made.network_id, address) for made in record.endpoints for address in made.addresses}
+    joiner = {(endpoint.network_id, address) for endpoint in record.endpoints for address in endpoint.addresses}
     return {record.container_id, *ports, *joiner}

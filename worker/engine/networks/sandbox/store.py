@@ -58,18 +58,18 @@ class SandboxStore:
         """The sandbox of a container, by the container's id, name or unique id prefix."""
         known = self._by_container
         named = (record.container_id for record in known.values() if record.container_name == ref.lstrip("/"))
-        found = ref if ref in known else next(named, None) or next(iter(with_prefix(ref, known)), None)
-        return known[found] if found else None
+        container_id = ref if ref in known else next(named, None) or next(iter(with_prefix(ref, known)), None)
+        return known[container_id] if container_id else None
 
     def remember(self, record: SandboxRecord) -> None:
         """Add a sandbox, or replace the container's earlier sandbox."""
         old = self._by_container.get(record.container_id)
         if old:
-            for made in old.endpoints:
-                self.names.remove(made)
+            for endpoint in old.endpoints:
+                self.names.remove(endpoint)
         self._by_container[record.container_id] = record
-        for made in record.endpoints:
-            self.names.add(made)
+        for endpoint in record.endpoints:
+            self.names.add(endpoint)
         self.on_change(record.container_id)
 
     def forget(self, record: SandboxRecord) -> None:
@@ -77,15 +77,15 @@ class SandboxStore:
         if self._by_container.get(record.container_id) is record:
             del self._by_container[record.container_id]
             self._views.pop(record.container_id, None)
-        for made in record.endpoints:
-            self.names.remove(made)
+        for endpoint in record.endpoints:
+            self.names.remove(endpoint)
         self.on_change(record.container_id)
 
     def take_up(self, sandbox: SandboxRecord) -> None:
         """Add a sandbox of the daemon's last run, and allocate its addresses."""
         self.remember(sandbox)
-        for made in sandbox.endpoints:
-            if made.address and made.network_id in self._catalog.subnets:
-                self._catalog.subnets[made.network_id].used.add(IPv4Address(made.address))
-            if made.address6 and made.network_id in self._catalog.subnets6:
-                self._catalog.subnets6[made.network_id].used.add(IPv6Address(made.address6))
+        for endpoint in sandbox.endpoints:
+            if endpoint.address and endpoint.network_id in self._catalog.subnets:
+                self._catalog.subnets[endpoint.network_id].used.add(IPv4Address(endpoint.address))
+            if endpoint.address6 and endpoint.network_id in self._catalog.subnets6:
+                self._catalog.subnets6[endpoint.network_id].used.add(IPv6Address(endpoint.address6))

@@ -19,29 +19,32 @@ from worker.engine.networks.model import (
 )
 
 
-def endpoint_view(made: EndpointRecord) -> EndpointSettings:
+def endpoint_view(endpoint: EndpointRecord) -> EndpointSettings:
     """As realised."""
-    requested = made.requested_address or made.requested_address6 or made.link_local
+    requested = endpoint.requested_address or endpoint.requested_address6 or endpoint.link_local
     ipam = EndpointIPAMConfig(
-        ipv4_address=made.requested_address, ipv6_address=made.requested_address6, link_local_ips=list(made.link_local)
+        ipv4_address=endpoint.requested_address,
+        ipv6_address=endpoint.requested_address6,
+        link_local_ips=list(endpoint.link_local),
     )
     return EndpointSettings(
         ipam_config=ipam if requested else None,
-        links=list(made.links) or None,
-        aliases=_aliases_of(made) or None,
-        network_id=made.network_id,
-        endpoint_id=made.id,
-        gateway=made.gateway,
-        ip_address=made.address,
-        ip_prefix_len=made.prefix_len,
-        ipv6_gateway=made.gateway6,
-        global_ipv6_address=made.address6,
-        global_ipv6_prefix_len=made.prefix_len6,
-        mac_address=made.mac,
-        driver_opts=made.driver_options or None,
-        gw_priority=made.gw_priority,
-        dns_names=_dns_names(made),
-        requested_aliases=list(made.aliases if made.requested_aliases is None else made.requested_aliases) or None,
+        links=list(endpoint.links) or None,
+        aliases=_aliases_of(endpoint) or None,
+        network_id=endpoint.network_id,
+        endpoint_id=endpoint.id,
+        gateway=endpoint.gateway,
+        ip_address=endpoint.address,
+        ip_prefix_len=endpoint.prefix_len,
+        ipv6_gateway=endpoint.gateway6,
+        global_ipv6_address=endpoint.address6,
+        global_ipv6_prefix_len=endpoint.prefix_len6,
+        mac_address=endpoint.mac,
+        driver_opts=endpoint.driver_options or None,
+        gw_priority=endpoint.gw_priority,
+        dns_names=_dns_names(endpoint),
+        requested_aliases=list(endpoint.aliases if endpoint.requested_aliases is None else endpoint.requested_aliases)
+        or None,
     )
 
 
@@ -64,16 +67,16 @@ def stopped_endpoint(
     )
 
 
-def _aliases_of(made: EndpointRecord) -> list[str]:
+def _aliases_of(endpoint: EndpointRecord) -> list[str]:
     """A container's short id is one of its aliases, also on a swarm's networks."""
-    return list(dict.fromkeys([*made.aliases, *(made.names[1:2] if made.overlay else ())]))
+    return list(dict.fromkeys([*endpoint.aliases, *(endpoint.names[1:2] if endpoint.overlay else ())]))
 
 
-def _dns_names(made: EndpointRecord) -> list[str] | None:
+def _dns_names(endpoint: EndpointRecord) -> list[str] | None:
     """In Docker's order; on the default bridge nobody has any."""
-    if made.overlay:
-        return list(dict.fromkeys([*made.names[:1], *_aliases_of(made)]))
-    return list(dict.fromkeys([*made.names[:1], *made.aliases])) if made.aliases else None
+    if endpoint.overlay:
+        return list(dict.fromkeys([*endpoint.names[:1], *_aliases_of(endpoint)]))
+    return list(dict.fromkeys([*endpoint.names[:1], *endpoint.aliases])) if endpoint.aliases else None
 
 
 def ports_view(exposed: Iterable[str], published: Iterable[PublishedPort]) -> dict[str, list[PortBinding] | None]:
@@ -94,9 +97,9 @@ def to_view(record: SandboxRecord) -> Sandbox:
     return Sandbox(
         netns=Path(record.netns) if record.netns else None,
         endpoints={
-            made.network_name: endpoint_view(made)
-            for made in record.endpoints
-            if made.network_name != GATEWAY_NETWORK or len(record.endpoints) == 1
+            endpoint.network_name: endpoint_view(endpoint)
+            for endpoint in record.endpoints
+            if endpoint.network_name != GATEWAY_NETWORK or len(record.endpoints) == 1
         },
         ports=ports_view(() if hidden else record.exposed, record.published),
         hosts=directory / "hosts",

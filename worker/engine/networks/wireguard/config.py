@@ -70,8 +70,8 @@ def render_rules(plan: WireGuardPlan, peer_port: int, *, subnet_in_use: bool = F
         "output": [*_output_rules(), *outside],
     }
     lines = [REMOVE_RULES, f"table inet {TABLE} {{"]
-    for name, found in chains.items():
-        lines += [f"chain {name} {{", f"type filter hook {name} priority -10; policy accept;", *found, "}"]
+    for name, chain_rules in chains.items():
+        lines += [f"chain {name} {{", f"type filter hook {name} priority -10; policy accept;", *chain_rules, "}"]
     return "\n".join([*lines, "}"])
 
 

@@ -89,11 +89,11 @@ def routes_into(subnet: IPv4Network) -> list[str]:
 def connections_into(subnet: IPv4Network) -> list[str]:
     """The other ends in `subnet` of the host's TCP connections from addresses outside it. They show users of the subnet
     that only the default route leads to, such as an administrator in a VPN."""
-    found = set()
+    connections = set()
     for _, local_text, remote_text, state, *_ in (*list_sockets("tcp"), *list_sockets("tcp6")):
         if state == _ESTABLISHED and socket_address(local_text) not in subnet:
-            found.add(socket_address(remote_text))
-    return sorted(str(remote) for remote in found if remote in subnet)
+            connections.add(socket_address(remote_text))
+    return sorted(str(remote) for remote in connections if remote in subnet)
 
 
 def has_address() -> bool:
@@ -148,12 +148,12 @@ def is_own(address: str) -> bool:
 
 def mtu_towards(endpoints: Iterable[str]) -> int:
     """What fits the routes to all of them."""
-    found = [MTU_MAX]
+    mtus = [MTU_MAX]
     for endpoint in filter(None, endpoints):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe, contextlib.suppress(OSError, ValueError):
             probe.connect((str(IPv4Interface(endpoint).ip), 1))
-            found.append(probe.getsockopt(socket.IPPROTO_IP, _IP_MTU) - OVERHEAD_BYTES)
-    return min(found)
+            mtus.append(probe.getsockopt(socket.IPPROTO_IP, _IP_MTU) - OVERHEAD_BYTES)
+    return min(mtus)
 
 
 def read_endpoints() -> dict[str, str]:
