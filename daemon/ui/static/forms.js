@@ -43,8 +43,9 @@ export function field(name, input, verb, work) {
   return el("form", { submit: (event) => {
     event.preventDefault();
     doing(button, async () => {
-      await work();
+      const result = await work();
       shown.set(input, input.value); // the next news may replace what was typed
+      return result;
     });
   } }, el("label", null, el("span", null, name), input), button);
 }

@@ -9,6 +9,7 @@ import { mark } from "./marks.js";
 import { KINDS, percent, updateOf } from "./model.js";
 import { errorShare, rates } from "./rates.js";
 import { runs } from "./runs.js";
+import { confirmScaling } from "./scaling.js";
 import { stackLink } from "./stackstate.js";
 import { linkOf, timeOf, timeline } from "./timeline.js";
 import { volumeList } from "./volumes.js";
@@ -158,8 +159,11 @@ function existing(context, id) {
   const anew = el("button", { type: "button", click: () => doing(anew, () => update((wanted) => {
     wanted.TaskTemplate.ForceUpdate = (wanted.TaskTemplate.ForceUpdate ?? 0) + 1;
   })) }, "Replace all tasks");
-  const scaling = field("Tasks", replicas, "Scale", () =>
-    update((wanted) => { wanted.Mode.Replicated.Replicas = Number(replicas.value); }));
+  const scaling = field("Tasks", replicas, "Scale", async () => {
+    const count = Number(replicas.value);
+    if (!await confirmScaling((await get(`services/${id}`)).Spec, count)) return false;
+    await update((wanted) => { wanted.Mode.Replicated.Replicas = count; });
+  });
   const updating = field("Image", picture, "Update", () =>
     update((wanted) => { wanted.TaskTemplate.ContainerSpec.Image = picture.value.trim(); }));
   const labelling = field("Labels of the service", labels, "Save labels", () => update((wanted) => {

@@ -18,6 +18,7 @@ import pytest_asyncio
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from api.types.labels import ANONYMOUS_LABEL
 from daemon import VERSION
 from tests.browser import Browser, Tab, compute, serve_web_ui
 from tests.integration.shoald import Api, running
@@ -432,3 +433,33 @@ def test_the_daemon_serves_the_web_ui(page_api: Api) -> None:
     enter = ["nsenter", "-t", str(page_api.pid), "-n", sys.executable, "-I", "-c", VISIT, link]
     told: dict[str, Any] = json.loads(subprocess.run(enter, capture_output=True, text=True, check=True).stdout)
     assert told["ID"] == page_api.ok("GET", "/info")["ID"]
+
+
+@pytest.mark.usefixtures("swarm")
+@pytest.mark.parametrize("kind", ["shared", "guarded", "anonymous"])
+async def test_scaling_checks_the_data(page_api: Api, browser: Browser, kind: str) -> None:
+    mount: dict[str, Any] = {"Type": "volume", "Source": kind, "Target": "/data"}
+    if kind == "anonymous":
+        mount |= {"Source": "rows-{{.Task.Slot}}", "VolumeOptions": {"Labels": {ANONYMOUS_LABEL: "/data"}}}
+    command = ["sh", "-c", "echo row > /data/rows; echo wrote $((6 * 7)); exec sleep 1000"]
+    template = {"ContainerSpec": {"Image": "busybox", "Args": command, "StopGracePeriod": 1, "Mounts": [mount]}}
+    labels = {"shoal.volumes": "stay" if kind == "shared" else "move"}
+    page_api.ok("POST", "/services/create", {"Name": kind, "TaskTemplate": template, "Labels": labels})
+
+    def read_count() -> int:
+        return int(page_api.ok("GET", f"/services/{kind}")["Spec"]["Mode"]["Replicated"]["Replicas"])
+
+    with shown(page_api.path) as link:
+        tab = await browser.open(link)
+        await tab.click("a", kind)
+        await tab.until_text("1 of 1 tasks running")
+        await tab.until_text("wrote 42")
+        await tab.fill("input[type=number]", "2")
+        await tab.click("button", "Scale")
+        if kind == "anonymous":
+            await tab.until_text("new replicas start empty")
+            assert read_count() == 1
+            await tab.click("dialog button", "Scale without that data")
+        await tab.until_text("Nothing was scaled" if kind == "guarded" else "2 of 2 tasks running")
+        assert read_count() == (1 if kind == "guarded" else 2)
+    page_api.ok("DELETE", f"/services/{kind}")

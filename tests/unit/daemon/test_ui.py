@@ -72,6 +72,7 @@ def test_invalid_login_keys_open_no_session(case: str) -> None:
         ("GET", "containers/../swarm", False),
         ("POST", "services/abc/update", True),
         ("POST", "services/create", True),
+        ("POST", "swarm/stacks/shop/data-plan", True),
         ("POST", "plugins/create", False),
         ("POST", "swarm/leave", False),
         ("POST", "volumes/prune", True),
