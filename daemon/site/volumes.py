@@ -46,6 +46,8 @@ class Item:
     state: str = NO_BACKUP
     source: Source | None = None
     message: str = ""
+    newer: Source | None = None
+    """A snapshot of another volume with this name, which is newer than `source`."""
 
 
 class SiteVolumes:
@@ -114,6 +116,7 @@ class SiteVolumes:
                 # Not from a replica that the user has scaled away since the first attempt, if another has a snapshot.
                 own = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
                 item.state, item.source = RESTORE, own or piece.source
+                item.newer = data.find_newer_other_data(self._old, item.place, item.members, snapshots, self._owners)
             elif failures and (piece.state == SCHEDULED or not item.place.is_directory):
                 item.state, item.message = FAILED, failures[0]  # the repository may well have a snapshot
             elif is_there:
@@ -326,6 +329,10 @@ class SiteVolumes:
 
     def notes(self) -> Iterator[str]:
         yield from self.newer_elsewhere
+        for item in self._items:
+            if item.newer is not None:
+                command = _format_restore_command(item.newer)
+                yield f"another volume with the name {item.place.name} has a newer backup, which {command} restores"
         for piece in self._others:
             if piece.state == NO_BACKUP:
                 yield f"{piece.name} of {', '.join(piece.services)} has no backup, and is not restored"
@@ -353,10 +360,13 @@ class SiteVolumes:
         ]
 
 
-def _describe_other_data(source: Source) -> str:
+def _format_restore_command(source: Source) -> str:
     member = source.member
-    command = f"shoal volume restore {member.service} --slot {member.slot} --replace --snapshot {source.snapshot.id}"
-    return f"only an earlier volume with this name has a backup, which {command} restores"
+    return f"shoal volume restore {member.service} --slot {member.slot} --replace --snapshot {source.snapshot.id}"
+
+
+def _describe_other_data(source: Source) -> str:
+    return f"only another volume with this name has a backup, which {_format_restore_command(source)} restores"
 
 
 def _describe_manual_restore(piece: Piece, source: Source, node: str) -> str:

@@ -113,6 +113,21 @@ def other_data_of(
     return next((source for source in candidates if not _has_present_data(old, place, source)), None)
 
 
+def find_newer_other_data(
+    old: View,
+    place: NodePlace,
+    members: Sequence[Member],
+    snapshots: Mapping[str, Sequence[Snapshot]],
+    owners: Sequence[str],
+) -> Source | None:
+    """Return the newest snapshot with this name, if it has other data than the saved state names.
+
+    Its volume may have replaced that one after the state was saved, or may have been an accident. Only the user knows.
+    """
+    newest = next(iter(_named_sources(old, place, members, snapshots, owners)), None)
+    return None if newest is None or _has_present_data(old, place, newest) else newest
+
+
 def _has_present_data(old: View, place: NodePlace, source: Source) -> bool:
     service = old.service_named(source.member.service)
     snapshot = source.snapshot
@@ -123,9 +138,7 @@ def _has_present_data(old: View, place: NodePlace, source: Source) -> bool:
         path = bind_sources(service, source.member.slot, template).get(place.name)
         origin = origin_of_directory(path) if path is not None else ""
     for volume_set in old.all(VolumeSet):
-        # The saved state cannot know a volume that has replaced this one since.
-        is_known = volume_set.node_id == place.node_id and snapshot.time <= volume_set.meta.updated_at
-        if is_known and source.member in volume_set.members:
+        if volume_set.node_id == place.node_id and source.member in volume_set.members:
             origin = origins.of_set(volume_set).get(place.name, origin)
     return origins.has_data(snapshot.volumes, snapshot.origins, place.name, origin)
 

@@ -19,6 +19,7 @@ from base.clock import NS
 from daemon.features.volumes import listing, snapshotchoice
 from manager.data import membership, origins
 from manager.site import coverage
+from manager.site.data import NodePlace, find_newer_other_data
 from manager.volumes import backups, identity, requests, standby, transfers
 from tests.unit.data.stacks import Swarm, at, specs_of
 from worker.volumes import jobs
@@ -185,13 +186,23 @@ def test_the_site_and_the_list_count_only_a_snapshot_of_the_present_data(origin,
     assert bool(row.backup.snapshot) == counts
 
 
-def test_the_restore_of_a_site_takes_a_snapshot_of_a_volume_that_is_newer_than_its_state():
+@pytest.mark.parametrize("time", [-8, 8], ids=["clock behind", "clock ahead"])
+def test_the_restore_of_a_site_chooses_by_identity_whatever_the_clock_of_the_node_says(time):
     def source(*snapshots):
         (piece,) = coverage.of_data(site().view, {"s_db": snapshots}, ["ours"])
         return piece.source and piece.source.snapshot.id
 
-    assert source(snapshot("deleted", "1")) is None
-    assert source(snapshot("own", "2"), snapshot("newer", "7", time=8)) == "newer"
+    assert source(snapshot("deleted", "1", time)) is None
+    assert source(snapshot("own", "2"), snapshot("other", "7", time)) == "own"
+    assert source(snapshot("own", "2", time)) == "own"
+
+
+@pytest.mark.parametrize(("time", "expected"), [(8, "other"), (-8, None)])
+def test_the_restore_of_a_site_names_a_newer_snapshot_of_other_data(time, expected):
+    swarm = site()
+    snapshots = {"s_db": [snapshot("own", "2"), snapshot("other", "7", time)]}
+    newer = find_newer_other_data(swarm.view, NodePlace("w1", "data"), volume_set(swarm).members, snapshots, ["ours"])
+    assert (newer and newer.snapshot.id) == expected
 
 
 @pytest.mark.parametrize(("path", "counts"), [("/srv/new", True), ("/srv/old", False)])
