@@ -303,7 +303,7 @@ MUTATIONS = (
     Mutation(
         name="a-recorded-volume-counts-as-prepared",
         file="manager/data/plan/changes.py",
-        old="if not is_job and earlier.place not in owner.mount.left:",
+        old="if not is_prepared and earlier.place not in owner.mount.left:",
         new="if False:",
         loses="the rows in an image's volume, when the mount path is corrected",
         test="tests/unit/data/test_paths.py::test_correcting_a_mount_path_does_not_leave_the_rows_in_the_volume_of_the_image[/typo-db]",

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from api.types.dataplan import RefusalCode
 from api.types.datarecords import SLOT, DataRecord, Grant, RecordedMount
-from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_local_volume
 from api.types.volumesets import VolumeSet
 from manager.data import records
@@ -225,10 +224,9 @@ class _Judge:
     def _other_use(self, mount: RecordedMount, earlier: RecordedMount) -> Predecessor | None:
         """Return the recorded mount by which a service, and not the user, has filled this place."""
         for owner in self._predecessors.with_place(mount.place):
-            present = self._plan.view.service_named(owner.service)
-            # A job may be the user's way to fill it. A service that shared the earlier data may have changed first.
-            is_job = present is not None and (present.spec.mode.is_job or SCHEDULE in present.spec.labels)
-            if not is_job and earlier.place not in owner.mount.left:
+            is_prepared = copies.has_prepared(self._plan, owner.service, self._service, mount)
+            # A service that shared the earlier data may have changed first.
+            if not is_prepared and earlier.place not in owner.mount.left:
                 return owner
         return None
 

@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterable, Sequence
 from api.rules import constraints
 from api.rules.specparts import constraints_of
 from api.types.datarecords import SLOT, RecordedMount
+from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node
 from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
 from manager.data.locations import location_of
-from manager.data.places import is_path, of_slot, shown, slots_of
+from manager.data.places import is_path, of_slot, places_of, shown, slots_of
 from manager.data.plan.state import Plan, Planned
 
 
@@ -104,6 +105,30 @@ def silent_nodes(plan: Plan, place: str) -> set[str]:
 def may_have_data(plan: Plan, place: str) -> bool:
     """Return False only for data that is known to be empty, and to stay so until the deployment begins."""
     return plan.has_data(place) or bool(silent_nodes(plan, place)) or plan.identity(place) in plan.written_by_jobs
+
+
+def has_prepared(plan: Plan, owner: str, service: Planned, mount: RecordedMount) -> bool:
+    """Return whether the service `owner` was the user's means of filling this mount's place for `service`.
+
+    That holds for a job. It also holds for a service that now leaves the file, if it has mounted the present data too,
+    as for a copy, or has run the same image with that mount, as for an upgrade.
+    """
+    spec = plan.earlier_spec(owner)
+    if spec is None:
+        return False
+    if spec.mode.is_job or SCHEDULE in spec.labels:
+        return True
+    stays = plan.view.service_named(owner) is not None and owner not in plan.request.leaving
+    if stays or service.before is None:  # for a new service, the one that leaves may be its own earlier name
+        return False
+    if of_slot(mount.place, 1) in service.earlier_places:
+        return False  # both have shared it for another purpose
+    places = places_of(spec)
+    has_same_mount = any((place.target, place.name) == (mount.target, mount.place) for place in places)
+    if has_same_mount and plan.has_same_image(owner, service.spec):
+        return True
+    replaced = {earlier.place for earlier in service.record.mounts if not service.has_mount(earlier)}
+    return any(place.name in replaced for place in places)
 
 
 def describe_emptiness(plan: Plan, old: str) -> str:

@@ -16,7 +16,7 @@ from api.types.mountsharing import is_adopted
 from api.types.swarm import ServiceSpec
 from manager.data import records
 from manager.data.mountindex import MountIndex
-from manager.data.places import is_path, of_slot, shown
+from manager.data.places import is_path, of_slot, places_of, shown
 from manager.data.plan import copies, subpaths
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
@@ -67,7 +67,24 @@ def _replaced_services(plan: Plan, service: Planned) -> list[str]:
     if service.record.mounts:
         return []
     # No volume connects the two if the same edit has changed both the volume and its path.
-    return [name for name in leaving if any(map(plan.is_given_up, plan.records[name].mounts))]
+    return [name for name in leaving if _find_unclaimed_mounts(plan, name) and not _is_unrelated(plan, name, service)]
+
+
+def _find_unclaimed_mounts(plan: Plan, name: str) -> list[RecordedMount]:
+    """Return the mounts of a leaving service that no successor takes over."""
+    return [mount for mount in plan.records[name].mounts if not plan.is_taken_over(name, mount)]
+
+
+def _is_unrelated(plan: Plan, name: str, service: Planned) -> bool:
+    """Return whether the leaving service `name` runs another command, as the workers of one application's image do.
+
+    That is not enough for guarded data, because an edit may also change the options of a database.
+    """
+    earlier = plan.earlier_spec(name)
+    if earlier is None or any(place.is_guarded for place in places_of(earlier)):
+        return False
+    old, new = earlier.task_template.container_spec, service.spec.task_template.container_spec
+    return (old.command, old.args) != (new.command, new.args)
 
 
 def _added(plan: Plan, service: Planned) -> Iterator[Nesting]:
@@ -89,6 +106,31 @@ def _dropped(plan: Plan, service: Planned) -> Iterator[Nesting]:
         is_uncovered = earlier.target not in covered and not is_path(earlier.place)
         if is_uncovered and (outer := mounts.above(earlier.target)) is not None:
             yield Nesting(earlier, outer)
+
+
+def _find_moved(plan: Plan, service: Planned) -> Iterator[Nesting]:
+    """Yield the mounts whose data moves to another path, while a new mount of other data covers the earlier path."""
+    earlier_mounts = _earlier_mounts(plan, service)
+    covered = _targets(service.spec)
+    unmounted = {mount.target for mount in _unmounted(plan, service)}
+    added = MountIndex(_find_new_mounts(plan, service))
+    for earlier in earlier_mounts:
+        if earlier.target in covered or earlier.target in unmounted:
+            continue
+        outer = added.above(earlier.target)
+        if outer is not None and plan.identities(outer.place, 1) != plan.identities(earlier.place, 1):
+            yield Nesting(earlier, outer)
+
+
+def _find_new_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
+    """Return the mounts at paths that had none. Unlike a record, this includes all read-only ones."""
+    earlier = plan.earlier_spec(_earlier_name(plan, service))
+    known = _targets(earlier) if earlier is not None else set()
+    return [
+        RecordedMount(target=place.target, place=place.name, subpath=place.subpath)
+        for place in service.places
+        if place.is_local and place.target not in known
+    ]
 
 
 def _targets(spec: ServiceSpec) -> set[str]:
@@ -118,14 +160,17 @@ def check(
         new: the mounts that continue no recorded data.
         continued: the recorded places that the other mounts continue.
     """
-    dropped = [mount for mount in _unmounted(plan, service) if mount.place not in continued and plan.is_given_up(mount)]
-    dropped = _without_dispensable(plan, service, dropped)
+    dropped = [mount for mount in _unmounted(plan, service) if mount.place not in continued]
+    dropped = _without_dispensable(plan, service, [mount for mount in dropped if not plan.is_handed_over(mount)])
     had = service.earlier_places | {of_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
     gained = [mount for mount in service.mounts if of_slot(mount.place, 1) not in had]
     new_targets = {mount.target for mount in new}
     if not plan.request.is_restore:
         _check_hidden_files(plan, service, new_targets)
         _check_dropped(plan, service, dropped, gained)
+        _check_moved(plan, service)
+    # Data to which another service goes on writing does not become outdated.
+    dropped = [mount for mount in dropped if plan.is_given_up(mount)]
     successor = next((mount for mount in gained if mount.target in new_targets), None)
     # The transaction that stores this cannot ask the nodes, so it must not depend on what they have.
     is_only_data = len(service.record.mounts) == len(service.mounts) == 1
@@ -154,8 +199,12 @@ def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[st
     for nesting in _added(plan, service):
         mount = nesting.inner
         name = of_slot(mount.place, 1)
-        is_prepared = plan.has_data(name) and not mount.is_anonymous
-        if mount.target not in new_targets or is_prepared or disposable.covers_path(service.spec.labels, mount.target):
+        # `changes.py` has judged a mount that takes the place of the one around it.
+        is_judged = mount.target not in new_targets and not service.has_mount(nesting.outer)
+        # The volume of an earlier revision lacks what the service has written to the mount around it since.
+        is_outdated = plan.request.is_rollback and not is_path(name) and mount.place != nesting.outer.place
+        is_prepared = plan.has_data(name) and not mount.is_anonymous and not is_outdated
+        if is_judged or is_prepared or disposable.covers_path(service.spec.labels, mount.target):
             continue
         if plan.has_data(nesting.subdirectory):
             text = f"its files at {mount.target} are in {shown(of_slot(nesting.outer.place, 1))}"
@@ -175,8 +224,26 @@ def _advice_to_choose(plan: Plan, service: Planned) -> str:
     names = _replaced_services(plan, service)
     if len(names) < 2 or plan.request.is_rollback:
         return ""
-    options = [(name, mount) for name in names for mount in plan.records[name].mounts if plan.is_given_up(mount)]
+    options = [(name, mount) for name in names for mount in _find_unclaimed_mounts(plan, name)]
     return copies.way_to_choose(options)
+
+
+def _check_moved(plan: Plan, service: Planned) -> None:
+    """The program may still look at the earlier path, and would take the new mount for its data."""
+    moved = {nesting.inner.target: nesting for nesting in _find_moved(plan, service)}
+    for earlier in _without_dispensable(plan, service, [nesting.inner for nesting in moved.values()]):
+        old, new = of_slot(earlier.place, 1), of_slot(moved[earlier.target].outer.place, 1)
+        # Files that the user has put there are a choice. Those of a revision are outdated, except between directories.
+        is_chosen = is_path(old) and is_path(new) if plan.request.is_rollback else not plan.owners_of(new)
+        if not (is_chosen and plan.has_data(new)) and copies.may_have_data(plan, old):
+            text = f"its data at {earlier.target} is in {shown(old)}, but that path would be in {shown(new)}"
+            plan.risk([service], f"{text}. {copies.way_to_keep(plan, earlier)}", places=[new, old])
+
+
+def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMount) -> bool:
+    """Return whether a present service has filled this place for itself, so that it is no copy by the user."""
+    owners = [name for name in plan.owners_of(mount.place) if name != service.name and plan.view.service_named(name)]
+    return any(not copies.has_prepared(plan, name, service, mount) for name in owners)
 
 
 def _check_dropped(
@@ -184,6 +251,8 @@ def _check_dropped(
 ) -> None:
     nestings = {nesting.inner.target: nesting for nesting in _dropped(plan, service)}
     empty = next((mount for mount in gained if not plan.has_data(of_slot(mount.place, 1))), None)
+    foreign = next((mount for mount in gained if _belongs_to_another_service(plan, service, mount)), None)
+    added = MountIndex(mount for mount in _find_new_mounts(plan, service) if not plan.has_data(of_slot(mount.place, 1)))
     for earlier in dropped:
         old = of_slot(earlier.place, 1)
         nesting = nestings.get(earlier.target)
@@ -191,13 +260,14 @@ def _check_dropped(
             continue
         text = f"its data at {earlier.target} is in {shown(old)}"
         remedy = _advice_to_choose(plan, service) or copies.way_to_keep(plan, earlier)
+        substitute = empty or added.overlapping(earlier.target) or (foreign if plan.is_given_up(earlier) else None)
         if nesting is not None and not plan.has_data(nesting.subdirectory):
             outer = shown(of_slot(nesting.outer.place, 1))
             plan.risk([service], f"{text}, but it would get an empty directory of {outer}. {remedy}", places=[old])
-        elif nesting is None and empty is not None:
-            new = of_slot(empty.place, 1)
-            why = copies.describe_emptiness(plan, old)
-            text += f", but it would mount {shown(new)} at {empty.target} instead, which {why}"
+        elif nesting is None and substitute is not None:
+            new = of_slot(substitute.place, 1)
+            why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
+            text += f", but it would mount {shown(new)} at {substitute.target} instead, which {why}"
             plan.risk([service], f"{text}. {remedy}", places=[new, old])
-        elif service.before is not None and plan.has_data(old):
+        elif service.before is not None and plan.has_data(old) and plan.is_given_up(earlier):
             plan.warn(service, f"no longer writes to {shown(old)}, which keeps the data of {earlier.target}")

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from api.types.datarecords import DataRecord, RecordedMount
 from manager.data import records
 from manager.data.mountindex import MountIndex
-from manager.data.places import of_slot, places_of
+from manager.data.places import places_of
 from manager.data.plan.state import Plan, Planned
 
 
@@ -43,12 +43,6 @@ class Predecessors:
         self._plan = plan
         self._indexes = {name: _Indexes(plan, name, record) for name, record in plan.records.items()}
         self._new_services = [(service, MountIndex(service.mounts)) for service in plan.services if not service.before]
-        self._gained_places = {
-            name
-            for service in plan.services
-            for mount in service.mounts
-            if (name := of_slot(mount.place, 1)) not in service.earlier_places
-        }
 
     def keeps(self, earlier: Predecessor) -> bool:
         """Return whether its service still mounts it after the deployment."""
@@ -75,8 +69,7 @@ class Predecessors:
         # The data of a removed service with this name may have gone on under another one.
         written = plan.written_afterwards if service.before is None else plan.written_by(service.spec, service.replicas)
         own = plan.records.get(service.name, DataRecord()).mounts
-        still_mounted = {(mount.target, mount.place) for mount in service.mounts}
-        own = [mount for mount in own if (mount.target, mount.place) not in still_mounted]
+        own = [mount for mount in own if not service.has_mount(mount)]
         dropped = MountIndex(mount for mount in own if not plan.identities(mount.place, 1) <= written)
         matches = [(mount, self._recorded(service, mount, dropped)) for mount in service.mounts]
         if service.before is not None and all(earlier is not None for _, earlier in matches):
@@ -88,11 +81,14 @@ class Predecessors:
         return [(mount, self._choose(service, earlier, _guess_rename(mount, renamed))) for mount, earlier in matches]
 
     def _choose(self, service: Planned, recorded: Predecessor | None, guess: Predecessor | None) -> Predecessor | None:
-        """A renamed service has its predecessor's paths, also where it mounts the data of a service that stays."""
+        """A renamed service has its predecessor's paths, also where it mounts the data of another service."""
         if recorded is None or guess is None:
             return recorded or guess
-        is_shared = recorded.service != service.name and self.keeps(recorded)
-        return guess if service.before is None and guess.is_certain and is_shared else recorded
+        if service.before is not None or not guess.is_certain or recorded.service == service.name:
+            return recorded
+        has_other_image = not self._plan.has_same_image(recorded.service, service.spec)
+        is_unrelated = has_other_image and recorded.mount.target != guess.mount.target
+        return guess if self.keeps(recorded) or is_unrelated else recorded
 
     def _recorded(self, service: Planned, mount: RecordedMount, dropped: MountIndex) -> Predecessor | None:
         """Return the service's own data at that path, or else the same data, or data that has left this place."""
@@ -110,9 +106,19 @@ class Predecessors:
                 return Predecessor(name, self._at_same_path(name, mount, service) or same)
             # A new major version may mount its data a level higher.
             earlier = dropped.overlapping(mount.target) if name == service.name else None
-            if (earlier := earlier or indexes.given_up.having_left(mount.place)) is not None:
+            if (earlier := earlier or self._find_newer_data(name, mount, service)) is not None:
                 return Predecessor(name, earlier)
         return None
+
+    def _find_newer_data(self, name: str, mount: RecordedMount, service: Planned) -> RecordedMount | None:
+        """Return the data for which the service `name` has left this mount's place, if the mount would replace it."""
+        indexes = self._indexes[name]
+        newer = indexes.given_up.having_left(mount.place)
+        if newer is None and service.before is None and name in self._plan.request.leaving:
+            # A rename is undone. The path gets older data even if the newer data stays mounted somewhere else.
+            at_path = indexes.mounts.overlapping(mount.target)
+            newer = at_path if at_path is not None and mount.place in at_path.left else None
+        return None if newer is None or service.has_mount(newer) else newer
 
     def _at_same_path(self, name: str, mount: RecordedMount, service: Planned) -> RecordedMount | None:
         """The path also decides for a service that takes over from `name`, with the same program."""
@@ -129,10 +135,6 @@ class Predecessors:
             return None
         return Predecessor(name, at_path)
 
-    def _is_taken_over(self, mount: RecordedMount) -> bool:
-        """Return whether a service that did not have this data gets it."""
-        return of_slot(mount.place, 1) in self._gained_places
-
     def _renamed_candidates(self, service: Planned) -> list[_Candidate]:
         """Return the other services with the data that they give up, those with the same image first."""
         plan = self._plan
@@ -148,7 +150,7 @@ class Predecessors:
             given_up = [
                 mount
                 for mount in unmounted
-                if plan.is_given_up(mount, replicas) or (is_replaced and not self._is_taken_over(mount))
+                if plan.is_given_up(mount, replicas) or (is_replaced and not plan.is_taken_over(name, mount))
             ]
             if name == service.name or not given_up:
                 continue

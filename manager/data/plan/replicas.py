@@ -82,7 +82,7 @@ def check(plan: Plan, service: Planned, location: Location | None) -> None:
         # A new replica does not wait for volumes that have yet to move to its node.
         is_elsewhere = not is_together or not nodes.issuperset(service.homes)
         if is_elsewhere and service.before is not None and stays_with_data(service.spec.labels):
-            _check_other_nodes(plan, service, common)
+            _check_other_nodes(plan, service, [*common, *_find_read_only_data(service)])
         _check_anonymous_volumes(plan, service)
     if volumes and not is_together and len(plan.result.refusals) == refusals:
         text = f"each node has its own volume {volumes[0].mount.source}"
@@ -93,6 +93,12 @@ def check(plan: Plan, service: Planned, location: Location | None) -> None:
 
 def _written(service: Planned) -> list[Place]:
     return [place for place in service.places if place.is_local and not place.mount.read_only]
+
+
+def _find_read_only_data(service: Planned) -> list[Place]:
+    """Return the places that the service has written, and that all its replicas would now only read."""
+    places = [place for place in service.places if place.mount.read_only and ".Task." not in place.mount.source]
+    return [place for place in places if place.name in service.read_only_data]
 
 
 def _names(service: Planned) -> list[str]:

@@ -54,6 +54,14 @@ class Planned:
         return self.spec.name
 
     @cached_property
+    def _places_by_target(self) -> dict[str, str]:
+        return {mount.target: mount.place for mount in self.mounts}
+
+    def has_mount(self, mount: RecordedMount) -> bool:
+        """Return whether it has this data at this path."""
+        return self._places_by_target.get(mount.target) == mount.place
+
+    @cached_property
     def read_only_data(self) -> set[str]:
         """The places of `mounts` that it only reads."""
         targets = {mount.target for mount in self.mounts}
@@ -209,6 +217,28 @@ class Plan:
     def is_given_up(self, mount: RecordedMount, replicas: int = 1) -> bool:
         """Return whether no service of the stack goes on writing to the data of one of these replicas."""
         return not self.identities(mount.place, replicas) <= self.written_afterwards
+
+    @cached_property
+    def _new_users(self) -> dict[str, list[tuple[Planned, str]]]:
+        """By place: the services that begin to mount it, each with its path."""
+        users: dict[str, list[tuple[Planned, str]]] = {}
+        for service in self.services:
+            for mount in service.mounts:
+                if (name := of_slot(mount.place, 1)) not in service.earlier_places:
+                    users.setdefault(name, []).append((service, mount.target))
+        return users
+
+    def is_handed_over(self, mount: RecordedMount) -> bool:
+        """Return whether a service begins to mount this data at the same path, as when one service is split in two."""
+        return any(target == mount.target for _, target in self._new_users.get(of_slot(mount.place, 1), ()))
+
+    def is_taken_over(self, name: str, mount: RecordedMount) -> bool:
+        """Return whether another service gets this data of the service `name`, with its image or at its path.
+
+        Another program that mounts it elsewhere, such as a backup tool, does not continue that service.
+        """
+        users = self._new_users.get(of_slot(mount.place, 1), ())
+        return self.is_handed_over(mount) or any(self.has_same_image(name, user.spec) for user, _ in users)
 
     @cached_property
     def written_by_jobs(self) -> set[str]:

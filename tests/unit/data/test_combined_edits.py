@@ -1,0 +1,120 @@
+"""One edit does not hide a change of data behind a rename, a second service or a read-only mount."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.data.stacks import Swarm, at, copy, stack_of
+
+GUARDED = {"shoal.volumes": "move"}
+
+
+def make_service(*mounts, **keys):
+    """Each mount is `SOURCE:TARGET` or `SOURCE:TARGET:ro`."""
+    parts = [mount.split(":") for mount in mounts]
+    volumes = [at(source, target)["volumes"][0] | {"read_only": bool(mode)} for source, target, *mode in parts]
+    return at("unused", **keys) | {"volumes": volumes}
+
+
+def find_refused_places(*files, filled=("data",), empty=(), is_rollback=False):
+    """Deploy all files but the last one with consent, and return the places for which the last one needs a flag."""
+    swarm = Swarm()
+    copies = [copy(name, "w1", empty=name not in filled) for name in (*filled, *empty)]
+    for file in files[:-1]:
+        swarm.deploy(file, *copies, allow_empty=True)
+    stack = stack_of(files[-1])
+    stack.is_rollback = is_rollback
+    return [refusal.place for refusal in swarm.admit(stack, *copies).plan.refusals]
+
+
+DATABASE = {"db": make_service("data:/db/data")}
+BACKUP_TOOL = {"tool": make_service("data:/source", image="tool")}
+
+
+@pytest.mark.parametrize("first", [DATABASE, DATABASE | BACKUP_TOOL], ids=["gets it", "keeps it"])
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize("target", ["/db/data", "/other"])
+def test_a_service_does_not_start_empty_because_another_one_has_its_volume(first, name, target):
+    second = {name: make_service(f"new:{target}")} | BACKUP_TOOL
+    assert find_refused_places(first, second) == ["new"]
+    assert find_refused_places(first, second, filled=["data", "new"]) == []
+
+
+def test_a_service_may_stop_sharing_a_volume_and_share_it_again():
+    shared, separate = DATABASE | BACKUP_TOOL, DATABASE | {"tool": make_service(image="tool")}
+    assert find_refused_places(shared, separate) == []
+    assert find_refused_places(shared, separate, shared) == []
+
+
+def test_a_path_is_not_dropped_for_the_volume_of_another_service():
+    web = {"web": make_service("uploads:/uploads", image="web")}
+    replaced, added = make_service("uploads:/files"), make_service("data:/db/data", "uploads:/files")
+    assert find_refused_places(DATABASE | web, {"db": replaced} | web, filled=["data", "uploads"]) == ["uploads"]
+    assert find_refused_places(DATABASE | web, {"db": added} | web, filled=["data", "uploads"]) == []
+
+
+@pytest.mark.parametrize(
+    "older",
+    [{"pg": make_service("old:/db/data", "data:/files")}, {"pg": make_service("old:/db/data")} | BACKUP_TOOL],
+    ids=["at another path", "in another service"],
+)
+def test_the_rollback_of_a_rename_does_not_return_to_older_data_while_the_newer_stays_mounted(older):
+    assert find_refused_places(older, DATABASE, older, filled=["old", "data"], is_rollback=True) == ["old"]
+
+
+def test_the_rollback_of_a_rename_does_not_hide_files():
+    older, newer = {"pg": make_service("data:/db", "inner:/db/data")}, {"db": make_service("data:/db")}
+    files = older, newer, older
+    assert find_refused_places(*files, filled=["data", "data/data"], empty=["inner"], is_rollback=True) == ["inner"]
+    assert find_refused_places(*files, filled=["data", "data/data", "inner"], is_rollback=True) == ["inner"]
+    assert find_refused_places(*files, filled=["data", "inner"], is_rollback=True) == []
+
+
+@pytest.mark.parametrize("mounts", [["data:/db/data"], ["data:/db/data:ro", "logs:/logs"]])
+def test_a_rename_may_be_rolled_back_if_the_path_keeps_its_data(mounts):
+    older = {"pg": make_service(*mounts)}
+    assert find_refused_places(older, DATABASE, older, empty=["logs"], is_rollback=True) == []
+
+
+@pytest.mark.parametrize(("constraint", "refused"), [("", ["data"]), ("node.hostname==w1", [])])
+def test_a_second_replica_needs_the_node_of_a_volume_that_has_become_read_only(constraint, refused):
+    second = make_service("data:/db/data:ro", "logs:/logs", replicas=2, on=constraint)
+    assert find_refused_places(DATABASE, {"db": second}) == refused
+
+
+@pytest.mark.parametrize("mounts", [["new:/db:ro"], ["new:/db/data/18:ro"], ["new:/db", "data:/old"]])
+def test_an_empty_volume_does_not_replace_the_data_from_a_level_above_or_below(mounts):
+    second = {"db": make_service(*mounts)}
+    assert find_refused_places(DATABASE, second) == ["new"]
+    assert find_refused_places(DATABASE, second, filled=["data", "new"]) == []
+
+
+@pytest.mark.parametrize(
+    ("filler", "refused"),
+    [
+        (make_service("new:/db/data"), []),
+        (make_service("data:/from:ro", "new:/to", image="tool"), []),
+        (make_service("new:/db/data", image="other"), ["new"]),
+        (make_service("new:/dumps"), ["new"]),
+    ],
+    ids=["upgrade", "copy", "another program", "another path"],
+)
+def test_a_temporary_service_may_fill_the_next_volume(filler, refused):
+    first, second = DATABASE | {"next": filler}, {"db": make_service("new:/db/data")}
+    assert find_refused_places(first, second, filled=["data", "new"]) == refused
+    assert find_refused_places(first, second | {"next": filler}, filled=["data", "new"]) == ["new"]
+
+
+@pytest.mark.parametrize(
+    ("command", "labels", "target", "refused"),
+    [
+        ("mail", {}, "/spool", []),
+        ("index", {}, "/spool", ["new"]),
+        ("mail", GUARDED, "/spool", ["new"]),
+        ("mail", {}, "/index", ["new"]),
+    ],
+)
+def test_a_service_with_another_command_volume_and_path_is_no_rename(command, labels, target, refused):
+    first = {"indexer": make_service("data:/index", command=["index"], labels=labels)}
+    second = {"mailer": make_service(f"new:{target}", command=[command])}
+    assert find_refused_places(first, second) == refused
