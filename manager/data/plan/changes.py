@@ -59,7 +59,7 @@ def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> N
                 until_it_runs[mount.target] = replace(earlier.mount, target=mount.target)
     new = [mount for mount, earlier in matches if earlier is None]
     compared = [option for _, earlier in matches if earlier is not None for option in (earlier, *earlier.alternatives)]
-    continued = {earlier.mount.place for earlier in compared}
+    continued = {earlier.mount.place for earlier in compared if earlier.is_certain}
     if (successor := paths.check(plan, service, new, continued)) is not None:
         accepted[successor.target] = successor
     _note_volumes_above_data(plan, service)

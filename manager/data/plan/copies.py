@@ -167,10 +167,15 @@ def is_only_in_history(plan: Plan, place: str) -> bool:
     return bool(owners) and not any(name in plan.removed or plan.view.service_named(name) for name in owners)
 
 
+def find_own_directories(service: Planned) -> list[str]:
+    """Return those that it needs on another node: the project's, and those that it writes to or has written to."""
+    return [*directories(service), *sorted(filter(is_path, service.read_only_data)), *service.given.project_paths]
+
+
 def has_directories_of(plan: Plan, service: Planned, home: str, nodes: Collection[str]) -> set[str]:
     """Those of `nodes` that have files in each directory in which the service has files on `home`."""
     found = set(nodes)
-    for path in [*directories(service), *service.given.project_paths]:
+    for path in find_own_directories(service):
         filled = {row.node_id for row in plan.copies(path)}
         # Nodes do not expand a template.
         if home in filled or home in plan.survey.silent or "{{" in path:

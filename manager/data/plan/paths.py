@@ -249,10 +249,16 @@ def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMou
 def _check_dropped(
     plan: Plan, service: Planned, dropped: Sequence[RecordedMount], gained: Sequence[RecordedMount]
 ) -> None:
+    if not dropped:
+        return
     nestings = {nesting.inner.target: nesting for nesting in _dropped(plan, service)}
     empty = next((mount for mount in gained if not plan.has_data(of_slot(mount.place, 1))), None)
     foreign = next((mount for mount in gained if _belongs_to_another_service(plan, service, mount)), None)
-    added = MountIndex(mount for mount in _find_new_mounts(plan, service) if not plan.has_data(of_slot(mount.place, 1)))
+    added = MountIndex(
+        mount
+        for mount in _find_new_mounts(plan, service)
+        if not plan.has_data(of_slot(mount.place, 1)) or _belongs_to_another_service(plan, service, mount)
+    )
     for earlier in dropped:
         old = of_slot(earlier.place, 1)
         nesting = nestings.get(earlier.target)

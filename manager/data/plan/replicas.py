@@ -15,7 +15,7 @@ from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_adopted, is_anonymous
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL, Location
-from manager.data.places import Place, is_path, of_slot, replicas_of, shown
+from manager.data.places import Place, is_path, mounted_places, of_slot, replicas_of, shown
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, replicas_may_share
@@ -123,7 +123,10 @@ def _check_other_nodes(plan: Plan, service: Planned, places: list[Place]) -> Non
     if established_count(plan, service) > 1 and len(set(service.homes)) > 1:
         return  # each node has its own copy already
     # An unguarded directory on several nodes is usually for logs, or is shared storage.
-    places = [place for place in places if place.is_guarded or place.mount.type == "volume"]
+    # But a volume that this very edit adds does not take the guard from the directory that has had the data so far.
+    earlier = service.before.spec.task_template.container_spec.mounts if service.before is not None else []
+    guarded = {place.name for place in mounted_places(service.name, service.spec.labels, earlier) if place.is_guarded}
+    places = [place for place in places if place.is_guarded or place.name in guarded or place.mount.type == "volume"]
     places = [place for place in places if not disposable.covers_path(service.spec.labels, place.target)]
     names = [place.name for place in places if not is_adopted(place.mount) and copies.may_have_data(plan, place.name)]
     if not names:

@@ -118,3 +118,31 @@ def test_a_service_with_another_command_volume_and_path_is_no_rename(command, la
     first = {"indexer": make_service("data:/index", command=["index"], labels=labels)}
     second = {"mailer": make_service(f"new:{target}", command=[command])}
     assert find_refused_places(first, second) == refused
+
+
+def test_the_path_of_a_removed_service_does_not_excuse_an_empty_volume():
+    assert find_refused_places(DATABASE | BACKUP_TOOL, {"db": make_service("new:/source")}) == ["new"]
+    assert find_refused_places(DATABASE | BACKUP_TOOL, {"db": make_service("data:/db/data", "new:/source")}) == []
+
+
+def test_the_volume_of_another_service_does_not_replace_the_data_as_a_read_only_mount():
+    web = {"web": make_service("uploads:/uploads", image="web")}
+    replaced, added = make_service("uploads:/db:ro"), make_service("uploads:/db:ro", "data:/db/data")
+    assert find_refused_places(DATABASE | web, {"db": replaced} | web, filled=["data", "uploads"]) == ["uploads"]
+    assert find_refused_places(DATABASE | web, {"db": added} | web, filled=["data", "uploads"]) == []
+
+
+@pytest.mark.parametrize(("earlier_volumes", "refused"), [([], ["/srv/a"]), (["new:/new"], [])])
+def test_a_volume_that_comes_with_a_second_replica_leaves_the_directory_guarded(earlier_volumes, refused):
+    first = {"db": make_service("/srv/a:/a", *earlier_volumes)}
+    second = {"db": make_service("/srv/a:/a", "new:/new", replicas=2, labels=GUARDED)}
+    assert find_refused_places(first, second, filled=["/srv/a"]) == refused
+
+
+@pytest.mark.parametrize(("nodes", "is_refused"), [(["w1"], True), (["w1", "w2"], False)])
+def test_a_move_does_not_leave_a_directory_behind_that_has_become_read_only(nodes, is_refused):
+    swarm = Swarm()
+    swarm.deploy({"db": make_service("/srv/a:/a")})
+    moved = make_service("/srv/a:/a:ro", "logs:/logs", labels=GUARDED, on="node.hostname==w2")
+    plan = swarm.admit(stack_of({"db": moved}), *(copy("/srv/a", node) for node in nodes)).plan
+    assert bool(plan.refusals) == is_refused

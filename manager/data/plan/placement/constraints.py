@@ -55,7 +55,7 @@ def check(choices: Choices, service: Planned) -> None:
         prepared = nodes.intersection(*(copies.has_directories_of(plan, service, home, nodes) for home in excluded))
         if nodes != prepared:
             text = f"would move to {plan.node_names(nodes - prepared)} without the files in its directories on {old}"
-            plan.risk([service], text, _COPY_TOO, places=[*directories(service), *service.given.project_paths])
+            plan.risk([service], text, _COPY_TOO, places=copies.find_own_directories(service))
         return
     # A location names one node, so it cannot tell each of several replicas where to go. A volume of the same name
     # on another node is not known to be a copy, and a rollback would find the files that the service has left.
