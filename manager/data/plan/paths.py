@@ -161,6 +161,9 @@ def check(
         continued: the recorded places that the other mounts continue.
     """
     dropped = [mount for mount in _unmounted(plan, service) if mount.place not in continued]
+    if service.before is None and _earlier_name(plan, service) == service.name:
+        # The record is that of a removed service with this name, whose data may have gone on under another one.
+        dropped = [mount for mount in dropped if plan.is_given_up(mount)]
     dropped = _without_dispensable(plan, service, [mount for mount in dropped if not plan.is_handed_over(mount)])
     had = service.earlier_places | {of_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
     gained = [mount for mount in service.mounts if of_slot(mount.place, 1) not in had]

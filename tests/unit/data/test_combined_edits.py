@@ -146,3 +146,8 @@ def test_a_move_does_not_leave_a_directory_behind_that_has_become_read_only(node
     moved = make_service("/srv/a:/a:ro", "logs:/logs", labels=GUARDED, on="node.hostname==w2")
     plan = swarm.admit(stack_of({"db": moved}), *(copy("/srv/a", node) for node in nodes)).plan
     assert bool(plan.refusals) == is_refused
+
+
+def test_a_new_service_may_take_the_former_name_of_a_renamed_one():
+    renamed = {"pg": DATABASE["db"]}
+    assert find_refused_places(DATABASE, renamed, renamed | {"db": make_service("new:/db/data")}) == []
