@@ -449,7 +449,7 @@ async def test_scaling_checks_the_data(page_api: Api, browser: Browser, kind: st
     def read_count() -> int:
         return int(page_api.ok("GET", f"/services/{kind}")["Spec"]["Mode"]["Replicated"]["Replicas"])
 
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.click("a", kind)
         await tab.until_text("1 of 1 tasks running")
