@@ -75,7 +75,10 @@ class Predecessors:
         if service.before is not None and all(earlier is not None for _, earlier in matches):
             return matches
         owners = [earlier.service for _, earlier in matches if earlier is not None]
-        if service.before is None and owners and owners[0] in plan.request.leaving:
+        # A service that stays may share the volume, and must not hide the one that was renamed.
+        owners += [name for mount in service.mounts for name in plan.owners_of(mount.place)]
+        owners = [name for name in owners if name in plan.request.leaving and plan.has_same_image(name, service.spec)]
+        if service.before is None and owners:
             matches = [(mount, earlier or self._path_of(owners[0], mount, service)) for mount, earlier in matches]
         renamed = self._renamed_candidates(service)
         return [(mount, self._choose(service, earlier, _guess_rename(mount, renamed))) for mount, earlier in matches]

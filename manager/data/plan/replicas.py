@@ -98,7 +98,8 @@ def _written(service: Planned) -> list[Place]:
 def _find_read_only_data(service: Planned) -> list[Place]:
     """Return the places that the service has written, and that all its replicas would now only read."""
     places = [place for place in service.places if place.mount.read_only and ".Task." not in place.mount.source]
-    return [place for place in places if place.name in service.read_only_data]
+    written = service.read_only_data | {mount.place for mount in service.record.mounts}
+    return [place for place in places if place.name in written]
 
 
 def _names(service: Planned) -> list[str]:

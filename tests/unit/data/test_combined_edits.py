@@ -77,8 +77,9 @@ def test_a_rename_may_be_rolled_back_if_the_path_keeps_its_data(mounts):
 
 
 @pytest.mark.parametrize(("constraint", "refused"), [("", ["data"]), ("node.hostname==w1", [])])
-def test_a_second_replica_needs_the_node_of_a_volume_that_has_become_read_only(constraint, refused):
-    second = make_service("data:/db/data:ro", "logs:/logs", replicas=2, on=constraint)
+@pytest.mark.parametrize("target", ["/db/data", "/db"])
+def test_a_second_replica_needs_the_node_of_a_volume_that_has_become_read_only(target, constraint, refused):
+    second = make_service(f"data:{target}:ro", "logs:/logs", replicas=2, on=constraint)
     assert find_refused_places(DATABASE, {"db": second}) == refused
 
 
@@ -151,3 +152,9 @@ def test_a_move_does_not_leave_a_directory_behind_that_has_become_read_only(node
 def test_a_new_service_may_take_the_former_name_of_a_renamed_one():
     renamed = {"pg": DATABASE["db"]}
     assert find_refused_places(DATABASE, renamed, renamed | {"db": make_service("new:/db/data")}) == []
+
+
+@pytest.mark.parametrize("first", [BACKUP_TOOL | DATABASE, DATABASE | BACKUP_TOOL])
+def test_a_renamed_service_keeps_its_path_whichever_service_has_recorded_a_shared_volume_first(first):
+    assert find_refused_places(first, {"pg": make_service("data:/db", "new:/db/data")} | BACKUP_TOOL) == ["new"]
+    assert find_refused_places(first, {"pg": make_service("data:/db/data", "new:/logs")} | BACKUP_TOOL) == []
