@@ -75,7 +75,7 @@ def test_the_name_of_a_build_says_nothing_about_its_program() -> None:
     assert check(built("pg", "new"), before=built("db", "old")).risks
 
 
-def test_that_also_holds_after_the_stack_was_removed() -> None:
+def test_a_renamed_volume_is_also_refused_after_the_stack_was_removed() -> None:
     def refusals(last_deployed):
         swarm = swarm_with({"db": at("old")})
         swarm.record_deployment(specs_of(last_deployed))
@@ -86,7 +86,7 @@ def test_that_also_holds_after_the_stack_was_removed() -> None:
     assert not refusals({"web": mounting()}), "an earlier deployment has removed it"
 
 
-def test_that_also_holds_if_the_old_name_stays_for_another_program() -> None:
+def test_a_renamed_volume_is_also_refused_if_another_program_keeps_the_old_service_name() -> None:
     (risk,) = check({"pg": at("new"), "db": mounting(image="redis")}).risks
     assert risk.startswith("s_pg: the data of s_db is in volume old, but it would mount volume new, which is empty")
     assert check({"pg": at("old"), "db": mounting(image="redis")}) == ([], [])

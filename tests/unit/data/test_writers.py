@@ -58,7 +58,7 @@ def test_a_grant_from_a_file_with_one_of_them_stopped_starts_no_second_writer() 
     assert second_writers(swarm.admit(stack_of({"pg": mounting("v")}), prune=False).plan)
 
 
-def test_a_directory_within_that_of_such_a_service_gets_a_warning() -> None:
+def test_a_directory_inside_that_of_a_service_that_left_the_file_gets_a_warning() -> None:
     found = plan({"pg": mounting("/srv/db/pg")}, before={"db": mounting("/srv/db")}, prune=False)
     (warning,) = found.warnings
     assert not found.refusals
@@ -157,7 +157,7 @@ def test_two_stacks_share_an_external_volume_or_an_absolute_path_with_one_warnin
 
 
 @pytest.mark.parametrize(("source", "labels"), [("outside", MOVE), ("/srv/db", {"shoal.exclusive": "true"})])
-def test_a_label_guards_such_data(source, labels) -> None:
+def test_a_label_guards_an_external_volume_or_absolute_path(source, labels) -> None:
     assert second_writers(beside_other_stack(mounting(source), theirs=mounting(source, labels=labels))[1].plan)
 
 
