@@ -27,12 +27,12 @@ def placed(services: dict[str, Any], *volumes: SwarmVolume, **facts: Any) -> dic
     stack = stack_of(services)
     locations, risks = plan(stack, *volumes, **facts)
     assert constraints(stack) == constraints(stack_of(services)), "a deployment writes no constraint"
-    labels = {each.spec.name: each.spec.labels.get(LOCATION_LABEL) for each in stack.services}
+    labels = {service.spec.name: service.spec.labels.get(LOCATION_LABEL) for service in stack.services}
     return risks or {name: locations[label].node_id for name, label in labels.items() if label}
 
 
 def constraints(stack: Stack) -> dict[str, list[str]]:
-    return {each.spec.name: each.spec.task_template.placement.constraints for each in stack.services}
+    return {service.spec.name: service.spec.task_template.placement.constraints for service in stack.services}
 
 
 def test_a_new_service_goes_to_its_volume() -> None:
@@ -104,7 +104,7 @@ def test_services_that_move_a_shared_volume_are_tied_only_to_data_that_exists() 
 
 def test_a_writable_directory_keeps_its_service_on_one_node() -> None:
     services = {"app": mounting("/srv/app"), "proxy": mounting("/var/run/docker.sock", "/etc/localtime")}
-    assert [each.spec.labels.get("shoal.volumes") for each in stack_of(services).services] == ["stay", None]
+    assert [service.spec.labels.get("shoal.volumes") for service in stack_of(services).services] == ["stay", None]
     assert placed(services) == {"s_app": "m1", "s_proxy": "m1"}
     assert placed({"app": mounting("/etc/localtime")}) == {}
     assert placed(services, before=services, homes={"s_app": {"w1"}}) == {"s_app": "w1"}
@@ -137,7 +137,7 @@ def test_new_replicas_do_not_start_on_empty_volumes_of_other_nodes() -> None:
 
 def test_a_reader_runs_where_the_files_are() -> None:
     web, on_w1 = {"web": reading("/media", replicas=3)}, [copy("/media", "w1")]
-    assert placed(web) == placed(web, directories=[copy("/media", each) for each in NODES]) == {}
+    assert placed(web) == placed(web, directories=[copy("/media", node) for node in NODES]) == {}
     assert placed(web, directories=on_w1) == {"s_web": "w1"}
     assert "cannot run" in placed({"web": reading("/media", on="node.role==manager")}, directories=on_w1)[0]
     assert placed(web | {"app": mounting("/media")}) == {"s_web": "m1", "s_app": "m1"}
@@ -171,12 +171,12 @@ MOVE = {"shoal.volumes": "move"}
 def test_an_unchanged_deployment_changes_neither_specs_nor_locations(services, facts) -> None:
     first, second = stack_of(services), stack_of(services)
     locations, _ = plan(first, copy("v", "m1"), **facts)
-    homes = {each.spec.name: {"m1"} for each in first.services}
+    homes = {service.spec.name: {"m1"} for service in first.services}
     volume = copy("v", "m1", *(f"{name}.1" for name in homes))
     again, risks = plan(second, volume, before=first, homes=homes, locations=locations, **facts)
     assert locations
-    assert (again, risks) == ({name: replace(each, replaces="m1") for name, each in locations.items()}, [])
-    assert [each.spec for each in second.services] == [each.spec for each in first.services]
+    assert (again, risks) == ({name: replace(location, replaces="m1") for name, location in locations.items()}, [])
+    assert [service.spec for service in second.services] == [service.spec for service in first.services]
 
 
 def test_only_data_that_the_file_shares_is_for_all_replicas() -> None:
