@@ -31,6 +31,7 @@ from manager.controlapi.rootca import apply_rotation_request, check_external
 from manager.data import hostnames, records
 from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import volumelabels
+from manager.replication.reboots import check_reservation
 from manager.spec.logins import with_login
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
@@ -185,7 +186,9 @@ class Mutations:
             if node.spec.role == "worker" and operation.spec.role == "manager":
                 check_joiner(batch.view, node.description.level if node.description is not None else 0)
                 check_promotion(node)
-            batch.put(msgspec.structs.replace(node, spec=operation.spec))
+            updated = msgspec.structs.replace(node, spec=operation.spec)
+            check_reservation(batch.view, node, updated, self._store.clock.now_ns())
+            batch.put(updated)
 
         await self._update(change)
 

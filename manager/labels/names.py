@@ -37,6 +37,7 @@ SET_BY_SHOAL: Final = frozenset(
         SSH,
         "shoal.ssh.availability",
         "shoal.ssh.firewall",
+        "shoal.ssh.stopping",
         "shoal.stack.file",
         "shoal.volumes.old-copy-of",
     }

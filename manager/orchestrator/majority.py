@@ -42,7 +42,7 @@ class MemberBudget:
         if task is None or not any(put.id == task.id and put.desired_state > TaskState.RUNNING for put in plan.puts):
             return plan
         others = [other for other in self._serving.values() if other is not task]
-        remaining = sum(members.is_confirmed(other, self._context.now) for other in others)
+        remaining = sum(members.keeps_serving(other, self._context.nodes, self._context.now) for other in others)
         if remaining >= self._minimum or (not others and self._is_first_member(slot)):
             del self._serving[slot.number]
             return plan
@@ -73,4 +73,8 @@ class MemberBudget:
 
     @property
     def _reason(self) -> str:
-        return f"fewer than {self._minimum} members would serve after a further stop"
+        reason = f"fewer than {self._minimum} members would serve after a further stop"
+        for number, task in self._serving.items():
+            if task.id in members.list_reserved_tasks(self._context.nodes[task.node_id]):
+                return f"{reason}, because shoal node reboot is about to stop member {number}"
+        return reason

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from api.types.nodelabels import STOPPING_MEMBERS_LABEL
 from api.types.objects import REPORT_NS, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import ServiceSpec
 from manager.labels import availability
@@ -40,6 +41,19 @@ def is_confirmed(task: Task, now: int) -> bool:
     """Whether a serving task can be relied on. Directly after its node's return, its status is still the one from
     before the outage, although the host may have lost its power."""
     return not task.reconnected_at <= now < task.reconnected_at + REPORT_NS
+
+
+def list_reserved_tasks(node: Node) -> set[str]:
+    """Returns the IDs of the members that a reboot of the node is about to stop."""
+    return set(node.spec.labels.get(STOPPING_MEMBERS_LABEL, "").split(",")) - {""}
+
+
+def keeps_serving(task: Task, nodes: Mapping[str, Node], now: int) -> bool:
+    """Whether the stop of another member may rely on this serving task. A node whose daemon has announced its stop
+    may be shutting down, and would not report the task's end."""
+    node = nodes[task.node_id]
+    is_away = now < node.away_until and not node.has_returned
+    return is_confirmed(task, now) and not is_away and task.id not in list_reserved_tasks(node)
 
 
 def has_majority(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node], now: int) -> bool:

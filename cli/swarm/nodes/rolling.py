@@ -10,6 +10,7 @@ from typing import Any, Final
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from api.types.container import TASK_ID_LABEL
+from api.types.nodelabels import STOPPING_MEMBERS_LABEL
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
@@ -158,26 +159,51 @@ class _Turn:
         required = not self._args.if_required or self._host.attempt_script(NEEDS_REBOOT).returncode == 0
         availability = interrupted or self._node.spec["Availability"]
         if required:
-            self._await_majority()
+            self._await_majority(lambda: swarm.read(self._client).find_needed_members(self._node))
             if self._node.spec["Availability"] != "drain":
                 self._prepare(availability)
-            self._await_majority()  # a drain can take minutes
-            output.note(f"{self._name}: rebooting")
-            self._host.run(f"touch {_MARKER}", what="prepare the reboot")
-            with contextlib.suppress(Unavailable):  # the connection may end first
-                self._host.run("systemctl reboot", what="reboot")
-            swarm.wait(self._missing_reboot, self._args.timeout)
-            self._await_node()
+            with self._reserve_members():
+                output.note(f"{self._name}: rebooting")
+                self._host.run(f"touch {_MARKER}", what="prepare the reboot")
+                with contextlib.suppress(Unavailable):  # the connection may end first
+                    self._host.run("systemctl reboot", what="reboot")
+                swarm.wait(self._missing_reboot, self._args.timeout)
+                self._await_node()
         if required or interrupted:
             swarm.update(self._client, self._node.id, {RESTORE: ""}, Availability=availability)
             self._await_health()
         output.print_line(f"{self._name}: {'is back' if required else 'needs no reboot'}")
         return required
 
-    def _await_majority(self) -> None:
+    @contextlib.contextmanager
+    def _reserve_members(self) -> Iterator[None]:
+        """Keeps updates, drains and other reboots from stopping a further member while this host shuts down."""
+        is_requested = False
+
+        def try_to_reserve() -> list[str]:
+            nonlocal is_requested
+            task_ids = swarm.read(self._client).list_member_tasks(self._node)
+            if task_ids:
+                is_requested = True
+                try:
+                    swarm.update(self._client, self._node.id, {STOPPING_MEMBERS_LABEL: ",".join(task_ids)})
+                except Conflict as error:
+                    return [error.message]
+            return []
+
+        try:
+            self._await_majority(try_to_reserve)
+            yield
+        finally:
+            if is_requested:
+                # The client's manager may be the host that is down. The label then names only ended tasks.
+                with contextlib.suppress(ShoalError):
+                    swarm.update(self._client, self._node.id, {STOPPING_MEMBERS_LABEL: ""})
+
+    def _await_majority(self, find_missing: Callable[[], list[str]]) -> None:
         if not self._args.ignore_majority:
             try:
-                swarm.wait(lambda: swarm.read(self._client).find_needed_members(self._node), self._args.timeout)
+                swarm.wait(find_missing, self._args.timeout)
             except Conflict as error:
                 raise Conflict(f"{error.message}. If they are broken anyway, pass --ignore-majority") from None
 

@@ -56,6 +56,11 @@ def _run(client, words, stdin):
             node = get(client, f"/nodes/{name}")
             spec = node["Spec"] | {"Availability": availability}
             client.request("POST", f"/nodes/{node['ID']}/update", spec, version=node["Version"]["Index"])
+        case ["node", "update", "--label-add", label, name]:
+            node = get(client, f"/nodes/{name}")
+            key, _, value = label.partition("=")
+            spec = node["Spec"] | {"Labels": node["Spec"].get("Labels", {}) | {key: value}}
+            client.request("POST", f"/nodes/{node['ID']}/update", spec, version=node["Version"]["Index"])
         case ["node", "rm", "--force", name]:
             client.request("DELETE", f"/nodes/{name}", force=1)
         case ["volume", "prune", "--all", "--force"]:

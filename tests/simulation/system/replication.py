@@ -10,17 +10,20 @@ import random
 import sys
 from dataclasses import replace
 
+from api.types.container import TASK_ID_LABEL
+from api.types.nodelabels import STOPPING_MEMBERS_LABEL
 from tests.simulation.system import behaviors, lastingfaults
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, start_with
 from tests.simulation.system.disasters import SOURCE, back_up_site, replace_hosts
-from tests.simulation.system.project import Service
+from tests.simulation.system.project import BACKUP_SECRET, REPOSITORY, Service
 
 WEB = Service("web", "web")
 MEMBERS = Service("db", "member", replicas=3, volume="data", replicated=True, starts=behaviors.QUICKLY, setting=1)
 BACKED_UP = replace(MEMBERS, backed_up=True)
 NAME = MEMBERS.full_name
 WAITS = "fewer than 2 members would serve"
+REPOSITORY_OPTIONS = (f"--repository={REPOSITORY}", f"--secret={BACKUP_SECRET}")
 CASES = {}
 
 
@@ -196,6 +199,58 @@ async def a_drain_waits_without_a_time_limit(user):
     await world.docker("node", "update", "--availability", "active", "w1")
     await world.sleep(30)
     assert read_rows(world)[slot] == f"rows of {slot}"
+
+
+async def reserve_for_a_reboot(world, slot):
+    """Does what `shoal node reboot` does before the host shuts down."""
+    container = members(world)[slot]
+    label = f"{STOPPING_MEMBERS_LABEL}={container.labels[TASK_ID_LABEL]}"
+    return await world.docker("node", "update", "--label-add", label, container.host.name)
+
+
+@case
+async def an_update_waits_for_a_reboot_whose_client_has_died(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    host = members(world)[3].host
+    await reserve_for_a_reboot(world, 3)
+    async with record_serving(world) as history:
+        await deploy(user, WEB, replace(MEMBERS, setting=2), options=["--detach"])
+        await world.sleep(60)
+        assert history == [{1, 2, 3}]
+        second_reboot = await reserve_for_a_reboot(world, 1)
+        assert "1 of 2 keep serving" in second_reboot.output
+        assert "shoal node reboot is about to stop member 3" in await shoal(world, "status", NAME)
+        user.power_off(host)
+        await world.sleep(30)
+        await user.end_fault(f"power {host.name}")
+        await world.sleep(180)
+    assert min(map(len, history)) == 2, history
+    assert [container.env["SETTING"] for container in members(world).values()] == ["2", "2", "2"]
+
+
+@case
+async def a_rollback_keeps_the_majority_and_each_member_its_data(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    write_rows(world, "rows")
+    await deploy(user, WEB, replace(MEMBERS, setting=2, parallelism=0))
+    async with record_serving(world) as history:
+        await shoal(world, "rollback", "shop")
+    assert min(map(len, history)) == 2, history
+    assert [container.env["SETTING"] for container in members(world).values()] == ["1", "1", "1"]
+    assert read_rows(world) == {slot: f"rows of {slot}" for slot in (1, 2, 3)}
+
+
+@case
+async def a_renamed_service_keeps_the_data_of_all_members(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    write_rows(world, "rows")
+    renamed = replace(MEMBERS, name="store")
+    await deploy(user, WEB, renamed, options=["--prune"])
+    rows = {int(container.slot): rows_path(container).read_text() for container in world.containers(renamed.full_name)}
+    assert rows == {slot: f"rows of {slot}" for slot in (1, 2, 3)}
 
 
 # --- lost nodes -------------------------------------------------------------------------------------------------------

@@ -82,6 +82,13 @@ def test_a_member_on_a_node_that_is_down_does_not_count():
     assert not members.has_majority(service, [tasks[0], replace(tasks[1], reconnected_at=99 * NS)], nodes, 100 * NS)
 
 
+@pytest.mark.parametrize(("has_returned", "expected"), [(False, []), (True, [3])])
+def test_a_drain_waits_while_another_host_is_shutting_down(has_returned, expected):
+    first, *others = make_nodes(n3="drain")
+    first = replace(first, away_until=make.context(make_service()).now + NS, has_returned=has_returned)
+    assert plan_stops(make_service(), [first, *others]) == expected
+
+
 @pytest.mark.parametrize(("seconds_back", "expected"), [(1, 0), (30, 1)])
 def test_a_member_counts_only_once_its_returned_node_has_reported(seconds_back, expected):
     context = make.context(make_service(version=2), *make_nodes())
