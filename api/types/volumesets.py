@@ -163,6 +163,8 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     """When the set was made, or the epoch that a node's claim has shown. Nodes keep it, so it never decreases."""
     stays: bool = False
     """No member has `shoal.volumes=move`."""
+    is_replicated: bool = False
+    """Its service has `shoal.volumes=replicated`, or had it when it was removed."""
     identities: dict[str, VolumeIdentity] = {}
     """By name, the volumes of the current copy, once its node has reported them."""
     origins: dict[str, str] = {}

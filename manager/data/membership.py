@@ -15,7 +15,7 @@ from api.types.volumesets import Member, Phase, VolumeSet
 from manager.data import origins, records
 from manager.data.homes import has_present_volume, may_have_written, predates_data, with_home
 from manager.data.volumesets import binds, find_set
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import is_replicated, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
 
@@ -71,8 +71,12 @@ def _without_left_volumes(view: View, volume_set: VolumeSet) -> VolumeSet:
 
 
 def _with_policy(view: View, volume_set: VolumeSet) -> VolumeSet:
-    moving = [has_move_policy(service.spec.labels) for service, _ in services_of(view, volume_set)]
-    return replace(volume_set, stays=not any(moving)) if moving else volume_set
+    labels = [service.spec.labels for service, _ in services_of(view, volume_set)]
+    if not labels:
+        return volume_set
+    return replace(
+        volume_set, stays=not any(map(has_move_policy, labels)), is_replicated=any(map(is_replicated, labels))
+    )
 
 
 def slot_volumes(view: View, service: Service, number: int) -> list[str]:

@@ -179,7 +179,9 @@ class VolumeController:
         def change(batch: Batch) -> VolumeSet:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
             service = batch.view.service_named(operation.request.service)
-            if service is not None and replicated.restores_all_members(batch.view, service, operation.request):
+            if service is None:
+                replicated.check_no_other_members(batch.view, operation.request, after)
+            elif replicated.restores_all_members(batch.view, service, operation.request):
                 restore = replicated.plan_restore(batch.view, service, operation.request.slot, after, batch.now)
                 after = restore.volume_set
                 if not operation.dry_run:

@@ -57,6 +57,22 @@ def restores_all_members(view: View, service: Service, request: TransferRequest)
     return is_restore and is_replicated(service.spec.labels) and not is_held
 
 
+def check_no_other_members(view: View, request: TransferRequest, volume_set: VolumeSet) -> None:
+    """For a removed service: raises Conflict if a restore would leave other members' data beside the restored one.
+    The next deployment would start them all, with data from different moments."""
+    if request.kind is not TransferKind.RESTORE or request.adopts:
+        return
+    name = request.service
+    for other in view.all(VolumeSet):
+        is_member = other.is_replicated and any(member.service == name for member in other.members)
+        has_data = view.get(Node, other.node_id) is not None and not set(other.volumes) <= other.missing.keys()
+        if is_member and has_data and other.id != volume_set.id:
+            raise Conflict(
+                f"{name} was removed, but its other members still have their data. Deploy it again, run "
+                f"shoal scale {name}=0, restore, and scale it up again"
+            )
+
+
 def plan_restore(view: View, service: Service, seed: int, volume_set: VolumeSet, now: int) -> Restore:
     """The other members' volumes are set aside, and not deleted. Raises Conflict while members run: they would take
     the restored one for outdated, and overwrite it.

@@ -327,6 +327,42 @@ async def a_restore_fills_one_member_and_sets_the_others_aside(user):
     assert kept >= {f"late rows of {slot}" for slot in (1, 2, 3)}, kept
 
 
+async def back_up_and_remove(user, *options):
+    world = user.world
+    await start_with(user, WEB, BACKED_UP)
+    write_rows(world, "early rows")
+    await world.docker("service", "update", "--detach", "--label-add", "shoal.backup=@yearly", NAME)
+    await world.sleep(20)
+    await shoal(world, "volume", "backup", NAME, "--slot=2")
+    write_rows(world, "late rows")
+    await shoal(world, "rm", "shop", *options)
+    await world.sleep(30)
+
+
+@case
+async def a_removed_service_is_not_restored_beside_the_data_of_other_members(user):
+    world = user.world
+    await back_up_and_remove(user)
+    restore = ("volume", "restore", NAME, "--replace", "--slot=2", *REPOSITORY_OPTIONS)
+    assert "Deploy it again" in await shoal(world, *restore, status=1)
+    await deploy(user, WEB, MEMBERS)
+    await shoal(world, "scale", f"{NAME}=0")
+    await shoal(world, *restore)
+    await shoal(world, "scale", f"{NAME}=3")
+    assert read_rows(world) == {1: "", 2: "early rows of 2", 3: ""}
+
+
+@case
+async def a_member_that_is_restored_before_the_deployment_starts_first(user):
+    world = user.world
+    await back_up_and_remove(user, "--volumes", "--yes")
+    await shoal(world, "volume", "restore", NAME, "--replace", "--slot=2", *REPOSITORY_OPTIONS)
+    async with record_serving(world) as history:
+        await deploy(user, WEB, BACKED_UP)
+    assert history[1] == {2}, history
+    assert read_rows(world) == {1: "", 2: "early rows of 2", 3: ""}
+
+
 @case
 async def a_restored_site_has_one_member_with_data(user):
     world, service = user.world, replace(BACKED_UP, starts=behaviors.SETS_UP)
