@@ -150,7 +150,7 @@ async def an_update_waits_while_a_host_is_down(user):
     await lose_worker(user)
     await deploy(user, replace(WEB, setting=2), MEMBERS, options=["--atomic"])
     async with record_serving(world) as history:
-        output = await deploy(user, WEB, replace(MEMBERS, setting=2), options=["--timeout=60"], status=1)
+        output = await deploy(user, WEB, replace(MEMBERS, setting=2, build=2), options=["--timeout=60"], status=1)
         await world.sleep(120)
         await user.end_fault("power w1")
         await world.sleep(90)

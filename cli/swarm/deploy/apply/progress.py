@@ -117,9 +117,13 @@ def judge(
         return Progress(Phase.FAILED, "failed", last)
     text = f"{len(up)}/{wanted} {'completed' if is_job else 'running'}"
     waiting = next((task for task in slots.values() if _state_of(task) not in ("running", *_ENDED)), None)
+    message = report.rollout.message if report.rollout is not None else ""
+    # A successor with a new image is prepared before the stop that the managers hold back.
+    if message.startswith(WAITING_FOR_MEMBERS) and (waiting is None or _state_of(waiting) == "ready"):
+        return Progress(Phase.WORKING, f"{text}, {message}", last)
     if waiting is None:
-        if report.rollout is not None and report.rollout.message.startswith((WAITING_FOR_SERVICE, WAITING_FOR_MEMBERS)):
-            text = f"{text}, {report.rollout.message}"
+        if message.startswith(WAITING_FOR_SERVICE):
+            text = f"{text}, {message}"
         return Progress(Phase.WORKING, text, last)
     error = waiting.status.err or ""
     phase = Phase.UNSCHEDULABLE if error.startswith(NO_SUITABLE_NODE) else Phase.WORKING
