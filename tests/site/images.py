@@ -99,26 +99,34 @@ def _make_root(recipe: Recipe, root: Path, debian: packages.Debian, downloads: P
 
 
 def _pack(root: Path, target: Path) -> None:
-    target.mkdir()
     archive = root.with_suffix(".tar")
     run("tar", "--create", "--numeric-owner", "--file", archive, "--directory", root, ".")
-    layer = archive.read_bytes()
+    write_image(archive.read_bytes(), {"Env": [f"PATH={PATH}"]}, target)
+
+
+def write_image(layer: bytes, settings: dict[str, object], target: Path) -> None:
+    """Store an image with one layer in the new directory `target`."""
+    target.mkdir()
     config = {
         "architecture": run("dpkg", "--print-architecture").strip(),
         "os": "linux",
-        "config": {"Env": [f"PATH={PATH}"]},
+        "config": settings,
         "rootfs": {"type": "layers", "diff_ids": [lab_image.digest(layer)]},
     }
     (target / "config.json").write_text(json.dumps(config))
     (target / "layer.tar.gz").write_bytes(gzip.compress(layer, 1, mtime=0))
 
 
+def read_image(directory: Path) -> lab_image.Image:
+    packed = (directory / "layer.tar.gz").read_bytes()
+    return lab_image.Image(layer=b"", packed=packed, config=(directory / "config.json").read_bytes())
+
+
 def push(registry: str, name: str) -> None:
     """Push a cached image as `site/NAME:latest`."""
-    packed, config = ((cached_image(name) / file).read_bytes() for file in ("layer.tar.gz", "config.json"))
-    lab_image.push(registry, f"site/{name}", lab_image.Image(layer=b"", packed=packed, config=config), "latest")
+    lab_image.push(registry, f"site/{name}", read_image(cached_image(name)), "latest")
 
 
 if __name__ == "__main__":
-    for image_directory in sys.argv[2:]:
-        push(sys.argv[1], image_directory)
+    for image_name in sys.argv[2:]:
+        push(sys.argv[1], image_name)

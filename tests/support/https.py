@@ -96,17 +96,26 @@ def labels(host: str, port: int = 80, **more: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def no_failed_request(lab: Lab, nodes: Sequence[str], host: str, roots: str) -> Iterator[None]:
-    """Sends POST requests during the block, which the proxy never repeats: to each node on a connection that is kept,
-    and on new ones."""
+def no_failed_request(
+    lab: Lab,
+    nodes: Sequence[str],
+    host: str,
+    roots: str,
+    *,
+    method: str = "POST",
+    path: str = "/",
+    interval_s: float = 0.05,
+) -> Iterator[None]:
+    """Sends requests during the block: to each node on a connection that is kept, and on new ones. The default method
+    is one that the proxy never repeats."""
     stop, results = threading.Event(), list[object]()
 
     def client(address: str, keep: bool) -> None:
         while not stop.is_set():
             try:
                 with contextlib.closing(connect(address, 443, host, roots, 30)) as connection:
-                    while connection.sock is not None and not stop.wait(0.05):
-                        results.append(send(connection, method="POST").status)
+                    while connection.sock is not None and not stop.wait(interval_s):
+                        results.append(send(connection, path, method).status)
                         if not keep:
                             break
             except (OSError, HTTPException) as error:
