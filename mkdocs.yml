@@ -26,6 +26,7 @@ nav:
       - guides/ci.md
   - Keep data:
       - guides/volumes.md
+      - guides/postgres-ha.md
       - guides/disasters.md
   - Operate:
       - guides/production.md

@@ -1,0 +1,54 @@
+# PostgreSQL on three hosts, with automatic failover. See docs/guides/postgres-ha.md.
+services:
+  db:
+    build: .
+    command: start-patroni
+    init: true
+    hostname: "db-{{.Task.Slot}}"
+    networks: [default, cluster]
+    secrets: [admin_password, app_password]
+    volumes: ["data:/data"]
+    shm_size: 256m
+    stop_grace_period: 1m
+    depends_on: [etcd]
+    healthcheck:
+      test: [CMD, check-patroni]
+      interval: 5s
+      timeout: 20s
+      retries: 24
+    deploy:
+      replicas: 3
+      labels:
+        shoal.volumes: replicated
+        shoal.backup: "0 3 * * *"
+
+  # Patroni elects the primary in etcd.
+  etcd:
+    build: .
+    command: start-etcd
+    init: true
+    hostname: "etcd-{{.Task.Slot}}"
+    networks: [cluster]
+    volumes: ["etcd:/data"]
+    healthcheck:
+      test: [CMD, check-etcd]
+      interval: 5s
+      timeout: 20s
+      retries: 24
+    deploy:
+      replicas: 3
+      labels:
+        shoal.volumes: replicated
+        shoal.disposable: "true" # no backup: Patroni fills an empty etcd from the restored database
+
+networks:
+  # etcd has no password, and whoever can write to it controls the database. Keep your app out of this network.
+  cluster: {internal: true}
+
+secrets:
+  admin_password: {file: admin_password.txt}
+  app_password: {file: app_password.txt}
+
+volumes:
+  data:
+  etcd:

@@ -1,0 +1,51 @@
+# bin/start-patroni adds the member's name, its addresses and the passwords.
+scope: db
+
+etcd3:
+  hosts: [etcd-1:2379, etcd-2:2379, etcd-3:2379]
+
+restapi:
+  listen: 0.0.0.0:8008
+
+# Only a new cluster reads this section. Later, change the settings under `dcs` with `patronictl edit-config`.
+bootstrap:
+  initdb: [data-checksums, {encoding: UTF8}]
+  post_bootstrap: create-app-database
+  dcs:
+    # A primary that has been silent for `ttl` seconds is replaced. Keep ttl >= loop_wait + 2 * retry_timeout.
+    ttl: 30
+    loop_wait: 2
+    retry_timeout: 12
+    # A write is acknowledged only once a standby has it. Strict: writes wait while there is no standby.
+    synchronous_mode: true
+    synchronous_mode_strict: true
+    # While etcd is unavailable, a primary that reaches all other members keeps serving.
+    failsafe_mode: true
+    postgresql:
+      # A former primary drops the writes that it never acknowledged, and becomes a standby.
+      use_pg_rewind: true
+      parameters:
+        # A member can catch up after missing this much. One that is stuck cannot fill the primary's disk.
+        wal_keep_size: 1GB
+        max_slot_wal_keep_size: 4GB
+        # Until this timeout, a standby whose host has died still counts as connected. The default is a minute.
+        wal_sender_timeout: 15s
+        wal_receiver_timeout: 15s
+
+postgresql:
+  listen: 0.0.0.0:5432
+  data_dir: /data/postgres
+  use_unix_socket: true
+  use_unix_socket_repl: true
+  parameters:
+    unix_socket_directories: /var/run/postgresql
+  basebackup:
+    checkpoint: fast # otherwise a new member waits for minutes before it starts to copy
+  authentication:
+    superuser: {username: postgres}
+    replication: {username: replicator}
+  pg_hba:
+    - local all postgres peer
+    - local replication replicator scram-sha-256
+    - host all all all scram-sha-256
+    - host replication replicator all scram-sha-256
