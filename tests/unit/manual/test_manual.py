@@ -15,7 +15,7 @@ from manager.labels.validate import SERVICE_LABELS
 from manager.spec.checks import CHECKS
 
 DOCS = ROOT / "docs"
-PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted(DOCS.rglob("*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted(DOCS.rglob("*.md")), *ROOT.glob("examples/*/README.md")]
 GUIDE_WORDS_MAX = 1000
 
 

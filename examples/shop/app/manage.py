@@ -1,0 +1,54 @@
+"""The shop's background work: the migration, the worker and the nightly report."""
+
+import argparse
+import time
+from pathlib import Path
+
+import psycopg2
+from database import transaction
+
+
+def migrate() -> None:
+    """Applies the new files of migrations/ in one transaction, so a failure leaves the schema as it was."""
+    with transaction() as cursor:
+        cursor.execute("CREATE TABLE IF NOT EXISTS migrations (name text PRIMARY KEY)")
+        for path in sorted(Path(__file__).with_name("migrations").glob("*.sql")):
+            cursor.execute("INSERT INTO migrations VALUES (%s) ON CONFLICT DO NOTHING", [path.name])
+            if cursor.rowcount:
+                print(f"applying {path.name}")
+                cursor.execute(path.read_text())
+
+
+def confirm_next_order() -> bool:
+    """Returns False if no order waits. If the worker is stopped halfway, the order stays for the next one."""
+    with transaction() as cursor:
+        cursor.execute("SELECT id FROM orders WHERE state = 'new' ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")
+        order = cursor.fetchone()
+        if order is None:
+            return False
+        cursor.execute("UPDATE orders SET state = 'confirmed' WHERE id = %s", order)
+    print(f"confirmed order {order[0]}")
+    return True
+
+
+def work() -> None:
+    while True:
+        try:
+            if not confirm_next_order():
+                time.sleep(2)
+        except psycopg2.OperationalError as error:
+            print(f"the database is unavailable: {error}")
+            time.sleep(5)
+
+
+def report() -> None:
+    with transaction() as cursor:
+        cursor.execute("SELECT count(*) FROM orders WHERE created > now() - interval '1 day'")
+        print(f"orders in the last 24 hours: {cursor.fetchone()[0]}")
+
+
+if __name__ == "__main__":
+    commands = {"migrate": migrate, "work": work, "report": report}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("command", choices=commands)
+    commands[parser.parse_args().command]()
