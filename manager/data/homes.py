@@ -150,14 +150,14 @@ def _dropped_by_spec(service: Service, number: int) -> list[str]:
 def _nodes_of_dropped(service: Service, number: int, dropped: Sequence[str], last: Task | None) -> dict[str, str]:
     """`last`: the slot's task that has started last."""
     slot, present = service.slots[number], volume_names(service, number)
-    found = {name: node_id for name, node_id in slot.dropped_volumes.items() if name not in present}
+    nodes = {name: node_id for name, node_id in slot.dropped_volumes.items() if name not in present}
     in_use = volume_names(service, number, last.spec) if last is not None else []
     # Once a task without the volume has started, the home is that task's node.
     has_run = last is not None and last.meta.created_at >= slot.home_since
     for name in dropped:
-        if slot.home and name not in found and (name in in_use or not has_run):
-            found[name] = slot.home
-    return dict(list(found.items())[-max(DROPPED_VOLUMES_MAX, len(dropped)) :])
+        if slot.home and name not in nodes and (name in in_use or not has_run):
+            nodes[name] = slot.home
+    return dict(list(nodes.items())[-max(DROPPED_VOLUMES_MAX, len(dropped)) :])
 
 
 def _returns_to(service: Service, number: int, last: Task | None) -> str:

@@ -22,19 +22,26 @@ from manager.store.view import View
 
 def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callable[[], str]) -> list[VolumeSet]:
     """All sets, with their members as the services are now. A set without members only waits for its old copies."""
-    sets = {each.id: _without_leavers(view, each) for each in view.all(VolumeSet)}
+    sets = {volume_set.id: _without_leavers(view, volume_set) for volume_set in view.all(VolumeSet)}
     for service in services:
         moving = has_move_policy(service.spec.labels)
         if volume_policy(service.spec.labels):
             for number, slot in service.slots.items():
                 member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
                 home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
-                found = find_set(view, (each for each in sets.values() if each.members), service, number, volumes, home)
-                if found is None and home and volumes and (moving or view.get(Node, home) is not None):
-                    found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
-                if found is not None:
-                    sets[found.id] = _joined(found, [member], volumes)
-    return [_with_policy(view, _without_left_volumes(view, each)) for each in _merged(list(sets.values()))]
+                own_set = find_set(
+                    view,
+                    (candidate for candidate in sets.values() if candidate.members),
+                    service,
+                    number,
+                    volumes,
+                    home,
+                )
+                if own_set is None and home and volumes and (moving or view.get(Node, home) is not None):
+                    own_set = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
+                if own_set is not None:
+                    sets[own_set.id] = _joined(own_set, [member], volumes)
+    return [_with_policy(view, _without_left_volumes(view, candidate)) for candidate in _merged(list(sets.values()))]
 
 
 def _started_on(view: View, service: Service, number: int, since: int) -> str:
@@ -131,18 +138,22 @@ def _joined(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[
 def _merged(sets: list[VolumeSet]) -> list[VolumeSet]:
     """Two sets on one node become one when a new spec makes them share a volume."""
     owners: dict[tuple[str, str], int] = {}
-    for position, each in enumerate(sets):
-        keys = [(each.node_id, name) for name in each.volumes] if each.members and each.transfer is None else []
+    for position, candidate in enumerate(sets):
+        keys = (
+            [(candidate.node_id, name) for name in candidate.volumes]
+            if candidate.members and candidate.transfer is None
+            else []
+        )
         first = next((owners[key] for key in keys if key in owners), position)
         if first != position:
-            joined = _joined(sets[first], each.members, each.volumes)
+            joined = _joined(sets[first], candidate.members, candidate.volumes)
             sets[first] = replace(
                 joined,
-                identities=each.identities | joined.identities,
-                origins=each.origins | joined.origins,
-                left_origins=each.left_origins | joined.left_origins,
+                identities=candidate.identities | joined.identities,
+                origins=candidate.origins | joined.origins,
+                left_origins=candidate.left_origins | joined.left_origins,
             )
-            sets[position] = replace(each, members=[])
+            sets[position] = replace(candidate, members=[])
         owners |= dict.fromkeys(keys, first)
     return sets
 

@@ -87,25 +87,27 @@ def placement(view: View, task: Task) -> Placement:
     if is_replicated(task.labels) and slot is not None and not slot.home:
         task = replace(task, home="")  # the node of an earlier task has nothing that this one may start on
     volumes, moving = volume_names(service, task.slot, task.spec), has_move_policy(task.labels)
-    found = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
-    is_bound = found is not None and binds(found, task.labels)
-    if found is None or found.transfer is None:
-        home = found.node_id if found is not None and is_bound else task.home
+    volume_set = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
+    is_bound = volume_set is not None and binds(volume_set, task.labels)
+    if volume_set is None or volume_set.transfer is None:
+        home = volume_set.node_id if volume_set is not None and is_bound else task.home
         if target := new_home(view, replace(task, home=home)):
             return Placement(replace(task, home=target))  # the slot leaves its set when the task has started there
-    if found is None or not is_bound:
+    if volume_set is None or not is_bound:
         return Placement(task) if task.home or not moving else _beside_first_user(view, task, volumes)
-    task, transfer = replace(task, home=found.node_id), found.transfer
+    task, transfer = replace(task, home=volume_set.node_id), volume_set.transfer
     if transfer is not None and transfer.phase is not Phase.COPYING:
         kind = "adoption" if transfer.adopts else transfer.kind.value
-        reason = f"waiting for the {kind} of its volume {', '.join(found.volumes)}"
+        reason = f"waiting for the {kind} of its volume {', '.join(volume_set.volumes)}"
         hold = Hold.MOVE if transfer.kind is TransferKind.MOVE and not transfer.adopts else Hold.NONE
         return Placement(task, f"{reason}: {transfer.waiting}" if transfer.waiting else reason, hold)
     if not stays_with_data(task.labels):
         return Placement(task)
-    task = replace(task, volumes={name: found.identities[name] for name in volumes if name in found.identities})
-    if reason := loss(view, found, volumes):
-        return Placement(task, f"its {reason}. {ways_back(view, found, service.spec.name)}")
+    task = replace(
+        task, volumes={name: volume_set.identities[name] for name in volumes if name in volume_set.identities}
+    )
+    if reason := loss(view, volume_set, volumes):
+        return Placement(task, f"its {reason}. {ways_back(view, volume_set, service.spec.name)}")
     return Placement(task)
 
 
@@ -121,12 +123,16 @@ def loss(view: View, volume_set: VolumeSet, volumes: Collection[str]) -> str:
 def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     """The commands that give a service data again, those with the newest data first. Each names the member of the
     set that has the labels which the command needs."""
-    services = [found for member in volume_set.members if (found := view.service_named(member.service)) is not None]
-    services.sort(key=lambda found: found.spec.name != service)
+    services = [
+        member_service
+        for member in volume_set.members
+        if (member_service := view.service_named(member.service)) is not None
+    ]
+    services.sort(key=lambda member_service: member_service.spec.name != service)
     if services and is_replicated(services[0].spec.labels):
         return _ways_back_of_member(view, volume_set, services[0])
-    movers = [found for found in services if has_move_policy(found.spec.labels)]
-    backed_up = [found for found in services if BACKUP in found.spec.labels]
+    movers = [service for service in services if has_move_policy(service.spec.labels)]
+    backed_up = [service for service in services if BACKUP in service.spec.labels]
     standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
     ways = []
     is_usable = standby is not None and standby.status.state is NodeState.READY

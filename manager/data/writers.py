@@ -39,7 +39,7 @@ class Writer(NamedTuple):
 
 def written_files(task: Task) -> dict[Files, Place]:
     """On its node's own disk."""
-    found = {}
+    files = {}
     for place in mounted_places(task.service_name, task.labels, task.spec.container_spec.mounts):
         mount = place.mount
         if mount.read_only or not place.is_local:
@@ -48,8 +48,8 @@ def written_files(task: Task) -> dict[Files, Place]:
         with contextlib.suppress(InvalidArgument):  # the node rejects such a task
             known = templates.of_task(task, hostname="", architecture="", os="")
             source = templates.expand(mount.source, known, "mount")
-            found[Files(place_of(replace(mount, source=source)), subpath)] = place
-    return found
+            files[Files(place_of(replace(mount, source=source)), subpath)] = place
+    return files
 
 
 def may_share(one: Writer, other: Writer) -> bool:

@@ -45,8 +45,8 @@ def dependencies_of(view: View, service: Service) -> list[Service]:
     """Those that its label `shoal.after` names."""
     stack = service.spec.labels.get(STACK_LABEL, "")
     names = [dependency.name for dependency in dependson.parse_dependencies(service.spec.labels)]
-    found = [view.service_named(f"{stack}_{name}") or view.service_named(name) for name in names]
-    return [dependency for dependency in found if dependency is not None]
+    dependencies = [view.service_named(f"{stack}_{name}") or view.service_named(name) for name in names]
+    return [dependency for dependency in dependencies if dependency is not None]
 
 
 def has_finished(view: View, service: Service) -> bool:
@@ -106,12 +106,12 @@ def needed_builds(view: View, service: Service) -> list[str]:
 
 def builds(view: View) -> list[str]:
     """The IDs of the images in a backup: those in use, and those of the previous specs for a rollback."""
-    found: set[str] = set()
+    image_ids: set[str] = set()
     for service in lasting_services(view):
         for spec in (*canary.specs_in_use(service), service.previous_spec):
             if spec is not None and spec.task_template.pinned_image is not None:
-                found.update(spec.task_template.pinned_image.images)
-    return sorted(found)
+                image_ids.update(spec.task_template.pinned_image.images)
+    return sorted(image_ids)
 
 
 def build_names(view: View) -> dict[str, str]:

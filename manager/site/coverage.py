@@ -125,7 +125,7 @@ def _is_of_member(piece: Piece) -> bool:
 
 def as_recorded(view: View) -> list[Piece]:
     """`of_data` with the snapshots that the store knows."""
-    found: dict[str, list[Snapshot]] = {}
+    recorded: dict[str, list[Snapshot]] = {}
     for service in view.all(Service):
         if BACKUP not in service.spec.labels:
             continue
@@ -137,8 +137,8 @@ def as_recorded(view: View) -> list[Piece]:
                 snapshot = Snapshot(
                     id="", name=f"{name}.{number}", time=0, volumes=volumes, origins=slot.backup.origins
                 )
-                found.setdefault(name, []).append(snapshot)
-    return of_data(view, found, [""])
+                recorded.setdefault(name, []).append(snapshot)
+    return of_data(view, recorded, [""])
 
 
 def _placed(

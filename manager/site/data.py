@@ -43,7 +43,7 @@ class Source(NamedTuple):
 
 def places(old: View) -> dict[NodePlace, list[Member]]:
     """Each with the slots that mount it, also read-only. The tasks of a global service have the slot 0."""
-    found: dict[NodePlace, list[Member]] = {}
+    members_by_place: dict[NodePlace, list[Member]] = {}
     for service in contents.restored_services(old):
         template = contents.proven_spec(old, service).task_template
         mounts = directories(service, template.container_spec.mounts)
@@ -52,8 +52,10 @@ def places(old: View) -> dict[NodePlace, list[Member]]:
             known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=number)
             paths = [templates.expand(path, known, "bind mount") for path in sources]
             for name in dict.fromkeys([*volume_names(service, number, template), *paths]):
-                found.setdefault(NodePlace(node_id, name), []).append(Member(service=service.spec.name, slot=number))
-    return found
+                members_by_place.setdefault(NodePlace(node_id, name), []).append(
+                    Member(service=service.spec.name, slot=number)
+                )
+    return members_by_place
 
 
 def directories(service: Service, mounts: Sequence[Mount]) -> list[Mount]:
@@ -180,12 +182,12 @@ def check_survivors(old: View, new: View) -> None:
     """Before a restore. Raises Conflict if a node has a volume that would pass for the site's data, but is not the one
     that the old swarm used. A restored volume has a new creation time, so a host of an earlier rehearsal has such."""
     for place, members in places(old).items():
-        found = current_set(new, place, members)
-        if found is None:
+        own_set = current_set(new, place, members)
+        if own_set is None:
             continue
         originals = [volume_set.identities.get(place.name) for volume_set in old.all(VolumeSet)]
-        if found.identities[place.name] not in originals:
-            node = new.node_name(found.node_id)
+        if own_set.identities[place.name] not in originals:
+            node = new.node_name(own_set.node_id)
             raise Conflict(
                 f"node {node} has a volume {place.name} that is not the one in the backup's state, for "
                 f"example from a rehearsal. If you do not need it, run there: docker volume rm {place.name}"

@@ -61,12 +61,12 @@ def of_services(old: View, new: View, successors: Successors, known: Mapping[str
 
 def _with_dependents(old: View, services: Sequence[Service], reasons: Mapping[str, str]) -> dict[str, str]:
     """The reasons, and one for each service that waits for one of these services, in any number of steps."""
-    found = dict(reasons)
+    all_reasons = dict(reasons)
     while True:
-        count = len(found)
+        count = len(all_reasons)
         for service in services:
             for dependency in contents.dependencies_of(old, service):
-                if dependency.spec.name in found:
-                    found.setdefault(service.spec.name, f"it waits for {dependency.spec.name}")
-        if len(found) == count:
-            return found
+                if dependency.spec.name in all_reasons:
+                    all_reasons.setdefault(service.spec.name, f"it waits for {dependency.spec.name}")
+        if len(all_reasons) == count:
+            return all_reasons

@@ -49,13 +49,13 @@ FIRST_READ_S: Final = 20.0
 
 def guarded(store: Store, loops: Loops, repository_read: asyncio.Event) -> Loops:
     """`repository_read`: set once this manager has tried to read from the repository which swarm is the site."""
-    found = dict(loops)
+    gated = dict(loops)
     for name, run in loops.items():
         if name in ONLY_IN_THE_SITE:
-            found[name] = partial(_in_the_site, store, run, repository_read)
+            gated[name] = partial(_in_the_site, store, run, repository_read)
         elif name not in RUN_IN_A_REHEARSAL:
-            found[name] = partial(_only_while, store, lambda view: not view.is_rehearsal, run)
-    return found
+            gated[name] = partial(_only_while, store, lambda view: not view.is_rehearsal, run)
+    return gated
 
 
 async def _in_the_site(store: Store, run: Work[None], repository_read: asyncio.Event) -> None:

@@ -37,7 +37,9 @@ def report(view: View) -> SiteReport:
         result.repository, result.snapshot = backup.settings.location, backup.snapshot
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending, result.waiting = backup.requested > backup.served, backup.waiting
-        specs = [each.spec for each in services if BACKUP in each.spec.labels and CHECK not in each.spec.labels]
+        specs = [
+            service.spec for service in services if BACKUP in service.spec.labels and CHECK not in service.spec.labels
+        ]
         result.unchecked = sorted(spec.name for spec in specs if not inherits_repository(spec.labels))
         result.error, result.check_error = backup.error, backup.check_error
         result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by

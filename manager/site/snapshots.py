@@ -36,10 +36,10 @@ class SiteSnapshot(NamedTuple):
 def swarms_of_site(snapshots: Sequence[SiteSnapshot], known: Iterable[str]) -> set[str]:
     """The known swarms, and all that restores connect with them. Other sites may share the repository."""
     lineages = {frozenset((snapshot.owner, *snapshot.ancestors)) for snapshot in snapshots}
-    found = set(known)
-    while more := {swarm for lineage in lineages if lineage & found for swarm in lineage} - found:
-        found |= more
-    return found
+    swarms = set(known)
+    while more := {swarm for lineage in lineages if lineage & swarms for swarm in lineage} - swarms:
+        swarms |= more
+    return swarms
 
 
 def next_term(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str]) -> int:
@@ -121,14 +121,21 @@ def irreplaceable(
         of_volumes: all in the repository, the oldest first.
         restored: as in `SiteRestore`.
     """
-    present = {(found.name, volume): found for found in of_volumes if found.owner == own for volume in found.volumes}
-    backed_up = {key for key, found in present.items() if found.files}  # as in the retention, an empty one is no backup
+    present = {
+        (snapshot.name, volume): snapshot
+        for snapshot in of_volumes
+        if snapshot.owner == own
+        for volume in snapshot.volumes
+    }
+    backed_up = {
+        key for key, candidates in present.items() if candidates.files
+    }  # as in the retention, an empty one is no backup
     # As in the retention, a volume that has taken the name of another does not displace that one's snapshots.
     newest = {
-        (found.name, volume, found.data): found.id
-        for found in of_volumes
-        if found.owner == swarm
-        for volume in found.volumes
+        (snapshot.name, volume, snapshot.data): snapshot.id
+        for snapshot in of_volumes
+        if snapshot.owner == swarm
+        for volume in snapshot.volumes
     }
     kept: dict[str, list[str]] = {}
     for (name, volume, _), snapshot in newest.items():

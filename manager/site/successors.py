@@ -18,12 +18,14 @@ from manager.store.view import View
 from manager.volumes.targets import is_ready
 
 
-def chosen(old: View, new: View, given: Mapping[str, str]) -> dict[str, str]:
+def chosen(old: View, new: View, user_choices: Mapping[str, str]) -> dict[str, str]:
     """By old node ID. The user's choice comes first, then equal host names, then the least used node, by role."""
     usable = [node for node in new.all(Node) if is_ready(node) and node.spec.availability == "active"]
     if not usable:
         raise Unavailable("no node of this swarm is ready and active")
-    successors = {old_node(old, old_name).id: find_node(new, new_name).id for old_name, new_name in given.items()}
+    successors = {
+        old_node(old, old_name).id: find_node(new, new_name).id for old_name, new_name in user_choices.items()
+    }
     by_name = {node.shown_name: node.id for node in usable}
     for lost in old.all(Node):
         if lost.shown_name in by_name:

@@ -271,9 +271,9 @@ def following_moves(service: Service, new_id: Callable[[], str]) -> Service:
 def in_turns(view: View, services: Iterable[Service], now: int) -> Iterator[tuple[str, BackupOrder]]:
     """The orders with their nodes. restic cannot create, prune or check a repository beside another run, so of the runs
     that are ready for it only the first may use it."""
-    runs = [each for service in services for each in _orders(view, service, now)]
+    runs = [entry for service in services for entry in _orders(view, service, now)]
     taken, site = set(), view.site_backup()
-    for status, order in sorted(runs, key=lambda each: (each[0].copied_at, each[1].id)):
+    for status, order in sorted(runs, key=lambda entry: (entry[0].copied_at, entry[1].id)):
         ready_at = status.copied_at
         if site is not None and 0 < site.ready_at < ready_at:
             taken.add(site.settings.location)
@@ -308,8 +308,10 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
     assert policy is not None
     for number, status in running.items():
         member = Member(service=service.spec.name, slot=number)
-        sets = [each for each in view.all(VolumeSet) if member in each.members]
-        if any(each.transfer is not None and each.transfer.phase is not Phase.COPYING for each in sets):
+        sets = [volume_set for volume_set in view.all(VolumeSet) if member in volume_set.members]
+        if any(
+            volume_set.transfer is not None and volume_set.transfer.phase is not Phase.COPYING for volume_set in sets
+        ):
             continue
         tasks = [task for task in view.tasks_of_slot(service.id, number) if task.node_id == status.node_id]
         task = next((task for task in tasks if task.status.state is TaskState.RUNNING and task.wanted), None)
@@ -336,7 +338,12 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
             command=policy.command,
             container_id=task.status.container_id if task is not None else "",
             max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
-            identities={name: found for each in sets for name, found in each.identities.items() if name in volumes},
+            identities={
+                name: identity
+                for volume_set in sets
+                for name, identity in volume_set.identities.items()
+                if name in volumes
+            },
             origins={name: origin for volume_set in sets for name, origin in volume_set.origins.items()},
             binds=labels.bind_sources(service, number, template),
             repository_id=repository_id,

@@ -57,8 +57,8 @@ def _version(volume_set: VolumeSet) -> str:
 
 def current(volume_set: VolumeSet, inventories: Inventories) -> Inventory | None:
     """Of the node with the current copy, if it was made after the last change of the set."""
-    found = inventories.get(volume_set.node_id)
-    return found if found is not None and found.seen.get(volume_set.id) == _version(volume_set) else None
+    inventory = inventories.get(volume_set.node_id)
+    return inventory if inventory is not None and inventory.seen.get(volume_set.id) == _version(volume_set) else None
 
 
 def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: int) -> VolumeSet:
@@ -72,8 +72,8 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     falls_back = bool(services) and not any(stays_with_data(service.spec.labels) for service in services)
     identities, missing, mounts = {}, {}, None
     for name in volume_set.volumes:
-        found, expected = inventory.volumes.get(name), volume_set.identities.get(name)
-        identity = found.identity if found is not None else None
+        reported, expected = inventory.volumes.get(name), volume_set.identities.get(name)
+        identity = reported.identity if reported is not None else None
         wrong = describe_mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
         # Services with `prefer` run without their data rather than wait, so they get a notice only.
         if wrong and falls_back and identity is not None:
@@ -84,8 +84,8 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
             identities[name], missing[name] = expected, wrong
         elif identity is not None:
             identities[name] = identity
-        if found is not None and found.other_mounts is not None:
-            mounts = {**(mounts or {}), **found.other_mounts}
+        if reported is not None and reported.other_mounts is not None:
+            mounts = {**(mounts or {}), **reported.other_mounts}
     if mounts is None:
         mounts = volume_set.other_mounts
     else:
@@ -161,12 +161,12 @@ class Copies:
         """The set with the copies that nothing else accounts for."""
         # An old copy that its node has not yet set aside still has its claim, and is accounted for.
         pending = {old.node_id for old in volume_set.old_copies if not old.set_aside}
-        found = {(node_id, name) for node_id, name, _ in self._elsewhere(volume_set) if node_id not in pending}
-        found |= {(copy.node_id, copy.name) for name in volume_set.volumes for copy in self._set_aside.get(name, ())}
+        others = {(node_id, name) for node_id, name, _ in self._elsewhere(volume_set) if node_id not in pending}
+        others |= {(copy.node_id, copy.name) for name in volume_set.volumes for copy in self._set_aside.get(name, ())}
         # A node without an inventory may only be down, so its copies stay listed until it is removed.
         silent = (copy for copy in volume_set.other_copies if copy.node_id not in self._inventories)
-        found |= {(copy.node_id, copy.name) for copy in silent if self._view.get(Node, copy.node_id)}
-        copies = [OtherCopy(node_id=node_id, name=name[:255]) for node_id, name in sorted(found)[:OTHER_COPIES_MAX]]
+        others |= {(copy.node_id, copy.name) for copy in silent if self._view.get(Node, copy.node_id)}
+        copies = [OtherCopy(node_id=node_id, name=name[:255]) for node_id, name in sorted(others)[:OTHER_COPIES_MAX]]
         return replace(volume_set, other_copies=copies)
 
     def adopted(self, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> VolumeSet:
@@ -261,5 +261,5 @@ def released(view: View, inventory: Inventory) -> list[str]:
         name
         for name, claim in claims.items()
         if not any(_may_use(view, member, by_set[claim.set_id]) for member in claim.members)
-        and not ((found := view.get(VolumeSet, claim.set_id)) and found.members)
+        and not ((volume_set := view.get(VolumeSet, claim.set_id)) and volume_set.members)
     ]

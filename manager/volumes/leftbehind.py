@@ -50,7 +50,7 @@ class Watcher:
 
     def due(self, view: View) -> list[Service]:
         """The services to compare now. Those with records are few, and also depend on the removal of nodes."""
-        found = []
+        due = []
         for service_id in sorted(self._due | self._expected.keys()):
             self._watched.pop(service_id, None)
             self._expected.pop(service_id, None)
@@ -58,12 +58,12 @@ class Watcher:
             if service is None:
                 self._due.discard(service_id)
                 continue
-            found.append(service)
+            due.append(service)
             if watched := set(_watched(service)):
                 self._watched[service_id] = watched
             if expected := set(_expected(service)):
                 self._expected[service_id] = expected
-        return found
+        return due
 
     def settled(self, service_id: str) -> None:
         """The stored service agrees with the inventories."""
@@ -129,7 +129,9 @@ def _left_volumes(view: View, service: Service, number: int, inventories: Invent
 
 def _nodes_with_older_data(slot: SlotStatus, name: str, inventories: Inventories) -> list[str]:
     """The oldest first. A volume that is newer than the home's may be a copy that a user has made."""
-    copies = {node_id: found.watched[name] for node_id, found in inventories.items() if name in found.watched}
+    copies = {
+        node_id: inventory.watched[name] for node_id, inventory in inventories.items() if name in inventory.watched
+    }
     own = copies.get(slot.home)
     if own is None:
         return []

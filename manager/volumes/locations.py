@@ -92,7 +92,7 @@ def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> d
     changes = following(view, source, replace(volume_set, node_id=target), 0)
     moved = {change.id for change in changes if isinstance(change, DataLocation)}
     members = {service.id for service, _ in services_of(view, volume_set)}
-    found = {}
+    directories = {}
     for service in view.all(Service):
         location = location_of(view, service.spec.labels)
         if location is None and STACK_LABEL not in service.spec.labels:
@@ -107,8 +107,8 @@ def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> d
         for mount in _data_directories(service.spec, is_located=location is not None):
             for slot in slots or [1]:
                 known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
-                found[templates.expand(place_of(mount), known, "volume")] = (service.spec.name, origin)
-    return found
+                directories[templates.expand(place_of(mount), known, "volume")] = (service.spec.name, origin)
+    return directories
 
 
 def _data_directories(spec: ServiceSpec, *, is_located: bool) -> Iterator[Mount]:

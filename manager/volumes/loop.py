@@ -76,7 +76,7 @@ class VolumeController:
         self._inventories, self._inventory_id = {}, swarm_id()
         try:
             async with self._store.watch(TABLES) as watch:
-                self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
+                self._service_ids = {service.id for service in self._store.view().all(Service) if _is_relevant(service)}
                 self._watch_all()
                 while True:
                     wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)
@@ -86,7 +86,7 @@ class VolumeController:
                     while until is None or loop.time() < until:
                         batch = await watch.next(None if until is None else max(until - loop.time(), 0))
                         if batch.rescan:
-                            self._service_ids |= {each.id for each in self._store.view().all(Service)}
+                            self._service_ids |= {service.id for service in self._store.view().all(Service)}
                             self._watch_all()
                         if any([self._matters(change) for change in batch.changes]) or batch.rescan:  # noqa: C419
                             break
@@ -115,14 +115,16 @@ class VolumeController:
         return change.table == "volumesets" or bool(self._service_ids or self._orders or self._inventories)
 
     def _services(self, view: View) -> list[Service]:
-        found = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
-        return [service for service in found if service is not None and _is_relevant(service)]
+        services = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
+        return [service for service in services if service is not None and _is_relevant(service)]
 
     def step(self, batch: Batch) -> int | None:
         """One round of all planners. Returns when to look again, in ns."""
         services = self._services(batch.view)
         self._service_ids = {service.id for service in services}
-        self._inventories = {key: each for key, each in self._inventories.items() if batch.view.get(Node, key)}
+        self._inventories = {
+            key: inventory for key, inventory in self._inventories.items() if batch.view.get(Node, key)
+        }
         wake_at = plan(batch, services, self._inventories, swarm_id)
         self._compare_left_volumes(batch)
         return wake_at
@@ -166,7 +168,7 @@ class VolumeController:
             return
         known = self._inventories.pop(node_id, None)
         has_copies = any(
-            each.node_id == node_id for own in self._store.view().all(VolumeSet) for each in own.other_copies
+            copy.node_id == node_id for own in self._store.view().all(VolumeSet) for copy in own.other_copies
         )
         if known is not None or has_copies or inventory != Inventory():
             self._inventories[node_id] = inventory
@@ -218,7 +220,7 @@ class VolumeController:
 
 
 def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
-    return {(order.id, order.phase) for each in by_node.values() for order in each.transfers}
+    return {(order.id, order.phase) for node_orders in by_node.values() for order in node_orders.transfers}
 
 
 def _awaits_its_data(service: Service) -> bool:
@@ -249,10 +251,10 @@ def plan(
     copies = identity.Copies(view, inventories)
     sets = membership.reconciled(view, services, now, new_id)
     wakes: list[int | None] = [now + int(SLEEP_MAX_S * NS)] if sets else []
-    for each in copies.recovered() or sets:
-        with batch.isolate_errors(each.id) as outcome:
-            checked = copies.with_others(identity.checked(view, each, inventories, now))
-            if checked != view.get(VolumeSet, each.id) and not batch.full:
+    for candidate in copies.recovered() or sets:
+        with batch.isolate_errors(candidate.id) as outcome:
+            checked = copies.with_others(identity.checked(view, candidate, inventories, now))
+            if checked != view.get(VolumeSet, candidate.id) and not batch.full:
                 batch.put(checked)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
     if batch.actions:
@@ -295,7 +297,7 @@ def plan(
                 if not batch.full:
                     batch.put(task)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
-    return min((each for each in wakes if each is not None), default=None)
+    return min((wake_time for wake_time in wakes if wake_time is not None), default=None)
 
 
 def _plan_set(

@@ -26,17 +26,17 @@ Orders = defaultdict[str, VolumeOrders]
 
 def orders_by_node(view: View, services: Iterable[Service], inventories: identity.Inventories, now: int) -> Orders:
     orders: Orders = defaultdict(VolumeOrders)
-    for each in view.all(VolumeSet):
-        node, intact = view.get(Node, each.node_id), is_intact(view, each)
-        source = address_of(node) if node is not None else PeerAddress(node_id=each.node_id)
-        orders[each.node_id].claims.append(identity.claim_order(view, each))
-        _transfer(view, each, source, orders)
-        _standby(view, each, source if intact else None, orders)
-        for old in each.old_copies:
+    for volume_set in view.all(VolumeSet):
+        node, intact = view.get(Node, volume_set.node_id), is_intact(view, volume_set)
+        source = address_of(node) if node is not None else PeerAddress(node_id=volume_set.node_id)
+        orders[volume_set.node_id].claims.append(identity.claim_order(view, volume_set))
+        _transfer(view, volume_set, source, orders)
+        _standby(view, volume_set, source if intact else None, orders)
+        for old in volume_set.old_copies:
             if intact or old.kind is not OldCopyKind.STANDBY:  # without an order, its node keeps it as volumes
-                orders[old.node_id].set_aside.append(_set_aside(each, old, intact, now))
-        if _is_unused(view, each):
-            orders[each.node_id].unused[each.id] = each.volumes
+                orders[old.node_id].set_aside.append(_set_aside(volume_set, old, intact, now))
+        if _is_unused(view, volume_set):
+            orders[volume_set.node_id].unused[volume_set.id] = volume_set.volumes
     for node_id, inventory in inventories.items():
         if released := identity.released(view, inventory):
             orders[node_id].released.extend(released)
@@ -60,9 +60,9 @@ def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Or
             volumes=volume_set.volumes,
             generation=transfer.generation,
             restored=transfer.restored,
-            images=[_image_of(each) for each in services],
+            images=[_image_of(service) for service in services],
             adopts=transfer.adopts,
-            binds=sorted({path for each in services for path in _bind_sources(each)}),
+            binds=sorted({path for service in services for path in _bind_sources(service)}),
         )
     )
     if transfer.kind is TransferKind.MOVE:
@@ -80,8 +80,8 @@ def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Or
 def _bind_sources(service: Service) -> Iterator[str]:
     """Those without which a node rejects the service's tasks."""
     for mount in service.spec.task_template.container_spec.mounts:
-        made = mount.bind_options is not None and mount.bind_options.create_mountpoint
-        if mount.type == "bind" and not made and mount.source.startswith("/") and "{{" not in mount.source:
+        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        if mount.type == "bind" and not is_created and mount.source.startswith("/") and "{{" not in mount.source:
             yield mount.source
 
 

@@ -44,21 +44,23 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     if not is_watched(service):
         return
     name = service.spec.name
-    found = [*_backups(view, service, now), *_backup_warnings(service)]
-    for each in view.all(VolumeSet):
-        if any(member.service == name for member in each.members):
+    findings = [*_backups(view, service, now), *_backup_warnings(service)]
+    for volume_set in view.all(VolumeSet):
+        if any(member.service == name for member in volume_set.members):
             of_set = [
-                *_lost(view, each, name),
-                *_transfer(view, each),
-                *_stranded(view, each, service),
-                *_standby(view, each, now),
-                *_old_copies(view, each),
-                *_replaced_copies(view, each),
-                *_other_copies(view, each, service),
-                *_warnings(each, service, now),
+                *_lost(view, volume_set, name),
+                *_transfer(view, volume_set),
+                *_stranded(view, volume_set, service),
+                *_standby(view, volume_set, now),
+                *_old_copies(view, volume_set),
+                *_replaced_copies(view, volume_set),
+                *_other_copies(view, volume_set, service),
+                *_warnings(volume_set, service, now),
             ]
-            found += [(check, problem_key(each.id, part), what, why, hint) for check, part, what, why, hint in of_set]
-    for check, part, what, why, hint in {each[2:]: each for each in found}.values():
+            findings += [
+                (check, problem_key(volume_set.id, part), what, why, hint) for check, part, what, why, hint in of_set
+            ]
+    for check, part, what, why, hint in {finding[2:]: finding for finding in findings}.values():
         yield service_problem(check, service, what, why, hint, part=part)
 
 
@@ -159,18 +161,18 @@ def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Fin
 
 
 def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
-    for each in volume_set.other_copies:
-        node = view.node_name(each.node_id)
+    for copy in volume_set.other_copies:
+        node = view.node_name(copy.node_id)
         hint = f"shoal volume adopt {arguments_for(volume_set, service)} {node}"
-        if each.name not in volume_set.volumes:
-            hint += f" --copy {each.name}"
+        if copy.name not in volume_set.volumes:
+            hint += f" --copy {copy.name}"
         hint += " makes it the current data"
         if is_intact(view, volume_set) and volume_set.identities:
-            hint += f". If the service has the right data, run on {node}: docker volume rm {each.name}"
+            hint += f". If the service has the right data, run on {node}: docker volume rm {copy.name}"
         yield (
             "volume-notice",
-            f"{each.node_id}/{each.name}",
-            f"Node {node} has volume {each.name} with other data of {service.spec.name}",
+            f"{copy.node_id}/{copy.name}",
+            f"Node {node} has volume {copy.name} with other data of {service.spec.name}",
             "the service does not use it",
             hint,
         )

@@ -32,7 +32,7 @@ def is_replaceable(view: View, volume_set: VolumeSet, now: int) -> bool:
 def without_member(view: View, volume_set: VolumeSet, now: int) -> Service:
     """Returns the service after the loss of a replaceable set. Snapshots of that volume no longer count as the
     service's data, so a backup is due at once."""
-    (service,) = without_homes(view, volume_set, now) or [found for found, _ in services_of(view, volume_set)]
+    (service,) = without_homes(view, volume_set, now) or [service for service, _ in services_of(view, volume_set)]
     slots = dict(service.slots)
     for _, number in services_of(view, volume_set):
         slot = slots.get(number)

@@ -41,7 +41,12 @@ def set_of(view: View, service_ref: str, slot: int) -> VolumeSet:
     service = find_service(view, service_ref)
     name = service.spec.name
     _require_label(service)
-    sets = {member.slot: each for each in view.all(VolumeSet) for member in each.members if member.service == name}
+    sets = {
+        member.slot: volume_set
+        for volume_set in view.all(VolumeSet)
+        for member in volume_set.members
+        if member.service == name
+    }
     if not sets:
         raise Conflict(f"service {name} has no volumes yet: none of its tasks has started")
     return sets[chosen_slot(service, sets, slot)]
@@ -191,12 +196,12 @@ def _restore(view: View, request: TransferRequest, now: int, new_id: Callable[[]
         mounted = volume_names(service, request.slot)
         if not request.adopts and set(mounted).isdisjoint(request.restored):
             raise Conflict(f"service {request.service} mounts none of the volumes {', '.join(request.restored)}")
-    found = next((each for each in view.all(VolumeSet) if member in each.members), None)
-    volume_set = _idle(view, found or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target), now)
-    for each in view.all(VolumeSet):
-        taken = set(each.volumes) & set(request.restored.values()) if each.node_id == target else ()
-        if each.members and taken:
-            raise Conflict(f"volume {min(taken)} has the data of service {each.members[0].service}")
+    own_set = next((candidate for candidate in view.all(VolumeSet) if member in candidate.members), None)
+    volume_set = _idle(view, own_set or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target), now)
+    for candidate in view.all(VolumeSet):
+        taken = set(candidate.volumes) & set(request.restored.values()) if candidate.node_id == target else ()
+        if candidate.members and taken:
+            raise Conflict(f"volume {min(taken)} has the data of service {candidate.members[0].service}")
     missing = []
     if not request.adopts:
         missing = sorted(set(volume_set.identities or volume_set.volumes) - {*request.restored, *volume_set.missing})
@@ -211,7 +216,7 @@ def _restore(view: View, request: TransferRequest, now: int, new_id: Callable[[]
     _require_usable(view, volume_set, target)
     name = view.node_name(target)
     if target == volume_set.node_id:
-        members = {each.service for each in volume_set.members}
+        members = {member.service for member in volume_set.members}
         for other, volume in targets.other_users(view, volume_set, members):
             if volume in request.restored and _has_tasks(view, other):
                 raise Conflict(f"service {other} also uses volume {volume} on node {name}. Scale it to 0 first")
@@ -232,15 +237,17 @@ def with_backup(
     backups.require_site(view)
     if is_replicated(service.spec.labels):
         service, slot = backups.choose_requested_member(view, service, slot)
-    slots = {n: each for n, each in service.slots.items() if each.home and slot in (0, n)}
-    slots = {n: each for n, each in slots.items() if not each.removed_at} or slots  # at scale 0, those that it had
+    slots = {n: slot_status for n, slot_status in service.slots.items() if slot_status.home and slot in (0, n)}
+    slots = {
+        n: slot_status for n, slot_status in slots.items() if not slot_status.removed_at
+    } or slots  # at scale 0, those that it had
     if not slots:
         raise NotFound(f"service {service.spec.name} has no volumes" + (f" in slot {slot}" if slot else " yet"))
-    for number, each in slots.items():
-        status = each.backup or BackupStatus(since=now)
+    for number, slot_status in slots.items():
+        status = slot_status.backup or BackupStatus(since=now)
         if status.run_id:
             run = "check" if status.checking else "backup"
             raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoal volume ls")
-        status = replace(backups.started(status, each, now, new_id()), new_repository=new_repository)
-        slots[number] = replace(each, backup=status)
+        status = replace(backups.started(status, slot_status, now, new_id()), new_repository=new_repository)
+        slots[number] = replace(slot_status, backup=status)
     return replace(service, slots=service.slots | slots)

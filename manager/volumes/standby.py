@@ -45,7 +45,7 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
     standby = replace(volume_set.standby or Standby(), unwanted_since=0)
     if standby.node_id == volume_set.node_id or (standby.node_id and view.get(Node, standby.node_id) is None):
         # Only a move has brought all of its data. Without an order, the node keeps the copy as volumes.
-        if all(each.kind is TransferKind.MOVE for each in volume_set.outcomes[-1:]):
+        if all(outcome.kind is TransferKind.MOVE for outcome in volume_set.outcomes[-1:]):
             volume_set = _discarded(volume_set, standby.node_id, new_id)
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
     if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
@@ -65,7 +65,7 @@ def _with_next_target(view: View, volume_set: VolumeSet, standby: Standby, now: 
         choices.append(present.id)
     if not choices:
         return replace(standby, target="", error=targets.no_target(view, refused))
-    load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
+    load = Counter(volume_set.standby.target for volume_set in view.all(VolumeSet) if volume_set.standby is not None)
     blocked = targets.nodes_that_block_a_failover(view, volume_set)
 
     def rank(node_id: str) -> tuple[int, ...]:

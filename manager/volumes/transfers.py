@@ -68,7 +68,9 @@ def changed(volume_set: VolumeSet, **changes: object) -> VolumeSet:
 
 def begun(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, transfer_id: str) -> VolumeSet:
     # The generation names old copies to the second, and must grow also when the clock goes back.
-    earlier = [old.generation for old in volume_set.old_copies] + [found.generation for found in volume_set.superseded]
+    earlier = [old.generation for old in volume_set.old_copies] + [
+        earlier.generation for earlier in volume_set.superseded
+    ]
     latest = max([volume_set.epoch, *earlier])
     transfer = Transfer(
         id=transfer_id,
@@ -136,7 +138,11 @@ def _recent_failures(volume_set: VolumeSet, now: int) -> dict[str, str]:
             failures.clear()
         elif not outcome.no_delay:
             failures.append(outcome)
-    return {each.target: each.error for count, each in enumerate(failures) if now < each.ended_at + (RETRY_NS << count)}
+    return {
+        failure.target: failure.error
+        for count, failure in enumerate(failures)
+        if now < failure.ended_at + (RETRY_NS << count)
+    }
 
 
 def _reason_to_cancel(view: View, volume_set: VolumeSet, transfer: Transfer) -> str:
@@ -184,11 +190,11 @@ def _serves(task: Task) -> bool:
 
 
 def _slot_in_transit(view: View, service: Service, others: set[int], now: int) -> int | None:
-    for each in view.all(VolumeSet):
-        stopped = each.transfer is not None and each.transfer.phase is not Phase.COPYING
-        starting = any(not outcome.error and now < outcome.ended_at + SETTLE_NS for outcome in each.outcomes[-1:])
+    for volume_set in view.all(VolumeSet):
+        stopped = volume_set.transfer is not None and volume_set.transfer.phase is not Phase.COPYING
+        starting = any(not outcome.error and now < outcome.ended_at + SETTLE_NS for outcome in volume_set.outcomes[-1:])
         if stopped or starting:
-            for member in each.members:
+            for member in volume_set.members:
                 slot = service.slots.get(member.slot) if member.service == service.spec.name else None
                 if slot is not None and not slot.removed_at and member.slot not in others:
                     return member.slot
@@ -238,10 +244,12 @@ def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIden
     standby = None if transfer.kind is TransferKind.FAILOVER else volume_set.standby
     # A restore on the same node leaves the volumes that it does not replace as they are, also the wrong ones.
     partial = transfer.target == volume_set.node_id and not transfer.adopts
-    intact = {name: each for name, each in volume_set.identities.items() if partial and name not in transfer.restored}
+    intact = {
+        name: identity for name, identity in volume_set.identities.items() if partial and name not in transfer.restored
+    }
     after = replace(
         volume_set,
-        identities={name: each for name, each in identities.items() if name in volume_set.volumes} | intact,
+        identities={name: identity for name, identity in identities.items() if name in volume_set.volumes} | intact,
         missing={name: wrong for name, wrong in volume_set.missing.items() if name in intact},
         node_id=transfer.target,
         generation=transfer.generation,

@@ -174,10 +174,10 @@ def find_own_directories(service: Planned) -> list[str]:
 
 def has_directories_of(plan: Plan, service: Planned, home: str, nodes: Collection[str]) -> set[str]:
     """Those of `nodes` that have files in each directory in which the service has files on `home`."""
-    found = set(nodes)
+    remaining = set(nodes)
     for path in find_own_directories(service):
         filled = {row.node_id for row in plan.copies(path)}
         # Nodes do not expand a template.
         if home in filled or home in plan.survey.silent or "{{" in path:
-            found &= filled
-    return found
+            remaining &= filled
+    return remaining

@@ -193,7 +193,7 @@ class _Meeting:
         if self._place.is_guarded or self._theirs.is_guarded or self._place.name in self._service.given.project_paths:
             return True
         options = [place.mount.volume_options for place in (self._place, self._theirs)]
-        return not is_path(self._place.name) and all(found and STACK_LABEL in found.labels for found in options)
+        return not is_path(self._place.name) and all(option and STACK_LABEL in option.labels for option in options)
 
     def _refuse(self, text: str) -> None:
         self._plan.refuse(self._service, RefusalCode.SECOND_WRITER, text)

@@ -91,7 +91,7 @@ class Plan:
         self.removed = records.removed_records(view, stack)
         self.records = self._records()
         """By service: those of the stack. The present services come first, and then the one that was removed last."""
-        self.services = [self._planned(given) for given in (*request.services, *self._scaled_services())]
+        self.services = [self._planned(data_service) for data_service in (*request.services, *self._scaled_services())]
         self._by_name = {service.name: service for service in self.services}
         self._copies: dict[str, list[SwarmVolume]] = {}
         for row in survey.copies:
@@ -99,23 +99,23 @@ class Plan:
 
     def _records(self) -> dict[str, DataRecord]:
         present = [service for service in self.others if records.stack_of(service.spec) == self.stack]
-        found = {service.spec.name: records.record_of(service) for service in present}
-        found |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
+        by_service = {service.spec.name: records.record_of(service) for service in present}
+        by_service |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
         # Only the history knows a service that an earlier release has removed.
         for spec in self._last_specs.values():
             if self.view.service_named(spec.name) is None:
-                found.setdefault(spec.name, records.record_of_spec(spec))
-        return found
+                by_service.setdefault(spec.name, records.record_of_spec(spec))
+        return by_service
 
-    def _planned(self, given: DataService) -> Planned:
-        spec, before = given.spec, self.view.service_named(given.spec.name)
+    def _planned(self, data_service: DataService) -> Planned:
+        spec, before = data_service.spec, self.view.service_named(data_service.spec.name)
         # Without a count in the file, a service keeps its own.
         replicas = replicas_of(spec, replicas_of(before.spec) if before is not None else 1)
         homes = self.homes_of(before, replicas) if before is not None else []
         record = self.records.get(spec.name) or (before.data if before is not None else None) or DataRecord()
         written = self._written_mounts(spec, before, record)
         mounts = records.mounts_of(spec, [*written, *_moved_mounts(spec, written)])
-        return Planned(given, spec, before, replicas, homes, record, places_of(spec), mounts)
+        return Planned(data_service, spec, before, replicas, homes, record, places_of(spec), mounts)
 
     def _written_mounts(self, spec: ServiceSpec, before: Service | None, record: DataRecord) -> list[RecordedMount]:
         """Return the mounts at whose paths the service has written, also under an earlier name."""
