@@ -47,7 +47,7 @@ class Capability(IntEnum):
     MAC_ADMIN = 33
 
 
-def keep(wanted: Iterable[Capability], *, for_good: bool) -> None:
+def keep_only_capabilities(wanted: Iterable[Capability], *, for_good: bool) -> None:
     """Give up all other capabilities. Call before the process has a second thread.
 
     Args:

@@ -82,10 +82,10 @@ def read_root(path: Path) -> RootCA:
         )
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"{path}: no self-signed certificate with its key: {error}") from None
-    return given_root(certificate, key, str(path))
+    return load_external_root(certificate, key, str(path))
 
 
-def given_root(certificate_pem: bytes, private_pem: bytes, where: str) -> RootCA:
+def load_external_root(certificate_pem: bytes, private_pem: bytes, where: str) -> RootCA:
     """A root from outside. Raises InvalidArgument naming its source `where`."""
     try:
         certificate = x509.load_pem_x509_certificate(certificate_pem)

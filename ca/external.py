@@ -58,7 +58,7 @@ async def sign(
     for authority in authorities:
         profile = {"profile": authority.options["profile"]} if "profile" in authority.options else {}
         try:
-            pem = await _ask(authority.url, request | profile)
+            pem = await _request_signature(authority.url, request | profile)
             _check(pem, csr_pem, [node_id, unit, cluster_id], root_pem)
             return pem
         except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError, ValueError) as error:
@@ -75,7 +75,7 @@ def _describe_error(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-async def _ask(url: str, request: dict[str, Any]) -> bytes:
+async def _request_signature(url: str, request: dict[str, Any]) -> bytes:
     async with (
         asyncio.timeout(ASK_S),
         aiohttp.ClientSession() as session,

@@ -107,7 +107,7 @@ log = logging.getLogger(__name__)
 HOSTS, RESOLVER = Path("/etc/hosts"), Path("/etc/resolv.conf")
 
 
-def _names_here() -> set[str]:
+def _local_host_names() -> set[str]:
     texts = [path.read_text(errors="replace") if path.exists() else "" for path in (HOSTS, RESOLVER)]
     return names_of(socket.gethostname(), *(text.splitlines() for text in texts))
 
@@ -173,7 +173,7 @@ class Daemon:
         )
         self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
         self._engine.networks.share_ports(self._swarm.release_port)
-        self._called = _names_here() | {split_host(host)[1] for host in config.hosts}
+        self._called = _local_host_names() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
         self._gc = GarbageCollection(config, self._engine, self._images.needed_images)
         self._self_test = SelfTest(self._engine)
@@ -216,8 +216,8 @@ class Daemon:
             *plan.routes(self._swarm, networks, self._images),
             *deploychecks.routes(
                 self._swarm,
-                listeners.of_nodes,
-                partial(responses.of_service, self._swarm),
+                listeners.list_all,
+                partial(responses.probe_urls, self._swarm),
                 partial(responses.closed_ports, self._swarm),
             ),
             *wireguard.routes(self._swarm),

@@ -116,7 +116,10 @@ class Engine:
             keep_log=self.task_logs.keep,
         )
         self.containers = Containers(deps)
-        self.plugins.volumes_of, self.plugins.logged_by = self.volumes.of_driver, self.containers.users_of_log_driver
+        self.plugins.volumes_of, self.plugins.logged_by = (
+            self.volumes.volumes_of_driver,
+            self.containers.users_of_log_driver,
+        )
         self.client_files = ClientFiles(data / "buildkit", self.store.disk, clock)
         caches = [self.client_files.trees]
         self.builder = Builder(

@@ -85,15 +85,15 @@ def run(words: Sequence[str]) -> int:
         config = apply_remapping(config)
         with _sole_owner(config):
             enter_private_mount_namespace(config.exec_root)
-            privileges.keep(USED, for_good=False)
+            privileges.keep_only_capabilities(USED, for_good=False)
             uvloop.run(_serve(config, words, manager))
     except ShoalError as error:
         log.critical("the daemon failed: %s", error.message)
         return 1
-    return _leave()
+    return _exit_at_once()
 
 
-def _leave() -> NoReturn:
+def _exit_at_once() -> NoReturn:
     """End the process with status 0. Python would first take all modules apart, and hold up a restart by tenths of a
     second."""
     for thread in threading.enumerate():
@@ -226,7 +226,7 @@ def _sole_owner(config: daemon_config.Config) -> Iterator[None]:
         config.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     with contextlib.ExitStack() as stack:
         for path in sorted({root, config.data_root}):  # a single daemon at a time, whatever its `userns-remap`
-            _take(stack.enter_context(_lock_file(path / "lock")), config)
+            _acquire_lock(stack.enter_context(_lock_file(path / "lock")), config)
         if config.pidfile is not None:
             with _failure_of("pidfile"):
                 config.pidfile.parent.mkdir(parents=True, exist_ok=True)
@@ -257,7 +257,7 @@ def _lock_file(path: Path) -> TextIO:
         return open(path)  # a read-only disk: the lock needs no writing
 
 
-def _take(lock: TextIO, config: daemon_config.Config) -> None:
+def _acquire_lock(lock: TextIO, config: daemon_config.Config) -> None:
     """A killed daemon holds its lock until the last of its threads has come back from the disk."""
     deadline = time.monotonic() + LOCK_S
     while True:

@@ -240,8 +240,8 @@ class System:
     def description(self) -> NodeDescription:
         """This node's description for the managers and their scheduler."""
         labels = dict(label.partition("=")[::2] for label in self._config.labels)
-        volumes = [("Volume", name) for name in self._engine.volumes.drivers_there()]
-        logs = [("Log", name) for name in (*DRIVERS, *self._engine.plugins.of_kind(LOG))]
+        volumes = [("Volume", name) for name in self._engine.volumes.available_drivers()]
+        logs = [("Log", name) for name in (*DRIVERS, *self._engine.plugins.names_of_kind(LOG))]
         plugins = [*volumes, *(("Network", name) for name in NETWORK_DRIVERS), *logs]
         encryption, wireguard = self._engine.networks.encryption(), self._engine.networks.wireguard
         offered = genericresource.parse(self._config.node_generic_resources)

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from api.errors import NotFound, ShoalError
 from api.types.objects import Node, NodeState, Service, SwarmNetwork
 from manager import operations as ops
-from manager.allocator.networks import has_virtual_ips, of_nodes, wanted_networks
+from manager.allocator.networks import has_virtual_ips, node_local_networks, wanted_networks
 from manager.allocator.ports import is_allocated
 from manager.controlapi.lookup import find_service
 from manager.cron.runs import has_runs
@@ -32,7 +32,7 @@ SETTLE_S = 3.0
 def is_service_settled(view: View, service: Service, before: Service | None = None) -> bool:
     """Whether the service has its ports and addresses, and the update of its tasks has begun. `before`: the service
     before its last change."""
-    wanted = wanted_networks(service, _ingress_network_id(view), of_nodes(view.all(SwarmNetwork)))
+    wanted = wanted_networks(service, _ingress_network_id(view), node_local_networks(view.all(SwarmNetwork)))
     if not is_allocated(service) or not has_virtual_ips(service, wanted):
         return False
     if service.job is not None or has_runs(service):  # their tasks keep their spec
@@ -58,7 +58,7 @@ def is_node_settled(view: View, node: Node) -> bool:
 def _has_ingress_endpoint(view: View, node: Node) -> bool:
     """Whether the node's ingress endpoint is on the present ingress network, or removed if there is no such network."""
     ingress_endpoints = [attachment.network_id for attachment in node.attachments]
-    return ingress_endpoints == [_ingress_network_id(view)] or (view.without_mesh and not ingress_endpoints)
+    return ingress_endpoints == [_ingress_network_id(view)] or (view.is_without_mesh and not ingress_endpoints)
 
 
 def _ingress_network_id(view: View) -> str:
@@ -104,7 +104,7 @@ class Convergence:
         async def remove_network(operation: ops.RemoveNetwork) -> None:
             await inner[ops.RemoveNetwork](operation)
             await self._wait_until(
-                lambda view: not (view.without_mesh and any(node.attachments for node in view.all(Node)))
+                lambda view: not (view.is_without_mesh and any(node.attachments for node in view.all(Node)))
             )
 
         return {

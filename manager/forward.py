@@ -204,10 +204,10 @@ class LeaderLink:
 
     async def _forward(self, addr: str, operation: ops.Operation) -> Any:
         request = _request(operation)
-        response = await self._way_to(addr).call(request, timeout=FORWARD_TIMEOUT_S)
+        response = await self._exchanges_with(addr).call(request, timeout=FORWARD_TIMEOUT_S)
         return msgspec.msgpack.decode(response.result, type=ops.OPERATIONS[type(operation)])
 
-    def _way_to(self, addr: str) -> Exchanges[ForwardRequest, ForwardResponse]:
+    def _exchanges_with(self, addr: str) -> Exchanges[ForwardRequest, ForwardResponse]:
         if self._way is None or self._way[0] != addr:
             self._retire()
             self._way = addr, Exchanges(self._channels(addr), CONTROL_CALL)

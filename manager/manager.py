@@ -112,7 +112,7 @@ class Manager:
         self._tls = ServerTls(identity, Authorities.root_only(identity.cluster_id, identity.root_pem), clock)
         self.store = Store(clock)
         self.repository_read = asyncio.Event()
-        """See `rehearsal.guarded`."""
+        """See `rehearsal.gate_loops`."""
         self._transport = GrpcTransport(
             channel_factory=self._open_channel, own_addr=config.advertise_addr, allow=partial(speaks_for, self.store)
         )
@@ -335,7 +335,7 @@ class Manager:
 
     async def _serve(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
-        leader_loops = rehearsal.guarded(self.store, parts.leader_loops(), self.repository_read)
+        leader_loops = rehearsal.gate_loops(self.store, parts.leader_loops(), self.repository_read)
         leader_loops = releasegate.gate_loops(self.store, leader_loops)
         leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
         loops: Loops = {
@@ -364,7 +364,7 @@ class Manager:
                 await started.wait()
                 if self._keys is not None:
                     await asyncio.to_thread(self._keys.prune)
-                for name, run in rehearsal.guarded(self.store, loops, self.repository_read).items():
+                for name, run in rehearsal.gate_loops(self.store, loops, self.repository_read).items():
                     group.create_task(run_supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
                 removal = partial(_wait_until_removed, parts.raft, self.store, self._identity.node_id)
                 await run_supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)

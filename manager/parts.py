@@ -103,7 +103,7 @@ class Parts:
             store, lambda: _not_leader_error(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
         )
         self.volumes = VolumeController(store, dispatcher.notify)
-        dispatcher.volume_orders = self.volumes.orders
+        dispatcher.volume_orders = self.volumes.orders_for
         self.node_health = NodeHealth(store, link.execute)
         self.problem_list = ProblemList(
             store,

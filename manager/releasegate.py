@@ -42,10 +42,10 @@ async def admit(store: Store, operation: ops.Operation) -> None:
 
 
 def gate_loops(store: Store, loops: Loops) -> Loops:
-    return {name: run if name in UNGATED_LOOPS else partial(_when_open, store, run) for name, run in loops.items()}
+    return {name: run if name in UNGATED_LOOPS else partial(_run_when_open, store, run) for name, run in loops.items()}
 
 
-async def _when_open(store: Store, run: Work[None]) -> None:
+async def _run_when_open(store: Store, run: Work[None]) -> None:
     """The gate does not close again under this leader, because of `check_arrival`."""
     await _wait_until_open(store)
     await run()

@@ -181,7 +181,7 @@ def _gets_ingress(view: View, before: Service, after: Service) -> bool:
     """Whether a first port or route needs the ingress network, and a task is not on it. A task that has had a port
     earlier still is."""
     ingress = view.ingress()
-    if ingress is None or httplabels.on_ingress(before.spec) or not httplabels.on_ingress(after.spec):
+    if ingress is None or httplabels.is_on_ingress(before.spec) or not httplabels.is_on_ingress(after.spec):
         return False
     tasks = (task for task in view.tasks_of_service(before.id) if task.wanted)
     return any(all(attachment.network_id != ingress.id for attachment in task.networks) for task in tasks)

@@ -103,8 +103,8 @@ class Tunnels:
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.make_service_handler`."""
         return {
-            TUNNEL_SEND: (NODES, self._give),
-            TUNNEL_RECEIVE: (NODES, self._take),
+            TUNNEL_SEND: (NODES, self._handle_send),
+            TUNNEL_RECEIVE: (NODES, self._handle_receive),
             TUNNEL_RELAY: (NODES, self._relay),
         }
 
@@ -154,11 +154,11 @@ class Tunnels:
                 async with run_alongside(_copy(near, far)) as up, run_alongside(_copy(far, near)) as down:
                     await asyncio.wait((up, down), return_when=asyncio.FIRST_COMPLETED)
 
-    async def _give(self, message: TunnelSend, peer: Peer) -> TunnelSent:
+    async def _handle_send(self, message: TunnelSend, peer: Peer) -> TunnelSent:
         await self._get_tunnel(message.id, peer).give(message.data)
         return TunnelSent()
 
-    async def _take(self, message: TunnelReceive, peer: Peer) -> TunnelReceived:
+    async def _handle_receive(self, message: TunnelReceive, peer: Peer) -> TunnelReceived:
         return await self._get_tunnel(message.id, peer).take()
 
     def _get_tunnel(self, tunnel_id: str, peer: Peer) -> Tunnel:

@@ -226,9 +226,9 @@ class RaftNode:
     def _pump(self) -> None:
         """After every input: send early messages, and wake the worker for the rest."""
         with self._stop_on_error():
-            self._let_out()
+            self._flush_output()
 
-    def _let_out(self) -> None:
+    def _flush_output(self) -> None:
         self._transport.send(self._core.take_early(gather=self._gathering))
         history = self._core.log.history
         memberships = history.at(self._core.log.commit), history.latest

@@ -56,13 +56,13 @@ def run_docker_stack(
     Raises InvalidArgument with the CLI's complaint, NotFound without a docker CLI, Unavailable after `DEPLOY_S`,
     Cancelled.
     """
-    command = _as_user(user, [docker_program(), "stack", *arguments])
+    command = _command_as_user(user, [docker_program(), "stack", *arguments])
     return _run(f"docker stack {arguments[0]}", command, socket, text, user, cancelled)[0]
 
 
 def has_compose(socket: Path, user: int | None, cancelled: threading.Event | None = None) -> bool:
     """Whether `shoal deploy` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
-    command = _as_user(user, ["/usr/bin/env", "docker", "compose", "version"])
+    command = _command_as_user(user, ["/usr/bin/env", "docker", "compose", "version"])
     try:
         _run("docker compose version", command, socket, "", user, cancelled)
     except InvalidArgument:
@@ -88,7 +88,7 @@ def run_shoal(
     return [*warnings.splitlines(), *output.splitlines()]
 
 
-def _as_user(user: int | None, command: list[str]) -> list[str]:
+def _command_as_user(user: int | None, command: list[str]) -> list[str]:
     return command if user is None else [sys.executable, "-I", "-S", str(BECOME), str(user), *command]
 
 

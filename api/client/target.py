@@ -65,7 +65,7 @@ def resolve(host: str | None = None, context: str | None = None, environment: Ma
     if not context and not host:
         context = environment.get("DOCKER_CONTEXT") or docker_config(environment).get("currentContext")
     if context and context != DEFAULT_CONTEXT:
-        return _of_context(str(context), config_directory(environment))
+        return _target_of_context(str(context), config_directory(environment))
     verify = bool(environment.get("DOCKER_TLS_VERIFY"))
     directory = Path(environment.get("DOCKER_CERT_PATH") or config_directory(environment))
     return _parse_target(
@@ -96,7 +96,7 @@ def docker_config(environment: Mapping[str, str] = os.environ) -> dict[str, Any]
         raise InvalidArgument(f"cannot read {path}: {error}") from None
 
 
-def _of_context(name: str, config: Path) -> Target:
+def _target_of_context(name: str, config: Path) -> Target:
     digest = hashlib.sha256(os.fsencode(name)).hexdigest()
     path = config / "contexts/meta" / digest / "meta.json"
     try:

@@ -57,12 +57,12 @@ class SocketTransport:
         if self._tls is None:
             return stream
         try:
-            return TlsTunnel(stream, self._tls, url.hostname).start(self._note)
+            return TlsTunnel(stream, self._tls, url.hostname).start(self._record_tls_error)
         except OSError:
             stream.close()
             raise
 
-    def _note(self, error: OSError) -> None:
+    def _record_tls_error(self, error: OSError) -> None:
         if isinstance(error, ssl.SSLError):
             self._failure = str(error)
 

@@ -127,7 +127,7 @@ class Exchanges(Generic[Req, Resp]):
 
     async def call(self, request: Req, *, timeout: float) -> Resp:
         """As the function `call`."""
-        exchange = self._take()
+        exchange = self._take_exchange()
         try:
             response = await exchange.call(request, timeout=timeout)
         except BaseException:  # cancelled too: the response would be the next call's
@@ -139,7 +139,7 @@ class Exchanges(Generic[Req, Resp]):
             self._free.append(exchange)
         return response
 
-    def _take(self) -> Exchange[Req, Resp]:
+    def _take_exchange(self) -> Exchange[Req, Resp]:
         while self._free:
             exchange = self._free.pop()
             if not exchange.ended:

@@ -128,7 +128,7 @@ class Subnet(Generic[A]):
     def allocate(self, wanted: A | None = None) -> A:
         """The lowest free address, or `wanted`. Raises Conflict (in use), InvalidArgument (outside), Unavailable."""
         if wanted is not None:
-            return self._take(wanted)
+            return self._take_address(wanted)
         base = int(self.network.network_address)
         for number in range(self._from, int(self.range.broadcast_address) + 1):
             address = self.network[number - base]
@@ -138,7 +138,7 @@ class Subnet(Generic[A]):
                 return address
         raise Unavailable(f"no available IPv{self.gateway.version} addresses on this network's address pools")
 
-    def _take(self, wanted: A) -> A:
+    def _take_address(self, wanted: A) -> A:
         if wanted not in self.network:
             raise InvalidArgument(f"invalid address {wanted}: It does not belong to any of this network's subnets")
         if wanted in self.used or wanted in self._never:

@@ -46,15 +46,17 @@ def _find_errors(config: IPAMConfig, *, ipv6: bool) -> Iterator[str]:
     if subnet.ip != subnet.network.network_address:
         yield f"invalid subnet {subnet}: it should be {subnet.network}"
     if config.ip_range:
-        yield from (f"invalid ip-range {config.ip_range}: {message}" for message in _of_range(config.ip_range, subnet))
-    if config.gateway and (reason := _of_address(config.gateway, subnet)):
+        yield from (
+            f"invalid ip-range {config.ip_range}: {message}" for message in _check_range(config.ip_range, subnet)
+        )
+    if config.gateway and (reason := _check_address(config.gateway, subnet)):
         yield f"invalid gateway {config.gateway}: {reason}"
     for name, address in (config.auxiliary_addresses or config.aux_address or {}).items():
-        if reason := _of_address(address, subnet):
+        if reason := _check_address(address, subnet):
             yield f"invalid auxiliary address {name}: {reason}"
 
 
-def _of_range(text: str, subnet: Interface) -> Iterator[str]:
+def _check_range(text: str, subnet: Interface) -> Iterator[str]:
     block = _parse_cidr(text)
     if block is None:
         yield "invalid CIDR block notation"
@@ -70,7 +72,7 @@ def _of_range(text: str, subnet: Interface) -> Iterator[str]:
         yield f"parent subnet {subnet} doesn't contain ip-range"
 
 
-def _of_address(text: str, subnet: Interface) -> str:
+def _check_address(text: str, subnet: Interface) -> str:
     try:
         address: IPv4Address | IPv6Address = ip_address(text)
     except ValueError:

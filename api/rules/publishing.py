@@ -110,7 +110,7 @@ def resolve_node_labels(value: str, labels: Mapping[str, str]) -> str:
     return ",".join(resolved_word for resolved_word in resolved if resolved_word)
 
 
-def on_node(labels: Mapping[str, str], node: Mapping[str, str]) -> dict[str, str]:
+def labels_on_node(labels: Mapping[str, str], node: Mapping[str, str]) -> dict[str, str]:
     """A task's labels for this node. `node`: the node's own labels."""
     return {
         name: resolve_node_labels(value, node) if name.startswith(PREFIX) and OF_NODE in value else value

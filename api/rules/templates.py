@@ -43,7 +43,7 @@ def make_context(
     )
 
 
-def of_task(task: Task, *, hostname: str, architecture: str, os: str) -> Record:
+def context_of_task(task: Task, *, hostname: str, architecture: str, os: str) -> Record:
     """The values for a task, with facts of its node."""
     return make_context(
         service_id=task.service_id,

@@ -64,7 +64,7 @@ class Connection(RequestHandler):
             self.identity = self.on_connect(cast(asyncio.Transport, transport))
 
     @property
-    def between_requests(self) -> bool:
+    def is_between_requests(self) -> bool:
         """Whether the last request has come whole, answered or not: the next byte then begins another request.
 
         Only the bytes fed to the parser show this. aiohttp's own signs of idleness come some turns of the event loop
@@ -77,7 +77,7 @@ class Connection(RequestHandler):
             self._buffer_during_hijack(data)
         elif self._upgraded:  # a websocket from here on
             super().data_received(data)
-        elif self._head or (self.between_requests and data):
+        elif self._head or (self.is_between_requests and data):
             self._head += data
             if hijack.is_head_complete(self._head) or hijack.begins_no_request(self._head):
                 self._process_request_head()

@@ -26,7 +26,7 @@ _OTHER_DRIVER = (
 )
 
 
-def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[CreateBody, CreateOptions]:
+def apply_version_defaults(body: CreateBody, version: Version, platform: str = "") -> tuple[CreateBody, CreateOptions]:
     """The request as its version means it. Raises InvalidArgument."""
     host = body.host_config
     warnings: list[str] = []
@@ -38,7 +38,7 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
         if " " in (body.hostname or ""):  # since 1.25 the container has two names then
             raise InvalidArgument(f"invalid hostname format: {body.hostname}")
     else:
-        host = _of_today(host)
+        host = _with_current_defaults(host)
         settings = body.networking_config.endpoints_config or {}
         body.networking_config.endpoints_config = {
             "bridge" if name == "default" else name: endpoint for name, endpoint in settings.items()
@@ -81,7 +81,7 @@ def settle(body: CreateBody, version: Version, platform: str = "") -> tuple[Crea
     )
 
 
-def _of_today(host: HostConfig) -> HostConfig:
+def _with_current_defaults(host: HostConfig) -> HostConfig:
     """The defaults since 1.25, written out. Null stands for an unlimited number of processes."""
     restart = host.restart_policy
     return msgspec.structs.replace(

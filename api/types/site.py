@@ -65,7 +65,7 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     snapshot: str = ""
     taken_at: int = 0
     digest: str = ""
-    """Of the state in the last snapshot (`manager.site.contents.digest`)."""
+    """Of the state in the last snapshot (`manager.site.contents.compute_digest`)."""
     missing_builds: list[str] = []
     """The services whose build no node could provide for the last snapshot."""
     error: str = ""

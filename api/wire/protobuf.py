@@ -57,14 +57,14 @@ def encode(message: Message) -> bytes:
             continue
         if key is not None:
             for element, its in value.items():
-                _put(out, number, _BYTES, _encode_field(1, key, element) + _encode_field(2, kind, its))
+                _append_field(out, number, _BYTES, _encode_field(1, key, element) + _encode_field(2, kind, its))
         elif not many:
-            _put(out, number, kind.wire, kind.write(value))
+            _append_field(out, number, kind.wire, kind.write(value))
         elif kind.wire == _VARINT:
-            _put(out, number, _BYTES, b"".join(map(kind.write, value)))
+            _append_field(out, number, _BYTES, b"".join(map(kind.write, value)))
         else:
             for element in value:
-                _put(out, number, kind.wire, kind.write(element))
+                _append_field(out, number, kind.wire, kind.write(element))
     return bytes(out)
 
 
@@ -182,11 +182,11 @@ def _encode_varint(value: int) -> bytes:
 
 def _encode_field(number: int, kind: _Kind, value: Any) -> bytes:
     out = bytearray()
-    _put(out, number, kind.wire, kind.write(value))
+    _append_field(out, number, kind.wire, kind.write(value))
     return bytes(out)
 
 
-def _put(out: bytearray, number: int, wire: int, data: bytes) -> None:
+def _append_field(out: bytearray, number: int, wire: int, data: bytes) -> None:
     out += _encode_varint(number << 3 | wire)
     if wire == _BYTES:
         out += _encode_varint(len(data))

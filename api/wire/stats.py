@@ -11,7 +11,7 @@ _LATER = ("preread", "num_procs", "storage_stats")
 _BLKIO = ("io_service_bytes_recursive", "io_serviced_recursive")
 
 
-def of_version(document: Mapping[str, Any], version: Version) -> Mapping[str, Any]:
+def adapt_to_version(document: Mapping[str, Any], version: Version) -> Mapping[str, Any]:
     """1.24 has fewer fields, and writes out empty ones."""
     if version >= (1, 25):
         return document

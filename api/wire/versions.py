@@ -89,13 +89,15 @@ def _make_converter(kind: inspect.Type, version: Version | None) -> Cut | None:
         case inspect.StructType():
             return _make_struct_converter(kind, version)
         case inspect.ListType() | inspect.VarTupleType():
-            return _of_each(_make_converter(kind.item_type, version), iter)
+            return _make_collection_converter(_make_converter(kind.item_type, version), iter)
         case inspect.DictType():
-            return _of_each(_make_converter(kind.value_type, version), lambda value: iter(value.values()))
+            return _make_collection_converter(
+                _make_converter(kind.value_type, version), lambda value: iter(value.values())
+            )
     return None
 
 
-def _of_each(cut: Cut | None, items: Callable[[Any], Iterator[Any]]) -> Cut | None:
+def _make_collection_converter(cut: Cut | None, items: Callable[[Any], Iterator[Any]]) -> Cut | None:
     if cut is None:
         return None
 

@@ -32,16 +32,16 @@ async def connect(connection: socket.socket, proxy: URL, host: str, port: int) -
     Raises SocksError, OSError.
     """
     methods = bytes([_NO_LOGIN, _PASSWORD] if proxy.user else [_NO_LOGIN])
-    version, method = await _ask(connection, b"\5" + _with_length_prefix(methods), 2)
+    version, method = await _send_and_receive(connection, b"\5" + _with_length_prefix(methods), 2)
     if version != 5:
         raise SocksError("not a SOCKS5 proxy")
     if method not in methods:
         raise SocksError("it needs a login: put user:password@ into the proxy's URL")
     if method == _PASSWORD:
         login = _with_length_prefix((proxy.user or "").encode()) + _with_length_prefix((proxy.password or "").encode())
-        if (await _ask(connection, b"\1" + login, 2))[1] != 0:
+        if (await _send_and_receive(connection, b"\1" + login, 2))[1] != 0:
             raise SocksError("wrong user name or password")
-    _, reply, _, kind = await _ask(connection, b"\5\1\0" + _encode_address(host) + port.to_bytes(2), 4)
+    _, reply, _, kind = await _send_and_receive(connection, b"\5\1\0" + _encode_address(host) + port.to_bytes(2), 4)
     if reply != 0:
         raise SocksError(f"cannot connect to {host}:{port}: {_REPLIES.get(reply, f'error {reply}')}")
     size = {_IPV4: 4, _IPV6: 16}.get(kind) or (await _receive(connection, 1))[0]
@@ -62,7 +62,7 @@ def _with_length_prefix(field: bytes) -> bytes:
     return bytes([len(field)]) + field
 
 
-async def _ask(connection: socket.socket, request: bytes, size: int) -> bytes:
+async def _send_and_receive(connection: socket.socket, request: bytes, size: int) -> bytes:
     await asyncio.get_running_loop().sock_sendall(connection, request)
     return await _receive(connection, size)
 

@@ -85,8 +85,8 @@ def run_backup(words: Sequence[str]) -> str:
     secret, unlock_key = _read_secret(args.key_file), _unlock_key(args.unlock_key_file)
     if not args.offline:
         catch_up(args.host)
-        unlock_key = unlock_key or str(ask(args.host, "/swarm/unlockkey")["UnlockKey"])
-    backup = take(args.data_root, args.file, secret, unlock_key)
+        unlock_key = unlock_key or str(ask_daemon(args.host, "/swarm/unlockkey")["UnlockKey"])
+    backup = take_backup(args.data_root, args.file, secret, unlock_key)
     return f"backup of node {backup.node_id} up to index {backup.index} written to {args.file} and verified"
 
 
@@ -145,7 +145,7 @@ def _unlock_key(path: Path | None) -> str:
 
 def catch_up(host: str) -> None:
     """Bring this manager's log up to all writes acknowledged so far, and have the audit log record the backup.
-    Raises as `ask`."""
+    Raises as `ask_daemon`."""
     with _connect_to_daemon(host) as client:
         try:
             client.request("POST", "/swarm/backup")
@@ -153,7 +153,7 @@ def catch_up(host: str) -> None:
             client.request("GET", "/swarm")
 
 
-def ask(host: str, address: str) -> dict[str, Any]:
+def ask_daemon(host: str, address: str) -> dict[str, Any]:
     """The daemon's response. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
     with _connect_to_daemon(host) as client:
         return client.get(address, dict[str, Any])
@@ -170,7 +170,7 @@ def _connect_to_daemon(host: str) -> Iterator[Client]:
             raise Unavailable(f"cannot back up this manager now: {error.message}") from None
 
 
-def take(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> Backup:
+def take_backup(data_root: Path, target: Path, secret: bytes, unlock_key: str = "") -> Backup:
     """Copy, check, seal, write and read back. Leaves no file behind after an error.
 
     Raises NotFound on a node that is no manager, InvalidArgument for a missing unlock key, and the error of a broken

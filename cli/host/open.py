@@ -119,7 +119,7 @@ async def _serve(path: str, listener: socket.socket, user: str, grant: Grant, *,
     if sys.platform == "linux":
         from base import privileges
 
-        privileges.keep((), for_good=True)
+        privileges.keep_only_capabilities((), for_good=True)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):

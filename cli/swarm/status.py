@@ -72,7 +72,7 @@ def _chosen_name(client: Client, args: argparse.Namespace) -> str | None:
     # A script or a monitor expects all services, in whichever directory it runs. It would miss a note about the rest.
     if args.all or args.json or not sys.stdout.isatty():
         return None
-    return project.deployed_stack_here(client) or None
+    return project.current_deployed_stack(client) or None
 
 
 def _warn_about_deployments(client: Client, stack: str | None) -> None:

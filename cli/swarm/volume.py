@@ -174,7 +174,7 @@ def _move(client: Client, args: argparse.Namespace) -> str:
     what = f"{', '.join(started.volumes)} from {started.source} to {started.target}"
     if args.dry_run or args.detach:
         return f"would move {what}" if args.dry_run else f"moving {what}; {output.program} volume ls shows the progress"
-    _follow(client, started)
+    _follow_transfer(client, started)
     if failure := start_failure(client, args.service, started):
         raise Unavailable(f"moved {what}, but {failure}")
     result = f"moved {what}. The old copy is kept on {started.source} as {', '.join(started.old_copies)}"
@@ -194,7 +194,7 @@ def _run_failover(client: Client, args: argparse.Namespace) -> str:
     if args.dry_run or args.detach:
         return f"{args.service} {'would start' if args.dry_run else 'starts'} on {started.target}. {loss}"
     output.print_line(loss)
-    _follow(client, started)
+    _follow_transfer(client, started)
     if failure := start_failure(client, args.service, started):
         raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
     old_copy_note = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
@@ -223,7 +223,7 @@ def _adopt(client: Client, args: argparse.Namespace) -> str:
     )
     if args.dry_run:
         return result
-    _follow(client, started)
+    _follow_transfer(client, started)
     _require_start(client, args.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
     return _with_onward_move(client, args.service, started, result)
 
@@ -242,7 +242,7 @@ def _require_start(client: Client, service: str, transfer: TransferView, done: s
     output.warn(failure)
 
 
-def _follow(client: Client, transfer: TransferView) -> None:
+def _follow_transfer(client: Client, transfer: TransferView) -> None:
     with Progress(sys.stderr) as progress:
         while transfer.state != "done":
             if transfer.state == "failed":
@@ -349,7 +349,7 @@ def _restore(client: Client, args: argparse.Namespace) -> str:
     line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.transfer is not None:
         output.warn(restored.transfer.warning)
-        _follow(client, restored.transfer)
+        _follow_transfer(client, restored.transfer)
         _require_start(client, args.name, restored.transfer, line)
     if restored.set_aside:
         line += f". The replaced data is kept as {', '.join(restored.set_aside)}"

@@ -18,7 +18,7 @@ _OWN_PROFILE = ("", "builtin", "default")
 """Words for the default seccomp profile."""
 
 
-def take(settings: dict[str, Any], refusals: ConfigErrors) -> Defaults:
+def pop_defaults(settings: dict[str, Any], refusals: ConfigErrors) -> Defaults:
     """Remove the settings for containers from `settings`."""
     for key, reader in _READERS.items():
         refusals.read(settings, key, reader)

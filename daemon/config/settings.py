@@ -267,7 +267,7 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     for key, reader in READERS.items():
         refusals.read(settings, key, reader)
     _read_runtimes(settings, refusals)
-    containers = defaults.take(settings, refusals)
+    containers = defaults.pop_defaults(settings, refusals)
     values: dict[str, Any] = {key.replace("-", "_"): value for key, value in settings.items()}
     for key, value in values.items():
         if isinstance(value, list):

@@ -58,7 +58,7 @@ class SwarmLogSearch:
             try:
                 async with asyncio.TaskGroup() as group:
                     for node in asked:
-                        group.create_task(self._ask(nodes, node, search, queue), name="log-search/node")
+                        group.create_task(self._search_node(nodes, node, search, queue), name="log-search/node")
             except Exception:
                 await queue.put(None)
                 raise
@@ -69,7 +69,7 @@ class SwarmLogSearch:
                 yield message
             await asking
 
-    async def _ask(
+    async def _search_node(
         self, nodes: Nodes, node: Node, search: LogSearch, queue: asyncio.Queue[LogSearchMessage | None]
     ) -> None:
         empty = LogSearchMessage(node_id=node.id, node=node.shown_name)

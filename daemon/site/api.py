@@ -136,13 +136,13 @@ class SiteApi:
         if body.swarm not in snapshots.swarms_of_site(listed, [cluster.id, *backup.ancestors]) - {cluster.id}:
             raise NotFound(f"{body.swarm!r} is no other swarm of this site: shoal site snapshots lists their IDs")
         # The other swarm may have taken over since the leader last read the repository.
-        is_replaced = snapshots.replacement(listed, cluster.id, backup.ancestors)
+        is_replaced = snapshots.find_replacing_swarm(listed, cluster.id, backup.ancestors)
         if is_replaced or backup.check_error or all(snapshot.owner != cluster.id for snapshot in listed):
             raise Conflict("the site needs a good backup by this swarm first: run shoal site backup --check")
         if held := report(view).held:
             raise Conflict(f"the restore of {', '.join(held)} is not complete: run shoal site restore again")
         restore = view.site_restore()
-        kept = snapshots.irreplaceable(of_volumes, body.swarm, cluster.id, restore.restored if restore else {})
+        kept = snapshots.find_irreplaceable(of_volumes, body.swarm, cluster.id, restore.restored if restore else {})
         states = [snapshot.id for snapshot in listed if snapshot.owner == body.swarm]
         volumes = [snapshot.id for snapshot in of_volumes if snapshot.owner == body.swarm and snapshot.id not in kept]
         if not body.dry_run:

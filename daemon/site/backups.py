@@ -82,7 +82,7 @@ class SiteBackups:
                 continue
             view, now = self._store.view(), clock.now_ns()
             if clock.monotonic() >= compare_at:
-                changes = schedule.observed(changes, backup, contents.digest(view), now)
+                changes = schedule.record_digest(changes, backup, contents.compute_digest(view), now)
                 compare_at = clock.monotonic() + COMPARE_S
             if schedule.is_due(view, backup, changes, now):
                 await self.run_once()
@@ -115,8 +115,10 @@ class SiteBackups:
         except (ShoalError, OSError) as error:  # the next backup reports that
             log.info("failed to read the site's repository error=%s", _format_error(error))
             return
-        if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
-            await self._change(lambda stored, now: schedule.ended(stored, backup, RunResult(replaced_by=other), now))
+        if other := snapshots.find_replacing_swarm(listed, cluster.id, backup.ancestors, backup.term):
+            await self._change(
+                lambda stored, now: schedule.record_run_result(stored, backup, RunResult(replaced_by=other), now)
+            )
 
     async def run_once(self) -> None:
         await self._change(lambda stored, now: replace(stored, ready_at=stored.ready_at or now))
@@ -133,7 +135,7 @@ class SiteBackups:
             result = RunResult(error=_format_error(error))
         if result.error:
             log.warning("site backup failed error=%s", result.error)
-        await self._change(lambda stored, now: schedule.ended(stored, began, result, now))
+        await self._change(lambda stored, now: schedule.record_run_result(stored, began, result, now))
 
     async def _back_up(self, backup: SiteBackup) -> RunResult:
         # One state for the whole run: a deployment in the meantime changes the digest, and gets the next backup.
@@ -143,14 +145,14 @@ class SiteBackups:
         repository = self._open_repository(backup)
         check_identity(settings.location, settings.repository_id, await repository.find())
         listed = await repository.site_snapshots()
-        if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
+        if other := snapshots.find_replacing_swarm(listed, cluster.id, backup.ancestors, backup.term):
             return RunResult(replaced_by=other)
         await self._drop_lost_snapshots(repository, backup)
         services = contents.restored_services(view)
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
             builds = {}
-            for image in contents.builds(view):
+            for image in contents.list_build_ids(view):
                 try:
                     async with asyncio.timeout(FETCH_S):
                         builds[image] = await self._host.export_build(image, directory / BLOBS)
@@ -173,7 +175,7 @@ class SiteBackups:
         log.info("site backup finished snapshot=%s", snapshot)
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
-        result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names)
+        result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.compute_digest(view), missing_builds=names)
         if not schedule.is_check_due(backup, now):
             return result
         try:

@@ -96,7 +96,7 @@ class Restore:
         wanted = begun.snapshot if begun is not None else body.snapshot
         fingerprint = await asyncio.to_thread(state.fingerprint_key, key)
         listed = await repository.site_snapshots()
-        snapshot = snapshots.chosen(listed, fingerprint, wanted)
+        snapshot = snapshots.choose_snapshot(listed, fingerprint, wanted)
         content = await repository.sealed_state(snapshot.id)
         saved, old = await asyncio.to_thread(state.decrypt_state, content, key, manager.store.clock)
         if begun is None:
@@ -117,7 +117,7 @@ class Restore:
         return cls(manager, host, volumes, body, settings, snapshot, saved, old, swarms)
 
     def _successor_ids(self, new: View) -> dict[str, str]:
-        begun, chosen = new.site_restore(), successors.chosen(self._old, new, self._body.nodes)
+        begun, chosen = new.site_restore(), successors.choose_successors(self._old, new, self._body.nodes)
         if begun is None:
             return chosen
         if any(begun.successors.get(node_id) != chosen[node_id] for node_id in self._named_ids()):
@@ -192,7 +192,7 @@ class Restore:
         if begun is not None and begun.imported:
             return
         rows: list[tuple[str, bytes]] = []
-        for group in list(objects.groups(self._old, new, self._successors, manager.store.clock.now_ns())):
+        for group in list(objects.iter_restore_groups(self._old, new, self._successors, manager.store.clock.now_ns())):
             added = [(TABLE_OF[type(item)].name, encode(item)) for item in group]
             if rows and not _fits_in_transaction(rows + added):
                 await manager.execute(ops.ImportSiteObjects(objects=rows))
@@ -237,14 +237,14 @@ class Restore:
                 blocked.setdefault(service.spec.name, "the backup lacks its build. Build and deploy it again")
             elif build_error and not all(map(self._host.has, needed)):
                 blocked.setdefault(service.spec.name, f"its build was not restored: {build_error}")
-        expected = outlook.of_services(old, new, self._successors, blocked)
+        expected = outlook.predict_restore(old, new, self._successors, blocked)
         return SiteRestoreView(
             snapshot=snapshot_view(self._snapshot),
             services=sorted(service.spec.name for service in services),
             builds=len(self._saved.builds),
             nodes=[NodeSuccessor(old=lost.shown_name, new=node.shown_name) for lost, node in self._successors.pairs],
             data=self._volumes.rows(),
-            notes=[*self._volumes.notes(), *objects.notes(old, new, self._successors)],
+            notes=[*self._volumes.notes(), *objects.describe_differences(old, new, self._successors)],
             blocked=expected.blocked,
             starting=expected.starting,
             suspended=expected.suspended,

@@ -79,16 +79,16 @@ class SiteVolumes:
         """Find out what there is of the data of these services. Changes nothing. `swarms`: all of the site."""
         names = {service.spec.name for service in waiting}
         new = await self._manager.current_view()
-        users = {member.service for members in data.places(self._old).values() for member in members}
+        users = {member.service for members in data.list_places(self._old).values() for member in members}
         snapshots, errors = await self._snapshots_by_service(users if names else set())
         pieces = {}
         present = {
             member
-            for place, members in data.places(self._old).items()
+            for place, members in data.list_places(self._old).items()
             if data.current_set(new, place, members) is not None
             for member in members
         }
-        for piece in coverage.of_data(self._old, snapshots, self._owners, present):
+        for piece in coverage.assess_data(self._old, snapshots, self._owners, present):
             members = [use.member for use in piece.uses if not self._was_scaled_away(new, use.member)]
             if piece.place is None:
                 self._others.append(piece)
@@ -136,10 +136,10 @@ class SiteVolumes:
     ) -> Iterator[str]:
         # Only names count here: a swarm that was restored without its data has other volumes than the one before it.
         by_name = {name: [replace(snapshot, origins={}) for snapshot in listed] for name, listed in snapshots.items()}
-        pieces = coverage.of_data(self._old, by_name, self._owners)
+        pieces = coverage.assess_data(self._old, by_name, self._owners)
         taken = {piece.place: piece.source for piece in pieces if piece.place in needed}
         for swarm in sorted(swarms):
-            for piece in coverage.of_data(self._old, by_name, [swarm]):
+            for piece in coverage.assess_data(self._old, by_name, [swarm]):
                 if piece.place is not None and piece.place in taken and piece.source is not None:
                     own, other = taken[piece.place], piece.source.snapshot
                     if own is None or other.time > own.snapshot.time:

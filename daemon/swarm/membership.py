@@ -33,7 +33,7 @@ from daemon.swarm import state as files
 from daemon.swarm.addresses import choose_addresses, interface_addresses, resolve_remote
 from daemon.swarm.info import swarm_info
 from daemon.swarm.node import MemberService, SwarmMember
-from daemon.swarm.restore import found_again, was_completed
+from daemon.swarm.restore import load_membership, was_completed
 from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
 from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, next_phase, to_local_node_state
@@ -131,9 +131,9 @@ class Membership:
                 await asyncio.wait((returning,), timeout=ROLE_S)
 
     async def _take_up(self) -> asyncio.Task[None]:
-        """Go on as the member of the files; the task ends with the start. Raises as `found_again`."""
+        """Go on as the member of the files; the task ends with the start. Raises as `load_membership`."""
         default = self._config.swarm_default_advertise_addr
-        return self._resume(*await found_again(self._directory, self._sealer, self._clock, default))
+        return self._resume(*await load_membership(self._directory, self._sealer, self._clock, default))
 
     def _give_up(self, reason: Exception) -> None:
         """Nothing is removed: the user can put back the file, or a backup."""
@@ -241,7 +241,7 @@ class Membership:
         state = self._choose_own_addresses(request, path=request.data_path_addr)
         root = read_root(self._config.swarm_root_ca) if self._config.swarm_root_ca is not None else None
         founding = init_cluster(request.spec, state.advertise_addr, self._clock, root, wire, availability)
-        return await self._enter(self._make(state, founding.identity), lambda member: member.start(founding))
+        return await self._start_member(self._make(state, founding.identity), lambda member: member.start(founding))
 
     async def _force_new_cluster(self, member: SwarmMember, request: SwarmInit) -> SwarmMember:
         """Make this manager the swarm's only manager. Nodes, services and networks stay as the manager knows them."""
@@ -286,7 +286,7 @@ class Membership:
             availability = _availability_or_default(request.availability)
             state = self._choose_own_addresses(request, path=request.data_path_addr, remotes=remotes)
             identity = await self._obtain(remotes, request.join_token, availability)
-            member = await self._enter(self._make(state, identity), lambda member: member.start())
+            member = await self._start_member(self._make(state, identity), lambda member: member.start())
         await member.wait_ready()
         if member.manager is not None:
             await member.manager.wait_until_settled()
@@ -319,7 +319,7 @@ class Membership:
         if self._member is None:
             return SwarmInfo(local_node_state=to_local_node_state(self._phase), error=self._error)
         awaited = self._phase is Phase.ENTERED and not self._member.ready
-        state = to_local_node_state(self._phase, awaited=awaited, lost_log=self._member.lost_log)
+        state = to_local_node_state(self._phase, awaited=awaited, lost_log=self._member.has_lost_log)
         fault = self._member.problem if awaited else self._member.fault or self._member.session_fault
         return swarm_info(self._member, state, self._error or fault)
 
@@ -352,7 +352,7 @@ class Membership:
         requested, default = (request.listen_addr, request.advertise_addr), self._config.swarm_default_advertise_addr
         return choose_addresses(*requested, default, interface_addresses(), path=path, remotes=remotes, present=present)
 
-    async def _enter(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
+    async def _start_member(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
         self._wipe_state()
         files.begin(self._directory)
         self._apply_event(Event.ENTER)

@@ -41,7 +41,7 @@ from daemon.swarm.autolock import Autolock
 from daemon.swarm.clockcheck import clock_fault
 from daemon.swarm.clones import CLONED, original_manager
 from daemon.swarm.splitbrain import SessionGuard
-from daemon.swarm.state import NodeState, settle, write_state
+from daemon.swarm.state import NodeState, commit_membership, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, must_rejoin
 from manager.cluster.bootstrap import Bootstrap
 from manager.cluster.logfiles import LOG_FILE
@@ -291,10 +291,10 @@ class SwarmMember:
         """Make the membership durable: from here on a restart comes back to it."""
         write_state(self._directory, self.state)
         self._identities.save(self.identity)
-        settle(self._directory)
+        commit_membership(self._directory)
 
     @property
-    def lost_log(self) -> bool:
+    def has_lost_log(self) -> bool:
         """Whether the manager has not come back since a restart, for want of a usable log."""
         return self._log.lost
 
@@ -334,9 +334,9 @@ class SwarmMember:
 
     def connect(self, addr: str) -> grpc.aio.Channel:
         """A channel to a manager, as this node."""
-        return open_channel(self._way_to(addr), self.identity, self.identity.root_pem)
+        return open_channel(self._dial_address_for(addr), self.identity, self.identity.root_pem)
 
-    def _way_to(self, addr: str) -> str:
+    def _dial_address_for(self, addr: str) -> str:
         if addr != self.state.advertise_addr:
             return addr
         return own_manager_address(self.state.listen_addr, addr, interface_addresses())
@@ -366,7 +366,7 @@ class SwarmMember:
             log.info("the old root CA is no longer trusted")
 
     async def _renew(self, identity: Identity) -> Identity:
-        addrs = [self._way_to(addr) for addr in self._manager_addrs()]
+        addrs = [self._dial_address_for(addr) for addr in self._manager_addrs()]
         try:
             fresh = await client.renew_any(addrs, identity, self._clock.now_ns())
         except ShoalError:
@@ -423,7 +423,7 @@ class SwarmMember:
     async def _promote(self) -> None:
         """Try until the manager runs, or the node is demoted. A try fails without a leader, and while the managers
         promote or demote another node."""
-        pause_s = 0.0 if self.lost_log else PROMOTION_RETRY_S
+        pause_s = 0.0 if self.has_lost_log else PROMOTION_RETRY_S
         try:
             while True:
                 await asyncio.sleep(pause_s)
@@ -468,7 +468,7 @@ class SwarmMember:
             await cancel_and_wait(task)
             raise Unavailable("timed out waiting for the manager to receive the swarm's state")
         self.manager, self._manager_task, self.error = manager, task, ""
-        if self.lost_log:
+        if self.has_lost_log:
             self._log = RaftLog.USABLE
         if self.state.moved_from:
             self.state = msgspec.structs.replace(self.state, moved_from="")

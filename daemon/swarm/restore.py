@@ -14,7 +14,7 @@ from base.clock import Clock
 from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, Identity, IdentityStore
 from daemon.swarm.addresses import address_towards, choose_addresses, interface_addresses, refresh_addresses
-from daemon.swarm.state import NodeState, read_state, repair_state, settle, write_state
+from daemon.swarm.state import NodeState, commit_membership, read_state, repair_state, write_state
 from manager.cluster.recovery import read_manager_addresses
 from worker.agent.storage import known_managers
 
@@ -31,11 +31,11 @@ def was_completed(directory: Path, sealer: KeySealer) -> bool:
     except (ShoalError, ValueError):
         whole = False
     if whole:
-        settle(directory)
+        commit_membership(directory)
     return whole
 
 
-async def found_again(directory: Path, sealer: KeySealer, clock: Clock, default: str) -> tuple[NodeState, Identity]:
+async def load_membership(directory: Path, sealer: KeySealer, clock: Clock, default: str) -> tuple[NodeState, Identity]:
     """The membership's addresses, as of now, and the identity. `default` is the daemon's setting for the address.
 
     Raises Unauthorized while the files are locked, ShoalError or ValueError with the name of a missing file.
@@ -46,7 +46,7 @@ async def found_again(directory: Path, sealer: KeySealer, clock: Clock, default:
     repair_state(directory)
     state = read_state(directory)
     if state is None:
-        state = await _addresses_again(directory, sealer, clock, identity, default)
+        state = await _recover_addresses(directory, sealer, clock, identity, default)
         log.warning("recreated state.json addr=%s managers=%s", state.advertise_addr, state.remote_managers)
         write_state(directory, state)
     now = refresh_addresses(state, default, interface_addresses())
@@ -62,7 +62,7 @@ def _load(directory: Path, sealer: KeySealer) -> Identity | None:
     return IdentityStore(directory / "certificates", sealer).load()
 
 
-async def _addresses_again(
+async def _recover_addresses(
     directory: Path, sealer: KeySealer, clock: Clock, identity: Identity, default: str
 ) -> NodeState:
     """The content of `state.json`, from elsewhere: a manager's Raft log has the addresses of the node and of the

@@ -89,7 +89,7 @@ def holds_anything(directory: Path) -> bool:
 
 
 def begin(directory: Path) -> None:
-    """Make the directory of a new membership. Until `settle` a restart removes it again."""
+    """Make the directory of a new membership. Until `commit_membership` a restart removes it again."""
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_durably(directory / MARK, b"")
 
@@ -98,7 +98,7 @@ def is_half_made(directory: Path) -> bool:
     return (directory / MARK).exists()
 
 
-def settle(directory: Path) -> None:
+def commit_membership(directory: Path) -> None:
     """The membership counts from here on. Durable on return."""
     (directory / MARK).unlink(missing_ok=True)
     sync_directory(directory)

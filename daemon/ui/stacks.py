@@ -158,7 +158,7 @@ class Stacks:
         else:
             output = await self._run_shoal([*DEPLOY, name], wanted.file, author, confirmed)
         try:
-            await self._keep(name, wanted.file)
+            await self._save_file(name, wanted.file)
         except ShoalError as error:
             raise Upstream(
                 f"the stack is deployed, but its compose file could not be stored: {error.message}"
@@ -223,7 +223,7 @@ class Stacks:
             self._running -= 1
             cancelled.set()
 
-    async def _keep(self, name: str, text: str) -> None:
+    async def _save_file(self, name: str, text: str) -> None:
         """The new file first, so that at no time there is none."""
         data, old = text.encode(), await self._source_configs(name)
         title = _config_name(name, data)

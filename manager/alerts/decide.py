@@ -133,7 +133,9 @@ def queue_due_messages(
     for message in _build_messages(RESOLVED, resolved, origin, now):
         ends = {problem.key: times.last_seen(problem.key) for problem in message.problems}
         known_ends = {name: end for name, end in ends.items() if end}
-        resolutions.append(replace(message, ended=known_ends, still_open=_still_open(view, incidents, times, now)))
+        resolutions.append(
+            replace(message, ended=known_ends, still_open=_list_open_faults(view, incidents, times, now))
+        )
 
     queue = _trim_queue(mailbox.queue + resolutions + messages) if resolutions or messages else mailbox.queue
     return replace(mailbox, open=list(incidents.values()), queue=queue)
@@ -170,7 +172,7 @@ def _why_ended(view: View, problem: Problem) -> str:
     return ""
 
 
-def _still_open(view: View, incidents: Mapping[str, Incident], times: StartTimes, now: int) -> list[str]:
+def _list_open_faults(view: View, incidents: Mapping[str, Incident], times: StartTimes, now: int) -> list[str]:
     """As they were last seen, which may differ from what was sent. That includes silenced faults, and those that have
     just left the list and may return."""
     problems: list[ProblemEntry] = []

@@ -54,11 +54,11 @@ def _add(operation: ops.AddAlertReceiver, batch: Batch) -> None:
 
 def _remove(operation: ops.RemoveAlertReceiver, batch: Batch) -> None:
     batch.delete(find_receiver(batch.view, operation.name))
-    _put(batch, settings_of(batch.view))
+    _store_settings(batch, settings_of(batch.view))
 
 
 def _update(operation: ops.UpdateAlertSettings, batch: Batch) -> None:
-    _put(batch, validate.apply_settings_change(settings_of(batch.view), operation.change))
+    _store_settings(batch, validate.apply_settings_change(settings_of(batch.view), operation.change))
 
 
 def _silence(operation: ops.AddSilence, batch: Batch) -> None:
@@ -66,7 +66,7 @@ def _silence(operation: ops.AddSilence, batch: Batch) -> None:
     others = [silence for silence in settings.silences if silence.target != new.target and silence.until > batch.now]
     if len(others) >= SILENCES_MAX:
         raise Conflict(f"a swarm can have at most {SILENCES_MAX} silences")
-    _put(batch, replace(settings, silences=[*others, new]))
+    _store_settings(batch, replace(settings, silences=[*others, new]))
 
 
 def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
@@ -74,10 +74,10 @@ def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
     others = [silence for silence in settings.silences if silence.target != operation.target]
     if others == settings.silences:
         raise NotFound("no silence has this target: shoal alerts lists them")
-    _put(batch, replace(settings, silences=others))
+    _store_settings(batch, replace(settings, silences=others))
 
 
-def _put(batch: Batch, settings: AlertSettings) -> None:
+def _store_settings(batch: Batch, settings: AlertSettings) -> None:
     """Default settings leave no record."""
     settings = replace(settings, silences=[silence for silence in settings.silences if silence.until > batch.now])
     if settings != AlertSettings(meta=settings.meta):

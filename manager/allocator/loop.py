@@ -10,7 +10,7 @@ from ipaddress import IPv4Address
 import msgspec
 
 from api.errors import ShoalError
-from api.rules.httplabels import on_ingress
+from api.rules.httplabels import is_on_ingress
 from api.rules.pools import address_pools
 from api.types.objects import Attachment, NetworkAttachment, Node, NodeNetwork, Service, SwarmNetwork, Task, TaskState
 from base.ids import swarm_id
@@ -86,7 +86,7 @@ class Allocator:
         self._starved = False
         self._lacking.clear()
         networks = self._allocate_networks(batch)
-        self._of_nodes = nets.of_nodes(networks)
+        self._of_nodes = nets.node_local_networks(networks)
         view = batch.view
         self._unchecked |= dict.fromkeys(self._held.update(view.by_id(Service), view.by_id(Task)))
         reuse = Reuse(view, self._progress)
@@ -108,7 +108,7 @@ class Allocator:
         for service_id, why in self._lacking.items():
             for task in view.tasks_of_service(service_id):
                 if task.status.state is TaskState.NEW and task.desired_state <= TaskState.RUNNING and not batch.full:
-                    _hold(batch, task, why)
+                    _record_wait_reason(batch, task, why)
         reuse.record(batch)
         self._waiting = addresses.waiting
         return batch.full
@@ -170,7 +170,7 @@ class Allocator:
         or have NEW tasks are read."""
         known = dict(batch.view.by_id(Service))
         done: dict[str, Service] = {}
-        without_mesh = batch.view.without_mesh
+        without_mesh = batch.view.is_without_mesh
         if self._checked_with != (facts := (ingress_id, without_mesh, set(self._of_nodes))):
             self._checked_with, self._unchecked = facts, dict.fromkeys(known)
         waiting = dict.fromkeys(task.service_id for task in batch.view.tasks_in_state(TaskState.NEW))
@@ -181,7 +181,7 @@ class Allocator:
                 self._unchecked.pop(service_id, None)
                 continue
             with batch.isolate_errors(service_id):
-                if without_mesh and on_ingress(service.spec):
+                if without_mesh and is_on_ingress(service.spec):
                     self._lacking[service.id] = "no ingress network for its published ports"
                     continue  # a failed update may bring published ports back: its tasks wait for an ingress network
                 wanted = nets.wanted_networks(service, ingress_id, self._of_nodes)
@@ -231,7 +231,7 @@ class Allocator:
             attachments = nets.attach(nets.wanted_networks(service, ingress_id, self._of_nodes), addresses)
         if isinstance(attachments, nets.Exhausted):
             self._starved = True
-            _hold(batch, task, attachments.message)
+            _record_wait_reason(batch, task, attachments.message)
             return
         status = msgspec.structs.replace(
             task.status, state=TaskState.PENDING, timestamp=batch.now, message=PENDING, err=""
@@ -246,7 +246,7 @@ class Allocator:
         batch.put(msgspec.structs.replace(task, status=status, endpoint=service.endpoint))
 
 
-def _hold(batch: Batch, task: Task, why: str) -> None:
+def _record_wait_reason(batch: Batch, task: Task, why: str) -> None:
     """Write the reason for a task's stay at NEW into its status."""
     if task.status.err != why:
         status = msgspec.structs.replace(task.status, timestamp=batch.now, err=why)
@@ -255,4 +255,4 @@ def _hold(batch: Batch, task: Task, why: str) -> None:
 
 def _allocation_inputs_of(service: Service) -> object:
     """The parts of a service served by this allocator."""
-    return service.spec.endpoint_spec, service.spec.task_template.networks, on_ingress(service.spec)
+    return service.spec.endpoint_spec, service.spec.task_template.networks, is_on_ingress(service.spec)

@@ -15,7 +15,7 @@ from itertools import chain
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
-from api.rules.httplabels import on_ingress
+from api.rules.httplabels import is_on_ingress
 from api.rules.ipam import AddressPools, SubnetIndex, find_free_subnets, make_subnet, parse_address, take_subnet
 from api.rules.pools import CLOUD_POOL, address_pools
 from api.types.objects import (
@@ -153,17 +153,17 @@ class HeldAddresses:
         changed = self._services.changes(services)
         for service_id, service in changed.items():
             vips = service.endpoint.virtual_ips if service is not None and service.endpoint is not None else ()
-            self._put(f"service {service_id}", ((vip.network_id, vip.addr) for vip in vips))
+            self._record_addresses(f"service {service_id}", ((vip.network_id, vip.addr) for vip in vips))
         for task_id, task in self._tasks.changes(tasks).items():
             attachments = task.networks if task is not None and holds_addresses(task) else ()
-            self._put(
+            self._record_addresses(
                 f"task {task_id}",
                 ((attachment.network_id, one) for attachment in attachments for one in attachment.addresses),
             )
         self._held.take_changed()
         return list(changed)
 
-    def _put(self, holder: str, addresses: Iterable[tuple[str, str]]) -> None:
+    def _record_addresses(self, holder: str, addresses: Iterable[tuple[str, str]]) -> None:
         self._held.put(holder, {(network_id, address.partition("/")[0]): None for network_id, address in addresses})
 
 
@@ -284,7 +284,7 @@ def _iter_address_numbers(pools: Sequence[IPAMPool], last: int) -> Iterator[tupl
             yield number, prefix
 
 
-def of_nodes(networks: Iterable[SwarmNetwork]) -> dict[str, SwarmNetwork]:
+def node_local_networks(networks: Iterable[SwarmNetwork]) -> dict[str, SwarmNetwork]:
     """The networks that each node makes for itself, by id."""
     return {network.id: network for network in networks if network.spec.of_nodes}
 
@@ -293,7 +293,7 @@ def wanted_networks(service: Service, ingress_id: str, apart: Container[str]) ->
     """The overlays of a service's tasks, by id; the ingress network first for published ports and HTTP routes. `apart`:
     the networks that each node makes for itself."""
     wanted: dict[str, NetworkAttachmentConfig] = {}
-    if on_ingress(service.spec) and ingress_id:
+    if is_on_ingress(service.spec) and ingress_id:
         wanted[ingress_id] = NetworkAttachmentConfig(target=ingress_id)
     for attachment in service.spec.task_template.networks:
         if attachment.target not in NODE_NETWORKS and attachment.target not in apart:

@@ -71,13 +71,13 @@ def check_scale(spec: ServiceSpec) -> None:
     policy = parse_scale_policy(spec.labels)
     if policy is None:
         return
-    if spec.mode.is_job or spec.mode.on_each_node or cron.of_labels(spec.labels) is not None:
+    if spec.mode.is_job or spec.mode.is_on_each_node or cron.schedule_or_none(spec.labels) is not None:
         raise InvalidArgument(f"label {SCALE}: only a replicated service without a schedule can be autoscaled")
     if "memory" in policy.wanted and not _whole_of(spec.task_template)["memory"]:
         raise InvalidArgument(f"label {SCALE}: a memory target needs a memory limit: set --limit-memory")
 
 
-def of_labels(labels: Mapping[str, str]) -> Scale | None:
+def policy_or_none(labels: Mapping[str, str]) -> Scale | None:
     """As `parse_scale_policy`; None also for a wrong label, which an older release let pass."""
     try:
         return parse_scale_policy(labels)
@@ -101,8 +101,8 @@ def keep_replica_count(spec: ServiceSpec, before: ServiceSpec | None) -> Service
     Args:
         before: the service's present spec, if there is a service.
     """
-    policy, mode = of_labels(spec.labels), spec.mode
-    if policy is None or mode.is_job or mode.on_each_node:
+    policy, mode = policy_or_none(spec.labels), spec.mode
+    if policy is None or mode.is_job or mode.is_on_each_node:
         return spec
     if mode.replicated is not None and mode.replicated.replicas is not None:
         return spec
@@ -127,7 +127,7 @@ class Sample(NamedTuple):
     why: str
 
 
-def look(
+def take_sample(
     service: Service, policy: Scale, tasks: Sequence[Task], usages: Mapping[str, TaskUsage], now: int, at: float
 ) -> Sample:
     """
@@ -193,7 +193,7 @@ def next_step(policy: Scale, count: int, looks: Sequence[Sample]) -> tuple[int, 
 def with_replica_count(service: Service, count: int, why: str, now: int) -> Service:
     """The service with another number of tasks. A rollback keeps this number, if the spec before was scaled, too."""
     before = service.previous_spec
-    if before is not None and of_labels(before.labels) is not None:
+    if before is not None and policy_or_none(before.labels) is not None:
         before = _with_count(before, count)
     canary = service.canary
     if canary is not None and canary.promoted_spec is not None:

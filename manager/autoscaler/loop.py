@@ -70,7 +70,7 @@ class Scaler:
         for candidate in view.all(Service):
             if SCALE in candidate.spec.labels:
                 with isolate_errors(candidate.id):
-                    if (policy := autoscaling.of_labels(candidate.spec.labels)) is not None:
+                    if (policy := autoscaling.policy_or_none(candidate.spec.labels)) is not None:
                         policies[candidate.id] = policy
         self._meter.measure(policies.keys())
         self._watched = {service_id: seen for service_id, seen in self._watched.items() if service_id in policies}
@@ -85,7 +85,9 @@ class Scaler:
                 seen = self._watched[service_id] = _Watched(service.spec)
             scaling_step = None
             with isolate_errors(service_id):
-                seen.looks.append(autoscaling.look(service, policy, view.tasks_of_service(service_id), usages, now, at))
+                seen.looks.append(
+                    autoscaling.take_sample(service, policy, view.tasks_of_service(service_id), usages, now, at)
+                )
                 scaling_step = autoscaling.next_step(policy, autoscaling.count_of(service), seen.looks)
             if scaling_step is not None:
                 await self._scale_service(service, *scaling_step)

@@ -29,7 +29,7 @@ def set_aside(state_dir: Path) -> None:
         return
     aside = _free_name(state_dir)
     for name, suffix in ((raftkeys.FILE, KEYS), (LOCK_FILE, LOCK)):
-        _keep(MirroredFile.beside(state_dir / CERTIFICATES, name), _path_with_suffix(aside, suffix))
+        _link_or_copy(MirroredFile.beside(state_dir / CERTIFICATES, name), _path_with_suffix(aside, suffix))
     # The database goes first: without the other files it would be an older log without any sign of its age.
     for part in parts:
         _path_with_suffix(path, part).rename(_path_with_suffix(aside, part))
@@ -58,7 +58,7 @@ def reseal(state_dir: Path, sealer: KeySealer) -> None:
     if lock is None:
         return
     for path in state_dir.glob(ASIDE_PATTERN + KEYS):
-        sealed = raftkeys.sealed_again(path.read_bytes(), sealer)
+        sealed = raftkeys.reseal_keys(path.read_bytes(), sealer)
         if sealed is not None:
             write_durably(path.with_suffix(LOCK), lock)
             write_durably(path, sealed)
@@ -72,7 +72,7 @@ def _path_with_suffix(path: Path, suffix: str) -> Path:
     return path.with_name(path.name + suffix)
 
 
-def _keep(copies: Iterable[Path], target: Path) -> None:
+def _link_or_copy(copies: Iterable[Path], target: Path) -> None:
     """By a hard link where possible, which a full disk allows. The original is only ever replaced, not rewritten."""
     source = next((path for path in copies if path.exists()), None)
     if source is None:

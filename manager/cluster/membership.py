@@ -72,7 +72,7 @@ class Membership:
         managers, and other nodes than managers out of Raft."""
         async with self._store.watch(("nodes",)) as watch:
             while True:
-                await self._keep()
+                await self._reconcile_members()
                 await watch.next(SETTLED_S if self._is_settled() else KEEP_S)
 
     def _is_settled(self) -> bool:
@@ -83,7 +83,7 @@ class Membership:
         has_learner = any(member.learner for member in members.values())
         return roles == dict.fromkeys(members, "manager") and not has_learner and not self._changing.locked()
 
-    async def _keep(self) -> None:
+    async def _reconcile_members(self) -> None:
         await self._try_step("clean-up", self._settle_former())
         for node in self._store.view().all(Node):
             if node.manager_status is not None and node.spec.role == "worker":

@@ -123,7 +123,7 @@ class RaftKeys:
         self._keys = keys
 
 
-def sealed_again(stored: bytes, sealer: KeySealer) -> bytes | None:
+def reseal_keys(stored: bytes, sealer: KeySealer) -> bytes | None:
     """The content of a file of keys, sealed by an unlocked sealer; None if it is damaged or sealed by another key."""
     try:
         content = msgspec.json.decode(stored, type=_File)

@@ -54,7 +54,7 @@ def fault_of_log(state_dir: Path, clock: Clock, sealer: KeySealer | None = None)
     try:
         if storage.raft_id() is None:
             return f"{path} is empty"
-        return f"{path} is older than the entries that this manager has acknowledged" if storage.went_back else ""
+        return f"{path} is older than the entries that this manager has acknowledged" if storage.was_rolled_back else ""
     finally:
         storage.close()
 

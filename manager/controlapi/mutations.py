@@ -94,8 +94,8 @@ class Mutations:
             volumelabels.check_repository(batch.view, resolved_spec.labels)
             service = Service(id=swarm_id(), spec=resolved_spec, registry_auth=operation.auth)
             service = revisions.prepare_new_service(batch.view, service, batch.now)
-            service = records.admitted(batch.view, None, service, operation.command)
-            batch.put(hostnames.made_distinct(batch.view, service))
+            service = records.admit_service(batch.view, None, service, operation.command)
+            batch.put(hostnames.with_unique_hostname(batch.view, service))
             return service.id
 
         return await self._update(change)
@@ -110,7 +110,7 @@ class Mutations:
                 secrets.check_references(batch.view, before.spec)
                 check_routes(batch.view, before.spec, service.id, batch.now)
                 check_hosts(batch.view, before.spec, service)
-                batch.put(records.admitted(batch.view, service, before, operation.command))
+                batch.put(records.admit_service(batch.view, service, before, operation.command))
                 return
             name = operation.spec.name or service.spec.name
             spec = _service_spec(
@@ -130,7 +130,7 @@ class Mutations:
             check_hosts(batch.view, spec, service)
             volumelabels.check_repository(batch.view, spec.labels)
             updated = revisions.apply_update(batch.view, service, spec, batch.now)
-            updated = records.admitted(batch.view, service, updated, operation.command)
+            updated = records.admit_service(batch.view, service, updated, operation.command)
             batch.put(with_login(service, updated, operation.auth))
 
         await self._update(change)
@@ -145,7 +145,7 @@ class Mutations:
         def change(batch: Batch) -> None:
             service = find_service(batch.view, operation.ref)
             batch.delete(service)
-            if (row := records.after_removal(batch.view, service)) is not None:
+            if (row := records.record_after_removal(batch.view, service)) is not None:
                 batch.put(row)
 
         await self._update(change)

@@ -13,7 +13,7 @@ import msgspec
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from api.rules import nodenetworks
-from api.rules.httplabels import on_ingress
+from api.rules.httplabels import is_on_ingress
 from api.rules.ipam import SubnetIndex, make_subnet
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.objects import Attachment, Service, SwarmNetwork, Task
@@ -100,7 +100,7 @@ def check_unused(view: View, network: SwarmNetwork) -> None:
     everything that they need to the end."""
     if network.spec.ingress:
         for service in view.all(Service):
-            if on_ingress(service.spec):
+            if is_on_ingress(service.spec):
                 raise InvalidArgument(f"ingress network cannot be removed because service {service.id} depends on it")
         return
     for service in view.all(Service):
@@ -128,7 +128,7 @@ def find_network(view: View, ref: str) -> SwarmNetwork:
 
 def check_ingress(view: View, spec: ServiceSpec) -> None:
     """Raises InvalidArgument for a service with published ports when a user has left the swarm without a mesh."""
-    if on_ingress(spec) and view.without_mesh:
+    if is_on_ingress(spec) and view.is_without_mesh:
         raise InvalidArgument("service needs ingress network, but no ingress network is present")
 
 

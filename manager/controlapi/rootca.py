@@ -7,7 +7,7 @@ import msgspec
 from api.errors import InvalidArgument, NotSupported
 from api.types.objects import Cluster
 from api.types.swarm import CAConfig, SwarmSpec
-from ca.certificates import given_root
+from ca.certificates import load_external_root
 from ca.rotation import begin_rotation
 from ca.tokens import root_digest
 
@@ -37,7 +37,9 @@ def apply_rotation_request(cluster: Cluster, before: CAConfig, requested: CAConf
             return begin_rotation(cluster, now_ns)
     if not requested.signing_ca_key:
         raise InvalidArgument("CAConfig.SigningCAKey: a root certificate needs its key")
-    root = given_root(requested.signing_ca_cert.encode(), requested.signing_ca_key.encode(), "CAConfig.SigningCACert")
+    root = load_external_root(
+        requested.signing_ca_cert.encode(), requested.signing_ca_key.encode(), "CAConfig.SigningCACert"
+    )
     return begin_rotation(cluster, now_ns, root)
 
 

@@ -18,7 +18,7 @@ def next_iteration(view: View, spec: ServiceSpec, before: Service | None, now: i
     """
     if not spec.mode.is_job:
         return None
-    if cron.of_labels(spec.labels) is not None and (before is None or not _is_forced_update(spec, before.spec)):
+    if cron.schedule_or_none(spec.labels) is not None and (before is None or not _is_forced_update(spec, before.spec)):
         return (before.job if before is not None else None) or JobStatus()
     started_at = max([now, *(node.meta.created_at for node in view.all(Node))])
     last = before.job if before is not None else None

@@ -49,7 +49,7 @@ def start_due_runs(batch: Batch) -> int | None:
         if batch.full:
             return batch.now
         with batch.isolate_errors(service.id):
-            if (table := cron.of_labels(service.spec.labels)) is not None:
+            if (table := cron.schedule_or_none(service.spec.labels)) is not None:
                 _advance(batch, service, table, delegated=program is not None and SCHEDULE not in service.spec.labels)
                 following = table.wake_at(batch.now)
                 wake_at = following if wake_at is None else min(wake_at, following)

@@ -70,7 +70,7 @@ def _new_run(view: View, tasks: int, now: int, scheduled_at: int = 0) -> Schedul
 def initial_status(view: View, service: Service, now: int) -> ScheduleStatus | None:
     """For a new service. One that is no job runs at once, unless it has no replicas."""
     spec = service.spec
-    if cron.of_labels(spec.labels) is None:
+    if cron.schedule_or_none(spec.labels) is None:
         return None
     at_once = cron.runs_end(spec) and (spec.mode.global_ is not None or _replica_count_of(spec) > 0)
     # A rehearsal or a replaced swarm has the site's secrets, so it runs no schedule, and no first run of one.
@@ -82,7 +82,7 @@ def with_state(service: Service, tasks: Sequence[Task], *, handled_until: int) -
     """The service with the state that its labels need, if it has got or lost them without `status_after_update`."""
     if service.schedule is not None and not cron.is_labelled(service.spec.labels):
         return replace(service, schedule=None)
-    if service.schedule is not None or cron.of_labels(service.spec.labels) is None:
+    if service.schedule is not None or cron.schedule_or_none(service.spec.labels) is None:
         return service
     status = ScheduleStatus(handled_until=handled_until, run=_infer_run(service, tasks))
     return replace(service, schedule=status)
@@ -105,7 +105,7 @@ def _infer_run(service: Service, tasks: Sequence[Task]) -> ScheduledRun | None:
 
 def status_after_update(view: View, before: Service, after: Service, now: int) -> ScheduleStatus | None:
     """The state of `after`, which is `before` with a new spec."""
-    table, old = cron.of_labels(after.spec.labels), cron.of_labels(before.spec.labels)
+    table, old = cron.schedule_or_none(after.spec.labels), cron.schedule_or_none(before.spec.labels)
     if table is None:
         return None
     replicas = _replica_count_of(after.spec)
@@ -219,6 +219,6 @@ def _is_live(task: Task) -> bool:
 
 def next_run(service: Service, now: int) -> int | None:
     """The next scheduled time, ns; None without a schedule."""
-    table = cron.of_labels(service.spec.labels)
+    table = cron.schedule_or_none(service.spec.labels)
     handled = service.schedule.handled_until if service.schedule is not None else service.meta.updated_at
     return table.next(max(now, handled)) if table is not None else None

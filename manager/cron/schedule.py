@@ -93,7 +93,7 @@ def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:
         words = {name: _parse_choice(name, labels.get(name, "")) for name in _CHOICES}
         table = parse(SCHEDULE, labels[SCHEDULE], *zone_of(labels, ZONE, TIMEZONE))
         return msgspec.structs.replace(table, overlap=words[OVERLAP], missed=words[MISSED])
-    return _of_cronjob(labels) if is_labelled(labels) else None
+    return _parse_cronjob_labels(labels) if is_labelled(labels) else None
 
 
 def parse(name: str, text: str, zone_name: str, zone: str) -> CronSchedule:
@@ -118,7 +118,7 @@ def is_labelled(labels: Mapping[str, str]) -> bool:
     return SCHEDULE in labels or labels.get(f"{CRONJOB}enable", "").lower() in ("true", "t", "1")
 
 
-def _of_cronjob(labels: Mapping[str, str]) -> CronSchedule:
+def _parse_cronjob_labels(labels: Mapping[str, str]) -> CronSchedule:
     name, zone = f"{CRONJOB}schedule", ""
     text = labels.get(name, "").strip()
     if text.startswith(("CRON_TZ=", "TZ=")):
@@ -206,7 +206,7 @@ def runs_end(spec: ServiceSpec) -> bool:
     return spec.mode.is_job or (policy is not None and policy.condition in ("none", "on-failure"))
 
 
-def of_labels(labels: Mapping[str, str]) -> CronSchedule | None:
+def schedule_or_none(labels: Mapping[str, str]) -> CronSchedule | None:
     """As `cron_schedule`; None also for a schedule that this manager cannot read (see `error_of`)."""
     try:
         return cron_schedule(labels)

@@ -3,8 +3,8 @@
 `Service.slots` outlives the tasks, so a slot that is scaled away and back returns to its node. Homes are recorded for
 every service with local volumes, so that the label also works when it is added later.
 
-Only this module writes `SlotStatus.home`. It follows the task that has started last (`recorded`), unless a change of
-the data's node has overruled the tasks so far (`with_home`).
+Only this module writes `SlotStatus.home`. It follows the task that has started last (`record_homes`), unless a change
+of the data's node has overruled the tasks so far (`with_home`).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from manager.data import stranded
 from manager.data.places import SLOTS_MAX
-from manager.data.replicas import allows_sharing, share_a_node
+from manager.data.replicas import allows_sharing, has_shared_node
 from manager.data.unprotected import with_left_volumes
 from manager.data.writers import nodes_of_replicas
 from manager.labels.definitions import stays_with_data, volume_policy
@@ -37,7 +37,7 @@ DROPPED_VOLUMES_MAX: Final = 4
 
 def is_tracked(service: Service) -> bool:
     spec = service.spec
-    if spec.mode.on_each_node:
+    if spec.mode.is_on_each_node:
         return False
     mounts = spec.task_template.container_spec.mounts
     if service.slots or volume_policy(spec.labels) or any(map(is_local_volume, mounts)):
@@ -60,10 +60,10 @@ def home_of(service: Service, number: int, default: str = "") -> str:
 
 def with_home(service: Service, number: int, node_id: str, tasks: Iterable[Task], now: int) -> Service:
     """Return the service with the slot's data on this node, or on none. `tasks`: those of the slot."""
-    return replace(service, slots=service.slots | {number: _overruling(service.slots[number], node_id, tasks, now)})
+    return replace(service, slots=service.slots | {number: _override_home(service.slots[number], node_id, tasks, now)})
 
 
-def _overruling(slot: SlotStatus, node_id: str, tasks: Iterable[Task], now: int) -> SlotStatus:
+def _override_home(slot: SlotStatus, node_id: str, tasks: Iterable[Task], now: int) -> SlotStatus:
     """The new home is later than every task, whatever the last leader's clock was, so no earlier task undoes it."""
     since = max([now, *(task.meta.created_at + 1 for task in tasks)])
     return replace(slot, home=node_id, home_since=since)
@@ -134,7 +134,7 @@ def with_dropped_volumes(
         if home and location is not None and (location.shared or number == 1):
             home = location.node_id
         if home and not _is_excluded(service, home, nodes):
-            slots[number] = _overruling(slots[number], home, own, now)
+            slots[number] = _override_home(slots[number], home, own, now)
     return service if slots == service.slots else replace(service, slots=slots)
 
 
@@ -178,7 +178,7 @@ def following_dropped(service: Service, volumes: Collection[str], source: str, t
     return service if slots == service.slots else replace(service, slots=slots)
 
 
-def recorded(
+def record_homes(
     service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = (), *, is_migration: bool = False
 ) -> Service:
     """The service with the slots and homes that its tasks show. `is_migration`: the tasks are from before 0.4.0."""
@@ -223,7 +223,7 @@ def _with_sharing(service: Service, tasks: Sequence[Task]) -> Service:
     record = service.data
     if record is None or record.replicas_share or not is_exclusive(service.spec.labels) or allows_sharing(service.spec):
         return service
-    if not share_a_node(nodes_of_replicas(tasks)) or _may_end_sharing(service, tasks):
+    if not has_shared_node(nodes_of_replicas(tasks)) or _may_end_sharing(service, tasks):
         return service
     return replace(service, data=replace(record, replicas_share=True))
 

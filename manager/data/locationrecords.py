@@ -24,7 +24,7 @@ UNUSED_NS: Final = 7 * 24 * 3600 * NS
 """A location to which no service refers is kept this long after its last deployment."""
 
 
-def recorded(view: View, request: Locations) -> list[DataLocation]:
+def build_records(view: View, request: Locations) -> list[DataLocation]:
     """The records for what a deployment has found. Raises InvalidArgument."""
     if not 0 < len(request.stack) <= NAME_MAX or len(request.locations) > LOCATIONS_MAX:
         raise InvalidArgument(f"a request needs a stack's name, and can have up to {LOCATIONS_MAX} locations")
@@ -65,7 +65,7 @@ def first_used(view: View, services: Iterable[Service]) -> list[DataLocation]:
     return list(records.values())
 
 
-def expired(view: View, now: int) -> list[DataLocation]:
+def find_expired(view: View, now: int) -> list[DataLocation]:
     """Those to which no service refers, and to which `docker service rollback` cannot return. The record of a
     removed service lasts as long as a node has its volumes."""
     specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]

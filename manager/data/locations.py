@@ -16,7 +16,7 @@ from api.types.objects import Node, NodeState, Service, Task
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
-from manager.data.places import shown
+from manager.data.places import describe_place
 from manager.data.records import record_of
 from manager.data.replicas import replicas_may_share
 from manager.data.writers import exclusive_rivals
@@ -77,7 +77,7 @@ def new_home(view: View, task: Task) -> str:
 
 
 def limit_of(view: View, task: Task) -> NodeLimit | None:
-    """For a pending task with its home node (`volumesets.placement`). None if any node will do."""
+    """For a pending task with its home node (`volumesets.find_placement`). None if any node will do."""
     follows_data = LOCATION_LABEL in task.labels or bool(volume_policy(task.labels))
     if task.node_id or not (follows_data or is_exclusive(task.labels)):
         return None
@@ -95,14 +95,14 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
         return NodeLimit(alone=True) if writers is not None and writers.alone else None
     if not task.spec.container_spec.mounts:
         return apart  # the label of the location outlasts `docker service update --mount-rm`
-    location = location_of_slot(view, task.labels, task.slot) or _lost_directory(view, task)
-    only = _at_location(view, task, location) if location is not None else None
+    location = location_of_slot(view, task.labels, task.slot) or _find_lost_directory(view, task)
+    only = _limit_to_location(view, task, location) if location is not None else None
     if only is not None and apart is not None:
         return replace(apart, only=only.only, reason=apart.reason or only.reason)
     return only or apart
 
 
-def _lost_directory(view: View, task: Task) -> DataLocation | None:
+def _find_lost_directory(view: View, task: Task) -> DataLocation | None:
     """Further replicas wait as the first one does. The next deployment would take what they write to an empty
     directory for the copy of the lost one."""
     location = location_of(view, task.labels)
@@ -111,7 +111,7 @@ def _lost_directory(view: View, task: Task) -> DataLocation | None:
     return location if view.get(Node, location.node_id) is None else None
 
 
-def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | None:
+def _limit_to_location(view: View, task: Task, location: DataLocation) -> NodeLimit | None:
     node = view.get(Node, location.node_id)
     if volume_policy(task.labels) == PREFER and not location.shared:
         # Such a task starts at its data if it can, and from then on follows its own home.
@@ -240,7 +240,7 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
     return NodeLimit(
         excluded=frozenset().union(*nodes.values()),
         alone=alone,
-        reason=f"{rival.service_name}.{rival.slot} writes to {shown(files.place)}, and {EXCLUSIVE} allows no "
+        reason=f"{rival.service_name}.{rival.slot} writes to {describe_place(files.place)}, and {EXCLUSIVE} allows no "
         f"second writer. {hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true "
         f"{service.spec.name}",
     )

@@ -14,13 +14,13 @@ from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from manager.data import origins, records
 from manager.data.homes import has_present_volume, may_have_written, predates_data, with_home
-from manager.data.volumesets import binds, find_set
+from manager.data.volumesets import decides_placement, find_set
 from manager.labels.definitions import is_replicated, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
 
 
-def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callable[[], str]) -> list[VolumeSet]:
+def reconcile_sets(view: View, services: Sequence[Service], now: int, new_id: Callable[[], str]) -> list[VolumeSet]:
     """All sets, with their members as the services are now. A set without members only waits for its old copies."""
     sets = {volume_set.id: _without_leavers(view, volume_set) for volume_set in view.all(VolumeSet)}
     for service in services:
@@ -28,7 +28,9 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
         if volume_policy(service.spec.labels):
             for number, slot in service.slots.items():
                 member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
-                home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
+                home = (
+                    slot.home if moving else _find_last_start_node(view, service, number, slot.home_since) or slot.home
+                )
                 own_set = find_set(
                     view,
                     (candidate for candidate in sets.values() if candidate.members),
@@ -40,11 +42,13 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
                 if own_set is None and home and volumes and (moving or view.get(Node, home) is not None):
                     own_set = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
                 if own_set is not None:
-                    sets[own_set.id] = _joined(own_set, [member], volumes)
-    return [_with_policy(view, _without_left_volumes(view, candidate)) for candidate in _merged(list(sets.values()))]
+                    sets[own_set.id] = _add_members(own_set, [member], volumes)
+    return [
+        _with_policy(view, _without_left_volumes(view, candidate)) for candidate in _merge_sets(list(sets.values()))
+    ]
 
 
-def _started_on(view: View, service: Service, number: int, since: int) -> str:
+def _find_last_start_node(view: View, service: Service, number: int, since: int) -> str:
     """The node of the slot's last task that has started, unless that task was created before this time."""
     started = [task for task in view.tasks_of_slot(service.id, number) if may_have_written(task)]
     last = max(started, key=lambda task: task.meta.created_at, default=None)
@@ -66,7 +70,7 @@ def _without_left_volumes(view: View, volume_set: VolumeSet) -> VolumeSet:
     left = left_volumes(view, volume_set)
     if volume_set.transfer is not None or left.isdisjoint(volume_set.volumes):
         return volume_set
-    restored = origins.of_restored_volumes(volume_set)
+    restored = origins.origins_of_restored_volumes(volume_set)
     return replace(
         volume_set,
         origins={name: origin for name, origin in volume_set.origins.items() if name not in left},
@@ -118,14 +122,14 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
             return shares
         # An epoch stays ahead after a wrong clock was corrected, unlike the times of the tasks and of the record.
         since = min(volume_set.epoch, volume_set.meta.updated_at)
-        fell_back = _started_on(view, service, member.slot, since) not in ("", volume_set.node_id)
+        fell_back = _find_last_start_node(view, service, member.slot, since) not in ("", volume_set.node_id)
         return bool(volume_policy(service.spec.labels)) and not fell_back
 
     members = list(filter(stays, volume_set.members))
     return volume_set if members == volume_set.members else replace(volume_set, members=members)
 
 
-def _joined(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[str]) -> VolumeSet:
+def _add_members(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[str]) -> VolumeSet:
     if volume_set.transfer is not None and volume_set.transfer.phase is not Phase.COPYING:
         volumes = ()  # too late to copy them, so the source must not set them aside either
     return replace(
@@ -135,7 +139,7 @@ def _joined(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[
     )
 
 
-def _merged(sets: list[VolumeSet]) -> list[VolumeSet]:
+def _merge_sets(sets: list[VolumeSet]) -> list[VolumeSet]:
     """Two sets on one node become one when a new spec makes them share a volume."""
     owners: dict[tuple[str, str], int] = {}
     for position, candidate in enumerate(sets):
@@ -146,7 +150,7 @@ def _merged(sets: list[VolumeSet]) -> list[VolumeSet]:
         )
         first = next((owners[key] for key in keys if key in owners), position)
         if first != position:
-            joined = _joined(sets[first], candidate.members, candidate.volumes)
+            joined = _add_members(sets[first], candidate.members, candidate.volumes)
             sets[first] = replace(
                 joined,
                 identities=candidate.identities | joined.identities,
@@ -177,7 +181,11 @@ def with_homes(view: View, service: Service, sets: Sequence[VolumeSet], now: int
     for volume_set in sets:
         for member in volume_set.members:
             slot = service.slots.get(member.slot) if member.service == service.spec.name else None
-            if slot is not None and slot.home != volume_set.node_id and binds(volume_set, service.spec.labels):
+            if (
+                slot is not None
+                and slot.home != volume_set.node_id
+                and decides_placement(volume_set, service.spec.labels)
+            ):
                 tasks = view.tasks_of_slot(service.id, member.slot)
                 service = with_home(service, member.slot, volume_set.node_id, tasks, now)
     return service

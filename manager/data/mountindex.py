@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from api.types.datarecords import RecordedMount
-from manager.data.places import of_slot
+from manager.data.places import name_for_slot
 
 
 @dataclass
@@ -31,11 +31,11 @@ class MountIndex:
 
     def _add(self, mount: RecordedMount) -> None:
         self._by_target.setdefault(mount.target, mount)
-        self._by_place.setdefault(of_slot(mount.place, 1), mount)
+        self._by_place.setdefault(name_for_slot(mount.place, 1), mount)
         for place in mount.left:
             self._by_left_place.setdefault(place, mount)
         directory = self._root
-        for name in _components(mount.target):
+        for name in _split_path(mount.target):
             directory.first_below = directory.first_below or mount
             directory = directory.children.setdefault(name, _Directory())
         directory.mount = directory.mount or mount
@@ -45,16 +45,16 @@ class MountIndex:
 
     def with_place(self, place: str) -> RecordedMount | None:
         """A name may get or lose its template while the first replica keeps its data."""
-        return self._by_place.get(of_slot(place, 1))
+        return self._by_place.get(name_for_slot(place, 1))
 
     def having_left(self, place: str) -> RecordedMount | None:
         return self._by_left_place.get(place)
 
-    def above(self, target: str) -> RecordedMount | None:
+    def find_above(self, target: str) -> RecordedMount | None:
         """Return the nearest mount whose directory contains this path."""
         return self._descend(target)[0]
 
-    def overlapping(self, target: str) -> RecordedMount | None:
+    def find_overlapping(self, target: str) -> RecordedMount | None:
         """Return the mount at this path, or else one above it, or else one below it."""
         above, directory = self._descend(target)
         if directory is None:
@@ -65,7 +65,7 @@ class MountIndex:
         """Return the nearest mount above the path, and the path's directory if any mount is at it or below it."""
         above = None
         directory = self._root
-        for name in _components(target):
+        for name in _split_path(target):
             above = directory.mount or above
             if name not in directory.children:
                 return above, None
@@ -73,5 +73,5 @@ class MountIndex:
         return above, directory
 
 
-def _components(path: str) -> list[str]:
+def _split_path(path: str) -> list[str]:
     return [name for name in path.split("/") if name]

@@ -16,7 +16,7 @@ from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 
 
-def of_set(volume_set: VolumeSet) -> dict[str, str]:
+def origins_of_set(volume_set: VolumeSet) -> dict[str, str]:
     """Return the origins by volume name. A volume that its node has not reported has none."""
     return {
         name: volume_set.origins.get(name) or origin_of_volume(identity.created_ns)
@@ -24,7 +24,7 @@ def of_set(volume_set: VolumeSet) -> dict[str, str]:
     }
 
 
-def of_restored_volumes(volume_set: VolumeSet) -> dict[str, LeftOrigin]:
+def origins_of_restored_volumes(volume_set: VolumeSet) -> dict[str, LeftOrigin]:
     """Return the origins that differ from a volume's creation time, also those of volumes that have left the set."""
     present = {
         name: LeftOrigin(created_ns=volume_set.identities[name].created_ns, origin=origin)
@@ -34,24 +34,24 @@ def of_restored_volumes(volume_set: VolumeSet) -> dict[str, LeftOrigin]:
     return volume_set.left_origins | present
 
 
-def remembered(sets: Iterable[VolumeSet], identities: Mapping[str, VolumeIdentity]) -> dict[str, str]:
+def find_stored_origins(sets: Iterable[VolumeSet], identities: Mapping[str, VolumeIdentity]) -> dict[str, str]:
     """Return the origins that these sets have stored for these very volumes."""
     return {
         name: stored.origin
         for volume_set in sets
-        for name, stored in of_restored_volumes(volume_set).items()
+        for name, stored in origins_of_restored_volumes(volume_set).items()
         if name in identities and identities[name].created_ns == stored.created_ns
     }
 
 
-def of_slot(view: View, service: Service, slot: int) -> dict[str, str]:
+def origins_of_slot(view: View, service: Service, slot: int) -> dict[str, str]:
     """Return the origins of what a replica mounts, by the names in a snapshot."""
     member = Member(service=service.spec.name, slot=slot)
     mounted = set(volume_names(service, slot))
     origins = {name: origin_of_directory(path) for name, path in bind_sources(service, slot).items()}
     for volume_set in view.all(VolumeSet):
         if member in volume_set.members:
-            origins |= {name: origin for name, origin in of_set(volume_set).items() if name in mounted}
+            origins |= {name: origin for name, origin in origins_of_set(volume_set).items() if name in mounted}
     return origins
 
 
@@ -83,5 +83,5 @@ def missing_in_standby(view: View, volume_set: VolumeSet) -> list[str]:
     for member in volume_set.members:
         if (service := view.service_named(member.service)) is not None:
             mounted.update(volume_names(service, member.slot))
-    present = {name: origin for name, origin in of_set(volume_set).items() if name in mounted}
+    present = {name: origin for name, origin in origins_of_set(volume_set).items() if name in mounted}
     return [name for name, origin in present.items() if not has_data(standby.volumes, standby.origins, name, origin)]

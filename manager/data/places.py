@@ -75,7 +75,7 @@ def mounted_places(service: str, labels: Mapping[str, str], mounts: Sequence[Mou
     return places
 
 
-def of_slot(name: str, slot: int) -> str:
+def name_for_slot(name: str, slot: int) -> str:
     return name.replace(SLOT, str(slot))
 
 
@@ -93,5 +93,5 @@ def is_path(name: str) -> bool:
     return name.startswith("/")
 
 
-def shown(name: str) -> str:
+def describe_place(name: str) -> str:
     return f"directory {name}" if is_path(name) else f"volume {name}"

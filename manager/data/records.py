@@ -18,7 +18,7 @@ from api.types.swarm import IMAGE_ID_LABEL, MONITOR_NS, ServiceSpec
 from api.types.volumelocations import DataLocation, location_id
 from api.types.volumesets import VolumeSet
 from manager.data.mountindex import MountIndex
-from manager.data.places import is_path, of_slot, places_of, replicas_of
+from manager.data.places import is_path, name_for_slot, places_of, replicas_of
 from manager.labels.definitions import stays_with_data
 from manager.labels.volumelabels import has_move_policy
 from manager.spec import updatestatus
@@ -44,7 +44,7 @@ def mounts_of(spec: ServiceSpec, recorded: Iterable[RecordedMount] = ()) -> list
     ]
 
 
-def lasting(mounts: Iterable[RecordedMount], spec: ServiceSpec) -> list[RecordedMount]:
+def select_lasting_mounts(mounts: Iterable[RecordedMount], spec: ServiceSpec) -> list[RecordedMount]:
     """Return those that stay recorded if the spec drops them: for the places that they have left, or because a tmpfs
     has their path, so that the next volume there is compared with their data."""
     container = spec.task_template.container_spec
@@ -83,7 +83,7 @@ def last_deployment(view: View, stack: str) -> StackRevision | None:
     return max(deployments, key=lambda revision: revision.number, default=None)
 
 
-def continued(mount: RecordedMount, earlier: RecordedMount) -> RecordedMount:
+def continue_mount(mount: RecordedMount, earlier: RecordedMount) -> RecordedMount:
     """`mount` as the present form of the data that `earlier` has recorded."""
     left = dict.fromkeys([earlier.place, *earlier.left])
     return replace(mount, left=[place for place in left if not is_same(place, mount.place)][:KEPT_MAX])
@@ -91,58 +91,58 @@ def continued(mount: RecordedMount, earlier: RecordedMount) -> RecordedMount:
 
 def is_same(place: str, other: str) -> bool:
     """A name may get or lose its template while the first replica keeps its data."""
-    return of_slot(place, 1) == of_slot(other, 1)
+    return name_for_slot(place, 1) == name_for_slot(other, 1)
 
 
 # --- changes of a service ---------------------------------------------------------------------------------------------
 
 
-def admitted(view: View, before: Service | None, after: Service, command: str) -> Service:
+def admit_service(view: View, before: Service | None, after: Service, command: str) -> Service:
     """`after` with its record. Every command that creates or updates a service goes through here.
 
     Nothing is refused: `shoal deploy` has been checked before, and `docker` commands keep Docker's meaning.
     """
     spec, is_new = after.spec, before is None
     if before is None:
-        record = _of_new_service(view, spec)
+        record = _record_of_new_service(view, spec)
     elif before.data is None and mounts_of(before.spec):
         return after  # the migration has yet to make its record
     else:
         record = before.data or DataRecord(replicas=replicas_of(spec))
-        if _strictness(spec) > _strictness(before.spec):
+        if _strictness_of(spec) > _strictness_of(before.spec):
             # A user may add the label after a second writer, to prevent the next one.
             record = replace(record, replicas_share=False)
     if not mounts_of(spec, record.mounts) and (is_new or after.data is None):
         return after
-    record = _following(record, spec, accepts=False)
+    record = _with_added_paths(record, spec, accepts=False)
     if stack_of(spec):
         grants = dict.fromkeys([*record.grants, *_grants_of_command(view, spec, command)])
         record = replace(record, grants=list(grants), command=command)
     return replace(after, data=replace(record, image=image_of(spec)))
 
 
-def _strictness(spec: ServiceSpec) -> tuple[bool, bool]:
+def _strictness_of(spec: ServiceSpec) -> tuple[bool, bool]:
     return is_exclusive(spec.labels), has_move_policy(spec.labels)
 
 
-def _of_new_service(view: View, spec: ServiceSpec) -> DataRecord:
+def _record_of_new_service(view: View, spec: ServiceSpec) -> DataRecord:
     lock = view.get(StackLock, stack_of(spec))
     record = lock.records.get(spec.name) if lock is not None else None
     if record is None:
         removed = removed_records(view, stack_of(spec))
         own = removed[spec.name].removed if spec.name in removed else None
         earlier = MountIndex(mount for row in removed.values() if row.removed for mount in row.removed.mounts)
-        mounts = [_inherited(mount, earlier) for mount in mounts_of(spec)]
+        mounts = [_inherit_mount(mount, earlier) for mount in mounts_of(spec)]
         record = replace(own or DataRecord(), mounts=mounts, accepted=None, replicas=replicas_of(spec))
     return replace(record, replicas_share=_has_shared_volume(view, spec))
 
 
-def _inherited(mount: RecordedMount, earlier: MountIndex) -> RecordedMount:
+def _inherit_mount(mount: RecordedMount, earlier: MountIndex) -> RecordedMount:
     """A service that mounts the data of a removed one continues it, also if it names a place that the data has left."""
     newer = earlier.having_left(mount.place)
     same = earlier.with_place(mount.place)
     if same is not None and (newer is None or earlier.at(mount.target) is not newer):
-        return continued(mount, same)
+        return continue_mount(mount, same)
     return newer if newer is not None and newer.target == mount.target else mount
 
 
@@ -169,19 +169,19 @@ def _grants_of_command(view: View, spec: ServiceSpec, command: str) -> Iterator[
             yield from (Grant(place=place, service=other.spec.name) for place in sorted(shared))
 
 
-def _following(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataRecord:
+def _with_added_paths(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataRecord:
     """The record with the paths that the spec adds. A path that it drops stays, so two commands cannot do what one may
     not. `accepts`: the user has named the data of the spec."""
     mounts = mounts_of(spec)
     comparison = _Comparison(record, spec)
     recorded = {mount.target: mount for mount in record.mounts}
     for mount in mounts:
-        earlier = comparison.replaced_by(mount)
+        earlier = comparison.find_replaced_mount(mount)
         if earlier is None:
-            recorded[mount.target] = continued(mount, comparison.same_as(mount) or mount)
+            recorded[mount.target] = continue_mount(mount, comparison.find_same_data(mount) or mount)
         elif accepts or not _needs_consent(record, spec, mount):
             recorded.pop(earlier.target, None)
-            recorded[mount.target] = continued(mount, earlier)
+            recorded[mount.target] = continue_mount(mount, earlier)
     return replace(record, mounts=list(recorded.values())[-KEPT_MAX - len(mounts) :])
 
 
@@ -193,22 +193,22 @@ class _Comparison:
         self._recorded = MountIndex(record.mounts)
         self._given_up = MountIndex(mount for mount in record.mounts if mount.place not in mounted)
 
-    def same_as(self, mount: RecordedMount) -> RecordedMount | None:
+    def find_same_data(self, mount: RecordedMount) -> RecordedMount | None:
         """Return the recorded form of this data, which may have been at another path."""
         at_path = self._recorded.at(mount.target)
         if at_path is not None and is_same(at_path.place, mount.place):
             return at_path
         return self._recorded.with_place(mount.place)
 
-    def replaced_by(self, mount: RecordedMount) -> RecordedMount | None:
+    def find_replaced_mount(self, mount: RecordedMount) -> RecordedMount | None:
         """Return the other data in whose place the spec has this mount."""
         # The path decides, wherever the mount's volume was before.
         if (at_path := self._recorded.at(mount.target)) is not None:
             return None if is_same(at_path.place, mount.place) else at_path
-        if self.same_as(mount) is not None:
+        if self.find_same_data(mount) is not None:
             return None
         # A new major version may mount its data a level higher.
-        return self._given_up.having_left(mount.place) or self._given_up.overlapping(mount.target)
+        return self._given_up.having_left(mount.place) or self._given_up.find_overlapping(mount.target)
 
 
 def _needs_consent(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) -> bool:
@@ -216,11 +216,11 @@ def _needs_consent(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) 
     return record.is_from_file or (stays_with_data(spec.labels) and not is_path(mount.place))
 
 
-def adopted(service: Service) -> Service:
+def adopt_volumes(service: Service) -> Service:
     """The service once a user has named the volumes of its spec as its data."""
     if service.data is None:
         return service
-    return replace(service, data=replace(_following(service.data, service.spec, accepts=True), accepted=None))
+    return replace(service, data=replace(_with_added_paths(service.data, service.spec, accepts=True), accepted=None))
 
 
 def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, RecordedMount]]:
@@ -231,11 +231,11 @@ def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, Record
     accepted = _places_by_target(record.accepted or [])
     for mount in mounts:
         is_accepted = is_same(accepted.get(mount.target, ""), mount.place)
-        if not is_accepted and (earlier := comparison.replaced_by(mount)) is not None:
+        if not is_accepted and (earlier := comparison.find_replaced_mount(mount)) is not None:
             yield earlier, mount
 
 
-def after_update(view: View, service: Service, *, has_run: bool) -> Service:
+def settle_after_update(view: View, service: Service, *, has_run: bool) -> Service:
     """The service once its update is over. The accepted mounts become the present ones if it `has_run` with them. Until
     then, a rollback returns to data that it has not left, and ends the consent."""
     record, status = service.data, service.update_status
@@ -255,7 +255,7 @@ def after_update(view: View, service: Service, *, has_run: bool) -> Service:
     targets = {mount.target for mount in record.accepted}
     continuing = {place for mount in record.accepted for place in (mount.place, *mount.left)}
     dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in continuing]
-    mounts = [*lasting(dropped, service.spec)[-KEPT_MAX:], *record.accepted]
+    mounts = [*select_lasting_mounts(dropped, service.spec)[-KEPT_MAX:], *record.accepted]
     return replace(service, data=replace(record, mounts=mounts, accepted=None))
 
 
@@ -286,7 +286,7 @@ def proven_at(view: View, service: Service) -> int | None:
 # --- removed services -------------------------------------------------------------------------------------------------
 
 
-def after_removal(view: View, service: Service) -> DataLocation | None:
+def record_after_removal(view: View, service: Service) -> DataLocation | None:
     """The row that keeps the record of a service that is being removed; None if it had no data."""
     record = service.data
     if record is None or not record.mounts:
@@ -312,5 +312,5 @@ def is_remembered(view: View, service: str) -> bool:
 
 def left_volumes(service: Service, slot: int) -> set[str]:
     """Those that the slot has left with consent, and does not mount again."""
-    left = {of_slot(place, slot) for mount in record_of(service).mounts for place in mount.left}
-    return left - {of_slot(mount.place, slot) for mount in mounts_of(service.spec)}
+    left = {name_for_slot(place, slot) for mount in record_of(service).mounts for place in mount.left}
+    return left - {name_for_slot(mount.place, slot) for mount in mounts_of(service.spec)}

@@ -26,7 +26,7 @@ def replicas_may_share(spec: ServiceSpec, record: DataRecord, nodes: Iterable[st
     """
     if is_replicated(spec.labels):
         return False
-    if allows_sharing(spec) or record.replicas_share or share_a_node(nodes):
+    if allows_sharing(spec) or record.replicas_share or has_shared_node(nodes):
         return True
     if has_move_policy(spec.labels) or is_exclusive(spec.labels):
         return False
@@ -34,7 +34,7 @@ def replicas_may_share(spec: ServiceSpec, record: DataRecord, nodes: Iterable[st
     return BACKUP not in spec.labels or httplabels.HOST in spec.labels
 
 
-def share_a_node(nodes: Iterable[str]) -> bool:
+def has_shared_node(nodes: Iterable[str]) -> bool:
     """Return whether two replicas have the same node. It is empty for a replica that has not started."""
     known = [node_id for node_id in nodes if node_id]
     return len(set(known)) < len(known)

@@ -27,7 +27,7 @@ def volumes_left_by(service: Service, slots: Mapping[int, SlotStatus], number: i
     return sorted(_lasting_volumes(service))
 
 
-def reported(service: Service) -> Iterator[tuple[int, SlotStatus, str]]:
+def iter_stranded_volumes(service: Service) -> Iterator[tuple[int, SlotStatus, str]]:
     """Yield each stranded volume with its slot, unless the user has accepted that replicas have their own data."""
     slots = {number: slot for number, slot in service.slots.items() if slot.stranded_volumes}
     if not slots or has_declared_replicas(service.spec, record_of(service)):

@@ -62,7 +62,7 @@ def _may_join(view: View, volume_set: VolumeSet, service: Service, slot: int) ->
     return moving or node is None or meets_placement(node, service.spec.task_template)
 
 
-def binds(volume_set: VolumeSet, labels: Mapping[str, str]) -> bool:
+def decides_placement(volume_set: VolumeSet, labels: Mapping[str, str]) -> bool:
     """Whether the set decides where a member's tasks run. Without a known volume, only the slot's home does."""
     return has_move_policy(labels) or bool(volume_set.identities) or volume_set.transfer is not None
 
@@ -75,7 +75,7 @@ class Placement(NamedTuple):
     hold: Hold = Hold.NONE
 
 
-def placement(view: View, task: Task) -> Placement:
+def find_placement(view: View, task: Task) -> Placement:
     """For a pending task."""
     task = replace(task, volumes={}) if task.volumes else task
     service = view.get(Service, task.service_id) if volume_policy(task.labels) else None
@@ -88,13 +88,13 @@ def placement(view: View, task: Task) -> Placement:
         task = replace(task, home="")  # the node of an earlier task has nothing that this one may start on
     volumes, moving = volume_names(service, task.slot, task.spec), has_move_policy(task.labels)
     volume_set = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
-    is_bound = volume_set is not None and binds(volume_set, task.labels)
+    is_bound = volume_set is not None and decides_placement(volume_set, task.labels)
     if volume_set is None or volume_set.transfer is None:
         home = volume_set.node_id if volume_set is not None and is_bound else task.home
         if target := new_home(view, replace(task, home=home)):
             return Placement(replace(task, home=target))  # the slot leaves its set when the task has started there
     if volume_set is None or not is_bound:
-        return Placement(task) if task.home or not moving else _beside_first_user(view, task, volumes)
+        return Placement(task) if task.home or not moving else _place_beside_first_user(view, task, volumes)
     task, transfer = replace(task, home=volume_set.node_id), volume_set.transfer
     if transfer is not None and transfer.phase is not Phase.COPYING:
         kind = "adoption" if transfer.adopts else transfer.kind.value
@@ -106,12 +106,12 @@ def placement(view: View, task: Task) -> Placement:
     task = replace(
         task, volumes={name: volume_set.identities[name] for name in volumes if name in volume_set.identities}
     )
-    if reason := loss(view, volume_set, volumes):
-        return Placement(task, f"its {reason}. {ways_back(view, volume_set, service.spec.name)}")
+    if reason := describe_loss(view, volume_set, volumes):
+        return Placement(task, f"its {reason}. {recovery_commands(view, volume_set, service.spec.name)}")
     return Placement(task)
 
 
-def loss(view: View, volume_set: VolumeSet, volumes: Collection[str]) -> str:
+def describe_loss(view: View, volume_set: VolumeSet, volumes: Collection[str]) -> str:
     """Why the current copy of these volumes cannot be used, even with patience; empty if it can."""
     node = view.get(Node, volume_set.node_id)
     if node is None:
@@ -120,7 +120,7 @@ def loss(view: View, volume_set: VolumeSet, volumes: Collection[str]) -> str:
     return f"{wrong[0]} on node {view.node_name(node.id)}" if wrong else ""
 
 
-def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
+def recovery_commands(view: View, volume_set: VolumeSet, service: str) -> str:
     """The commands that give a service data again, those with the newest data first. Each names the member of the
     set that has the labels which the command needs."""
     services = [
@@ -130,7 +130,7 @@ def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     ]
     services.sort(key=lambda member_service: member_service.spec.name != service)
     if services and is_replicated(services[0].spec.labels):
-        return _ways_back_of_member(view, volume_set, services[0])
+        return _member_recovery_commands(view, volume_set, services[0])
     movers = [service for service in services if has_move_policy(service.spec.labels)]
     backed_up = [service for service in services if BACKUP in service.spec.labels]
     standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
@@ -148,7 +148,7 @@ def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     )
 
 
-def _ways_back_of_member(view: View, volume_set: VolumeSet, service: Service) -> str:
+def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Service) -> str:
     """A snapshot would give one member an older state than the others have."""
     if view.get(Node, volume_set.node_id) is not None:
         arguments = arguments_for(volume_set, service)
@@ -172,7 +172,7 @@ def backup_secret(view: View, service: Service) -> str:
     return f"{stack}_{name}" if name and stack and view.dependency_named("secret", f"{stack}_{name}") else name
 
 
-def _beside_first_user(view: View, task: Task, volumes: Collection[str]) -> Placement:
+def _place_beside_first_user(view: View, task: Task, volumes: Collection[str]) -> Placement:
     """Before any of them has started, services that share a volume follow the first one that gets a node."""
     for other in _tasks_sharing(view, task, volumes):
         if other.node_id:

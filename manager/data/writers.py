@@ -46,7 +46,7 @@ def written_files(task: Task) -> dict[Files, Place]:
             continue
         subpath = mount.volume_options.subpath if mount.volume_options is not None else ""
         with contextlib.suppress(InvalidArgument):  # the node rejects such a task
-            known = templates.of_task(task, hostname="", architecture="", os="")
+            known = templates.context_of_task(task, hostname="", architecture="", os="")
             source = templates.expand(mount.source, known, "mount")
             files[Files(place_of(replace(mount, source=source)), subpath)] = place
     return files

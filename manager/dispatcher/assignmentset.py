@@ -62,7 +62,7 @@ class AssignmentSet:
         """The first message, with everything. A task with a held order to stop is sent as a running task. A node with
         an order to stop from an earlier stream ignores this."""
         self._read_tasks(view)
-        self._tasks = {task_id: _still_running(task) for task_id, task in self._wanted.items()}
+        self._tasks = {task_id: _without_stop_order(task) for task_id, task in self._wanted.items()}
         self._tasks = self._hold_back_orders(dict(self._wanted), view, now_s)
         self._derive_networks(view)
         dependencies, _ = self._new_dependencies(view)
@@ -234,6 +234,6 @@ def _has_no_replicas(service: Service) -> bool:
     return replicated is not None and replicated.replicas == 0
 
 
-def _still_running(task: Task) -> Task:
+def _without_stop_order(task: Task) -> Task:
     """The task before its order to stop."""
     return replace(task, desired_state=min(task.desired_state, TaskState.RUNNING))

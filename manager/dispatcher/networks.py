@@ -118,12 +118,14 @@ class NetworkState:
             old, new = change.old, change.new
             if not any(task is not None and task.networks for task in (old, new)):
                 return set()
-            if old is not None and new is not None and _as_seen(old) == _as_seen(new):
+            if old is not None and new is not None and _network_relevant_state(old) == _network_relevant_state(new):
                 return set()
             return {(new or old).service_id}
         if change.table == "wireguard":
             self.version += 1
-        if change.table == "nodes" and wireguard.as_seen(change.old) != wireguard.as_seen(change.new):
+        if change.table == "nodes" and wireguard.peer_relevant_state(change.old) != wireguard.peer_relevant_state(
+            change.new
+        ):
             self.version += 1
         if change.table == "nodes" and _reported_mtu(change.old) != _reported_mtu(change.new):
             self._derive_path_mtu(view)
@@ -155,14 +157,16 @@ class NetworkState:
         """After an error, which it raises, the service is withdrawn: its old addresses may be another's soon."""
         attachment = view.get(Attachment, service_id)
         try:
-            self._put(service_id, entries_of(view, service_id) if attachment is None else entry_of(view, attachment))
+            self._set_entries(
+                service_id, entries_of(view, service_id) if attachment is None else entry_of(view, attachment)
+            )
         except Exception:
             self.failed.add(service_id)
-            self._put(service_id, {})
+            self._set_entries(service_id, {})
             raise
         self.failed.discard(service_id)
 
-    def _put(self, service_id: str, entries: dict[str, OverlayService]) -> None:
+    def _set_entries(self, service_id: str, entries: dict[str, OverlayService]) -> None:
         before = self._known.get(service_id, [])
         for key in before:
             if key not in entries:
@@ -238,14 +242,14 @@ class NetworkState:
         return result
 
 
-def on_node(task: Task) -> bool:
+def is_on_node(task: Task) -> bool:
     """Whether a task's container may exist on its node: from assignment until its end."""
     return task.status.state >= TaskState.ASSIGNED and not task.status.state.terminal
 
 
 def networks_of(task: Task) -> list[str]:
     """The networks that a task needs on its node."""
-    return [attachment.network_id for attachment in task.networks] if on_node(task) else []
+    return [attachment.network_id for attachment in task.networks] if is_on_node(task) else []
 
 
 def _reported_mtu(node: Node | None) -> int | None:
@@ -260,10 +264,10 @@ def _is_published(service: OverlayService) -> bool:
     return bool(service.ports or service.proxied or service.placed)
 
 
-def _as_seen(task: Task) -> object:
+def _network_relevant_state(task: Task) -> object:
     return (
         task.node_id,
-        on_node(task),
+        is_on_node(task),
         _is_serving(task),
         _is_starting(task),
         bool(task.status.port_check),
@@ -323,7 +327,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
     """A service as seen by each of its networks. A removed service stays while its tasks are on nodes, without address,
     ports and names: packets of open connections still find their way."""
     service = view.get(Service, service_id)
-    tasks = [task for task in view.tasks_of_service(service_id) if task.networks and on_node(task)]
+    tasks = [task for task in view.tasks_of_service(service_id) if task.networks and is_on_node(task)]
     vips: dict[str, str] = {}
     aliases: dict[str, list[str]] = {}
     if service is not None and service.endpoint is not None:
@@ -466,7 +470,7 @@ def _container_hostname(task: Task, node: Node) -> str:
     """As the node names the container; empty for its ID, and if the user chose an impossible name."""
     text, host = task.spec.container_spec.hostname or task.hostname, node.description or NodeDescription()
     if OPEN in text:
-        known = templates.of_task(task, hostname=host.hostname, architecture=host.architecture, os=host.os)
+        known = templates.context_of_task(task, hostname=host.hostname, architecture=host.architecture, os=host.os)
         try:
             text = templates.expand(text, known, "ContainerSpec.Hostname")
         except InvalidArgument:

@@ -99,14 +99,14 @@ def _why_unavailable(
     if not _has_running_task(view, service):
         return "no task is running and healthy"
     refused = _describe_refused_connections(view, service, routes, usages)
-    return _cannot_authenticate(view, routes) or (refused and f"{refused}; {_listen_hint(routes)}")
+    return _why_cannot_authenticate(view, routes) or (refused and f"{refused}; {_listen_hint(routes)}")
 
 
 def _has_running_task(view: View, service: Service) -> bool:
     return any(task.status.state is TaskState.RUNNING for task in view.tasks_of_service(service.id))
 
 
-def _cannot_authenticate(view: View, routes: Sequence[HttpLabels]) -> str:
+def _why_cannot_authenticate(view: View, routes: Sequence[HttpLabels]) -> str:
     for labels in routes:
         try:
             users_of(view, labels)
@@ -208,7 +208,7 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
         if httplabels.is_misplaced(service.spec):
             why = f"{httplabels.HOST} is a label of its containers"
             yield service_problem("no-route", service, f"{name} has no route", why, httplabels.WHERE_LABELS_BELONG)
-        elif why := _cannot_authenticate(view, routes):
+        elif why := _why_cannot_authenticate(view, routes):
             yield service_problem("route", service, f"Requests for {name} get a 503", why)
         elif (
             routes

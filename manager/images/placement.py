@@ -69,7 +69,7 @@ def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     if any(uses_image(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
         return True
     if (
-        _backs_up(view, node_id)
+        _may_back_up_site(view, node_id)
         and not image.reference
         and any(uses_image(template, image) for template in iter_usable_templates(view))
     ):
@@ -79,7 +79,7 @@ def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     )
 
 
-def _backs_up(view: View, node_id: str) -> bool:
+def _may_back_up_site(view: View, node_id: str) -> bool:
     """Any manager may become the leader, which stores the pinned builds in the site's backup."""
     node = view.get(Node, node_id)
     return node is not None and node.manager_status is not None and view.site_backup() is not None

@@ -20,7 +20,7 @@ from api.types.stacks import StackRevision
 from api.types.swarm import ServiceSpec
 from base.clock import NS
 from manager.data import records
-from manager.data.places import Place, of_slot, replicas_of, slots_of, written_places
+from manager.data.places import Place, name_for_slot, replicas_of, slots_of, written_places
 from manager.labels.volumelabels import has_move_policy
 from manager.store.view import View
 
@@ -76,7 +76,7 @@ class Migration:
         revisions.sort(key=lambda revision: revision.number, reverse=True)
         specs = [spec for revision in revisions for spec in revision.services if spec.name == service.spec.name]
         earlier = [other.place for spec in specs for other in records.mounts_of(spec) if other.target == mount.target]
-        return records.continued(mount, replace(mount, left=earlier))
+        return records.continue_mount(mount, replace(mount, left=earlier))
 
     def _derive_grants(self, service: Service) -> Iterator[Grant]:
         for place in written_places(service.spec):
@@ -106,7 +106,7 @@ class Migration:
 
 
 def _place_names(service: Service, place: Place) -> set[str]:
-    return {of_slot(place.name, slot) for slot in slots_of(replicas_of(service.spec))}
+    return {name_for_slot(place.name, slot) for slot in slots_of(replicas_of(service.spec))}
 
 
 def _first_replicas(service: Service) -> int:

@@ -36,7 +36,7 @@ async def migrate(store: Store) -> None:
                 service = runs.with_state(service, tasks, handled_until=stored.meta.updated_at)
                 # It stored no slots either, and releases up to 0.3.1 stored them for fewer services.
                 if is_from_earlier_release:
-                    service = homes.recorded(service, tasks, batch.now, nodes, is_migration=True)
+                    service = homes.record_homes(service, tasks, batch.now, nodes, is_migration=True)
                 service = replace(service, data=data.record(service))
                 if service != stored:
                     batch.put_state(service)

@@ -55,7 +55,7 @@ class Budget(msgspec.Struct):
     spare: int | None = None
 
     @property
-    def exhausted(self) -> bool:
+    def is_exhausted(self) -> bool:
         return self.spare is not None and self.spare <= 0
 
     def take(self) -> None:
@@ -158,7 +158,7 @@ def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
     placed = any(_has_node(context, successor) for successor in case.successors)
     if (placed and not beside) or (case.update and not case.successors):
         return None
-    return _keep(context, slot, case, may_create=case.movable, beside=beside)
+    return _plan_beside_kept_task(context, slot, case, may_create=case.movable, beside=beside)
 
 
 def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) -> SlotPlan | None:
@@ -169,10 +169,10 @@ def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) ->
         return SlotPlan([replace(task, eviction=eviction)] if eviction != task.eviction else [])
     beside = case.movable and starts_beside(context.service, task.spec)
     expired = context.now >= case.eviction.deadline
-    is_needed = beside or (budget.exhausted and not case.update) or bool(context.start_wait and case.movable)
+    is_needed = beside or (budget.is_exhausted and not case.update) or bool(context.start_wait and case.movable)
     if is_needed and not expired and not _blocks_successor(task, case.successors):
-        return _keep(context, slot, case, may_create=beside, beside=beside)
-    if moving and (expired or budget.exhausted):
+        return _plan_beside_kept_task(context, slot, case, may_create=beside, beside=beside)
+    if moving and (expired or budget.is_exhausted):
         return _cancel(context, task, case.successors)
     if not case.update:
         budget.take()
@@ -190,7 +190,7 @@ def _has_volumes_to_move(service: Service, task: Task) -> bool:
     return any(map(is_local_volume, task.spec.container_spec.mounts))
 
 
-def _keep(context: Context, slot: Slot, case: _Case, *, may_create: bool, beside: bool) -> SlotPlan:
+def _plan_beside_kept_task(context: Context, slot: Slot, case: _Case, *, may_create: bool, beside: bool) -> SlotPlan:
     """The task stays, and the rest of the slot is planned as if it were gone."""
     task, eviction = case.task, case.eviction
     rest = _slot_without_task(context, slot, task, eviction.since)

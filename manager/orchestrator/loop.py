@@ -70,12 +70,12 @@ class Orchestrator:
             while self._dirty and not batch.full:
                 service_id = self._dirty.pop()
                 with batch.isolate_errors(service_id) as outcome:
-                    self._put(service_id, self._plan(service_id, batch, nodes), batch)
+                    self._write_plan(service_id, self._plan(service_id, batch, nodes), batch)
                 if outcome.failed:
                     self._dirty.discard(service_id)
                     self._wake_at[service_id] = batch.now + PLAN_AGAIN_S * NS
 
-    def _put(self, service_id: str, plan: ServicePlan, batch: Batch) -> None:
+    def _write_plan(self, service_id: str, plan: ServicePlan, batch: Batch) -> None:
         if plan.wake_at is not None:
             self._wake_at[service_id] = plan.wake_at
         if plan.follows_progress:
@@ -131,7 +131,7 @@ class Orchestrator:
         """A node came, went or changed: mark the services with tasks there, and global services."""
         view = self._store.view()
         self._dirty.update(task.service_id for task in view.tasks_on_node(node_id) if task.service_id)
-        self._dirty.update(service.id for service in view.all(Service) if service.spec.mode.on_each_node)
+        self._dirty.update(service.id for service in view.all(Service) if service.spec.mode.is_on_each_node)
 
     def _is_updating(self, service_id: str) -> bool:
         """Whether an update waits for the progress of the service's tasks, or an old task for its successor."""

@@ -87,8 +87,8 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored, nodes = context.service, context.nodes.values()
-    with_homes = homes.recorded(stored, tasks, context.now, nodes)
-    with_records = served.record_served_version(hostnames.recorded(with_homes, tasks), tasks)
+    with_homes = homes.record_homes(stored, tasks, context.now, nodes)
+    with_records = served.record_served_version(hostnames.record_hostname(with_homes, tasks), tasks)
     context = replace(context, service=record_served(with_records, tasks, context.now))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
@@ -97,7 +97,7 @@ def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[in
     if service.spec is not stored.spec:  # an automatic rollback, which may add or remove a schedule
         service = runs.with_state(service, after, handled_until=context.now)
     if puts or service.spec is not stored.spec:
-        service = homes.recorded(service, after, context.now, nodes)
+        service = homes.record_homes(service, after, context.now, nodes)
     plan.service = None if service is stored or service == stored else service
     if context.start_wait and (updatestatus.is_under_way(service) or _awaits_successor(after)):
         plan.wake(context.now + START_WAIT_POLL_NS)

@@ -70,12 +70,12 @@ def _start_due_moves(batch: Batch) -> int | None:
                 wake_at = min(wake_at, due)
             elif (move := balance.next_move(service, tasks, nodes, batch.now)) is not None:
                 log.info("moving a task of service=%s slot=%d from=%s", service.spec.name, move.task.slot, move.source)
-                _put(batch, service, move, nodes)
+                _write_move(batch, service, move, nodes)
                 return wake_at
     return wake_at
 
 
-def _put(batch: Batch, service: Service, move: balance.Move, nodes: dict[str, Node]) -> None:
+def _write_move(batch: Batch, service: Service, move: balance.Move, nodes: dict[str, Node]) -> None:
     slot = slots_of(batch.view.tasks_of_service(service.id))[str(move.task.slot)]
     leaving = end(move.task)
     if starts_beside(service):

@@ -259,7 +259,7 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=login_for(service, service.spec.task_template),
         home=_find_home_node(service, slot, context.nodes.values()),
-        hostname=hostnames.of_next_task(service, slot.number, whole_slot.tasks),
+        hostname=hostnames.hostname_of_next_task(service, slot.number, whole_slot.tasks),
         stop_first=service.job is None and not starts_first(service),
         requires_ports=served.is_unproven(service, whole_slot.tasks),
         awaited_ports=find_awaited_ports(context, serving) if starts_first(service) else [],

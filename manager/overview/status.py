@@ -31,7 +31,7 @@ from manager.cron import schedule as cron
 from manager.data import homes
 from manager.labels.canary import count_of
 from manager.labels.definitions import is_replicated
-from manager.problems.rules import of_service, unprocessable_problem
+from manager.problems.rules import check_service, unprocessable_problem
 from manager.replication import members
 from manager.site.report import time_text
 from manager.spec import updatestatus
@@ -64,7 +64,7 @@ def report(view: View, stored: Service, now: int) -> ServiceReport:
 
 def _report(view: View, stored: Service, now: int) -> ServiceReport:
     tasks = view.tasks_of_service(stored.id)
-    service = homes.recorded(stored, tasks, now, view.all(Node))
+    service = homes.record_homes(stored, tasks, now, view.all(Node))
     counts = count_tasks(service, tasks)
     awaited = find_awaited_nodes(tasks, view.by_id(Node))
     serving = [task for task in tasks if is_serving(task)]
@@ -82,7 +82,7 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
         volumes=_report_volumes(view, service, now),
         waiting=_report_waiting_tasks(view, tasks),
         leaving=_report_leaving_tasks(view, tasks),
-        problems=list(of_service(view, service, now)),
+        problems=list(check_service(view, service, now)),
         has_served=has_version_served(service, tasks, now),
         awaited_nodes={slot: node.shown_name for slot, node in awaited.items()},
         listens=bool(serving) and all(task.status.listens for task in serving),
@@ -133,7 +133,7 @@ def _report_schedule(view: View, service: Service, tasks: Sequence[Task], now: i
     labels, status = service.spec.labels, service.schedule
     if not cron.is_labelled(labels):
         return None
-    table, note = cron.of_labels(labels), cron.error_of(labels)
+    table, note = cron.schedule_or_none(labels), cron.error_of(labels)
     if SCHEDULE not in labels and (program := cron.cronjob_service(view.all(Service))) is not None:
         note = f"swarm-cronjob starts them, in service {program.spec.name}"
     return ScheduleReport(
@@ -163,7 +163,7 @@ def _run(service: Service, tasks: Sequence[Task]) -> RunReport | None:
 
 
 def _report_scaling(service: Service) -> ScalingReport | None:
-    policy, step = autoscaling.of_labels(service.spec.labels), service.last_scaling
+    policy, step = autoscaling.policy_or_none(service.spec.labels), service.last_scaling
     if policy is None:
         return None
     return ScalingReport(

@@ -83,7 +83,7 @@ class OverviewWatch:
                 self._woken.clear()
                 async with asyncio.TaskGroup() as group:
                     measuring = group.create_task(self._measure())
-                    await self._follow()
+                    await self._follow_store()
                     measuring.cancel()
                 self._usages = {}
         finally:
@@ -104,7 +104,7 @@ class OverviewWatch:
         finally:
             self._readers.discard(reader)
 
-    async def _follow(self) -> None:
+    async def _follow_store(self) -> None:
         """While somebody reads."""
         self._about, self._moved, self._progress_emitted = OverviewMessage(), set(), 0.0
         self._problems = None

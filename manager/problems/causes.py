@@ -131,9 +131,9 @@ def _iter_possible_causes(view: View, problem: Problem) -> Iterator[str]:
     service = view.get(Service, problem.id) if problem.kind == "service" else None
     if service is not None:
         yield from (problem_key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
-        yield from _of_hosts(view, service, check)
+        yield from _problem_keys_of_hosts(view, service, check)
         if check in _OF_WAITING_TASKS:
-            yield from _of_dependencies(view, service)
+            yield from _problem_keys_of_dependencies(view, service)
     if check == "http-errors":
         yield problem_key("site-down", problem.key.partition("/")[2])
     if check == "no-backup":
@@ -141,14 +141,14 @@ def _iter_possible_causes(view: View, problem: Problem) -> Iterator[str]:
     yield from (problem_key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))
 
 
-def _of_dependencies(view: View, service: Service) -> Iterator[str]:
+def _problem_keys_of_dependencies(view: View, service: Service) -> Iterator[str]:
     """The problems of the services for which the scheduler holds this one's tasks back."""
     for task in view.tasks_of_service(service.id):
         if (awaited := find_awaited_service(view, task)) is not None:
             yield from (problem_key(check, awaited.id) for check in _OF_DEPENDENCIES)
 
 
-def _of_hosts(view: View, service: Service, check: str) -> Iterator[str]:
+def _problem_keys_of_hosts(view: View, service: Service, check: str) -> Iterator[str]:
     """The problems of the service's nodes that explain one of its own."""
     for task in view.tasks_of_service(service.id):
         if check in ("crash-loop", "run-failed") and failure_of(task.status.err) is Failure.NO_SPACE:

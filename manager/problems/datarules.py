@@ -13,7 +13,7 @@ from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
 from manager.data import stranded
-from manager.data.places import Place, is_path, of_slot, shown, written_places
+from manager.data.places import Place, describe_place, is_path, name_for_slot, written_places
 from manager.data.records import record_of, stack_of, unaccepted_changes
 from manager.data.replicas import has_declared_replicas
 from manager.data.writers import Files, Writer, may_share, written_files
@@ -29,16 +29,16 @@ def data_problems(view: View) -> Iterator[Problem]:
     services = [service for service in view.all(Service) if service.data is not None]
     services.sort(key=lambda service: service.meta.created_at)
     for service in services:
-        yield from _of_changed_data(service)
-        yield from _of_divided_data(view, service)
-        yield from _of_stranded_data(view, service)
-    yield from _of_second_writers(view, [service for service in services if _keeps_writing(service)])
+        yield from _check_changed_data(service)
+        yield from _check_divided_data(view, service)
+        yield from _check_stranded_data(view, service)
+    yield from _check_second_writers(view, [service for service in services if _keeps_writing(service)])
 
 
-def _of_changed_data(service: Service) -> Iterator[Problem]:
+def _check_changed_data(service: Service) -> Iterator[Problem]:
     name = service.spec.name
     for recorded, mount in unaccepted_changes(service):
-        old, new = of_slot(recorded.place, 1), of_slot(mount.place, 1)
+        old, new = name_for_slot(recorded.place, 1), name_for_slot(mount.place, 1)
         has_left = mount.place in recorded.left
         accept = f"shoal volume adopt {name} NODE"
         if is_path(new) or not volume_policy(service.spec.labels):
@@ -46,14 +46,14 @@ def _of_changed_data(service: Service) -> Iterator[Problem]:
         yield service_problem(
             "volume-changed",
             service,
-            f"{name} has {shown(new)} at {mount.target}, but its data is in {shown(old)}",
+            f"{name} has {describe_place(new)} at {mount.target}, but its data is in {describe_place(old)}",
             "it lacks what was written since the service left it" if has_left else "no deployment has checked it",
-            f"mount {shown(old)} again. If the service has the right data: {accept}",
+            f"mount {describe_place(old)} again. If the service has the right data: {accept}",
             part=mount.target,
         )
 
 
-def _of_divided_data(view: View, service: Service) -> Iterator[Problem]:
+def _check_divided_data(view: View, service: Service) -> Iterator[Problem]:
     """A file means one volume for all replicas. Only a warning, because the volume may be a cache."""
     name, record = service.spec.name, record_of(service)
     if not record.is_from_file or has_declared_replicas(service.spec, record) or not _keeps_writing(service):
@@ -74,9 +74,9 @@ def _of_divided_data(view: View, service: Service) -> Iterator[Problem]:
         yield as_warning(problem)
 
 
-def _of_stranded_data(view: View, service: Service) -> Iterator[Problem]:
+def _check_stranded_data(view: View, service: Service) -> Iterator[Problem]:
     name = service.spec.name
-    for number, slot, volume in stranded.reported(service):
+    for number, slot, volume in stranded.iter_stranded_volumes(service):
         node = view.node_name(slot.home)
         yield service_problem(
             "volume-left",
@@ -94,7 +94,7 @@ def _keeps_writing(service: Service) -> bool:
     return spec.mode.replicated is not None and SCHEDULE not in spec.labels and ONE_OFF_LABEL not in spec.labels
 
 
-def _of_second_writers(view: View, services: Sequence[Service]) -> Iterator[Problem]:
+def _check_second_writers(view: View, services: Sequence[Service]) -> Iterator[Problem]:
     """`services`: the oldest first."""
     writing: dict[tuple[str, Files], dict[str, tuple[Service, Place, set[int]]]] = {}
     for service in services:
@@ -104,16 +104,16 @@ def _of_second_writers(view: View, services: Sequence[Service]) -> Iterator[Prob
                     users = writing.setdefault((task.node_id, files), {})
                     users.setdefault(service.id, (service, place, set()))[2].add(task.slot)
     for (node_id, files), users in writing.items():
-        where = f"{shown(files.place)} on {view.node_name(node_id)}"
+        where = f"{describe_place(files.place)} on {view.node_name(node_id)}"
         earlier: list[tuple[Service, Writer]] = []
         for service, place, slots in users.values():
             writer = Writer(service.spec, record_of(service), place)
             if len(slots) > 1 and _was_declared_single(writer, services):
-                yield _of_replicas(service, where)
+                yield _sharing_replicas_problem(service, where)
             rivals = [(other, theirs) for other, theirs in earlier if not may_share(writer, theirs)]
             if rivals:
                 other, theirs = max(rivals, key=lambda rival: _is_fault(writer, rival[1]))
-                problem = _of_services(service, other, where)
+                problem = _sharing_services_problem(service, other, where)
                 yield problem if _is_fault(writer, theirs) else as_warning(problem)
             earlier.append((service, writer))
 
@@ -139,7 +139,7 @@ def _is_fault(one: Writer, other: Writer) -> bool:
     return is_one_stack or one.place.is_guarded or other.place.is_guarded
 
 
-def _of_replicas(service: Service, where: str) -> Problem:
+def _sharing_replicas_problem(service: Service, where: str) -> Problem:
     name = service.spec.name
     return service_problem(
         "two-writers",
@@ -151,7 +151,7 @@ def _of_replicas(service: Service, where: str) -> Problem:
     )
 
 
-def _of_services(service: Service, other: Service, where: str) -> Problem:
+def _sharing_services_problem(service: Service, other: Service, where: str) -> Problem:
     name = service.spec.name
     hint = "give each service its own data"
     if stack_of(service.spec) == stack_of(other.spec):

@@ -33,7 +33,7 @@ def with_deployments(view: View, problems: Iterable[Problem]) -> list[Problem]:
         service = view.get(Service, problem.id) if check_of(problem) in _OF_PROGRAMS else None
         stack = service.spec.labels.get(STACK_LABEL, "") if service is not None else ""
         if stack and stack not in revisions_by_stack:
-            revisions_by_stack[stack] = history.of_stack(view, stack)
+            revisions_by_stack[stack] = history.revisions_of_stack(view, stack)
         result.append(_with_deployment(problem, revisions_by_stack.get(stack, [])))
     return result
 

@@ -161,7 +161,7 @@ def _find_failed_task(tasks: Sequence[Task]) -> Task | None:
 def _check_overdue_run(service: Service, now: int) -> Iterator[Problem]:
     """A warning when the run has delayed one scheduled time; a fault at the next one, or an hour later."""
     run = service.schedule.run if service.schedule is not None else None
-    table = cron.of_labels(service.spec.labels) if run is not None and not run.finished_at else None
+    table = cron.schedule_or_none(service.spec.labels) if run is not None and not run.finished_at else None
     if run is None or table is None or table.overlap == "replace":
         return
     missed = table.next(run.started_at)

@@ -17,11 +17,11 @@ from manager.store.view import View
 
 def deployment_problems(view: View, now: int) -> Iterator[Problem]:
     for stack in sorted({revision.stack for revision in view.all(StackRevision) if revision.result is Result.RUNNING}):
-        *earlier, last = history.of_stack(view, stack)
+        *earlier, last = history.revisions_of_stack(view, stack)
         lock = locks.find_live_lock(view, stack, now)
         is_interrupted = last.result is Result.RUNNING and (lock is None or lock.revision != last.number)
         if is_interrupted and _has_stack(view, stack):
-            yield from _of_revision(view, last, earlier)
+            yield from _check_revision(view, last, earlier)
 
 
 def _has_stack(view: View, stack: str) -> bool:
@@ -30,7 +30,7 @@ def _has_stack(view: View, stack: str) -> bool:
     return has_network or bool(history.services_of(view, stack))
 
 
-def _of_revision(view: View, last: StackRevision, earlier: Sequence[StackRevision]) -> Iterator[Problem]:
+def _check_revision(view: View, last: StackRevision, earlier: Sequence[StackRevision]) -> Iterator[Problem]:
     present = {service.spec.name for service in view.all(Service)}
     planned = {spec.name for spec in last.services}
     last_good = max((revision.number for revision in earlier if revision.result.is_good), default=0)

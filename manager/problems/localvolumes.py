@@ -105,7 +105,7 @@ def _can_move(task: Task) -> bool:
     return task.slot > 0 and task.job_iteration is None and task.desired_state is not TaskState.REMOVE
 
 
-def left_behind(view: View, service: Service, move: Move) -> Problem:
+def left_behind_problem(view: View, service: Service, move: Move) -> Problem:
     name = service.spec.name
     old, *later = (view.node_name(node_id) for node_id in move.from_nodes)
     why = f"the data of {', '.join(move.volumes)} stayed on {old}"

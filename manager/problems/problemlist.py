@@ -31,7 +31,7 @@ from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.outages import is_down
 from manager.problems.requests import FailingRequests
-from manager.problems.rules import Observations, Split, is_sound, judge, of_service
+from manager.problems.rules import Observations, Split, check_service, is_sound, judge
 from manager.problems.starttimes import StartTimes
 from manager.spec.checks import check_of
 from manager.startup.serving import find_outage_start
@@ -113,7 +113,7 @@ class ProblemList:
 
     def problems(self, usages: ops.Usages) -> list[Problem]:
         """All that is wrong now. `usages`: reports that are newer than those kept here."""
-        self._keep(usages)
+        self._store_usages(usages)
         return self._list_all()
 
     def _list_all(self) -> list[Problem]:
@@ -130,7 +130,7 @@ class ProblemList:
             if service is None or is_sound(view, service):
                 self._suspects.discard(service_id)
             else:
-                problems += of_service(view, service, now)
+                problems += check_service(view, service, now)
             # Judging many services must not block the event loop.
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
@@ -179,7 +179,7 @@ class ProblemList:
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(LEADER_S):
-                self._keep(await self._node_health.usages())
+                self._store_usages(await self._node_health.usages())
                 self.start_times.adopt(await self._node_health.problem_times(), self._store.clock.now_ns())
 
     async def _look_around(self) -> None:
@@ -188,9 +188,9 @@ class ProblemList:
             return
         self._contacts = await self._ask_managers()
         if (usage := self._own_usage()) is not None:
-            self._keep({self._contacts.own: usage})
+            self._store_usages({self._contacts.own: usage})
 
-    def _keep(self, usages: ops.Usages) -> None:
+    def _store_usages(self, usages: ops.Usages) -> None:
         now, view = self._store.clock.monotonic(), self._store.view()
         # Without a leader no new reports arrive, so the last ones do not expire.
         self._reports = {

@@ -176,7 +176,7 @@ class _Route:
             gave_up = _counts_below_wait(old_s, gave_up)
             self.waiting = _counts_below_wait(old_s, self.waiting)
         self.answered += answered
-        self._learn(slow, now)
+        self._learn_long_polls(slow, now)
         self.readings = [reading for reading in self.readings if now - reading.at < QUIET_WINDOW_NS]
         if answered or errors or gave_up:
             self.readings.append(_Reading(now, answered, errors, 0, gave_up))
@@ -213,7 +213,7 @@ class _Route:
             return None
         return _Recovery(now, waits[0])
 
-    def _learn(self, slow: Mapping[int, int], now: int) -> None:
+    def _learn_long_polls(self, slow: Mapping[int, int], now: int) -> None:
         for wait_s, count in slow.items():
             until = now + max(WINDOW_NS, _next_step(wait_s) * NS + LASTING_NS)
             self.slow.append(_Slow(until, wait_s, count, is_usual=not self.is_failing))
@@ -355,7 +355,7 @@ class FailingRequests:
                 route.readings, route.overdue, route.lost = [], 0, 0
                 refusals.setdefault(key[0], self._refusals[key[0]])
                 refusals[key[0]] += sum(increase.errors for increase in of_nodes)
-            problems = list(_judge(service, key[1], route, now))
+            problems = list(_judge_route(service, key[1], route, now))
             route.is_failing = bool(problems)
             self.first_failures |= {problem.key: route.find_first_failure(now) for problem in problems}
             self.problems += problems or _persistent_errors(service, key[1], route, now)
@@ -398,7 +398,7 @@ def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraff
     )
 
 
-def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
+def _judge_route(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
     overdue = route.overdue
     if not overdue and not any(reading.errors or reading.gave_up for reading in route.readings):
         return

@@ -42,7 +42,7 @@ from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.interrupted import deployment_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
-from manager.problems.localvolumes import find_moves, left_behind, services_with_data
+from manager.problems.localvolumes import find_moves, left_behind_problem, services_with_data
 from manager.problems.outages import LONG_NS
 from manager.problems.planned import awaits_move_from
 from manager.problems.publishedports import port_problems
@@ -135,7 +135,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     problems += expiry_problems(view, now)
     problems += site_problems(view, now)
     problems = [as_warning(problem) if _is_away(view, problem, now) else problem for problem in problems]
-    return problems + [problem for service in services for problem in of_service(view, service, now)]
+    return problems + [problem for service in services for problem in check_service(view, service, now)]
 
 
 def _is_away(view: View, problem: Problem, now: int) -> bool:
@@ -279,7 +279,7 @@ def _hint_for_lost(view: View, node: Node) -> str:
     # The other members of a replicated service have its data, and the node's removal replaces its member.
     if services := [name for name in services_with_data(view, node.id) if not _is_replicated(view, name)]:
         hint = f"start its shoald: it has the local volumes of {', '.join(services)}"
-        if commands := volume_problems.failovers(view, node.id):
+        if commands := volume_problems.failover_hints(view, node.id):
             return f"{hint}. If it does not come back, {'; '.join(commands)}. A standby copy lacks the latest writes"
         # With several services, the user must choose: one of them may be the database.
         name = services[0] if len(services) == 1 else "SERVICE"
@@ -356,17 +356,17 @@ def _validity_period(certificate_pem: bytes) -> tuple[int, int]:
 # --- services ---------------------------------------------------------------------------------------------------------
 
 
-def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
+def check_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A paused update, tasks that fail or wait, and local volumes at risk."""
     try:
-        for problem in _of_service(view, service, now):
+        for problem in _run_service_checks(view, service, now):
             if view.is_site or check_of(problem) not in SUSPENDED_CHECKS:
                 yield problem
     except Exception as error:  # noqa: BLE001 - one service must not hide the problems of all others
         yield unprocessable_problem(service, repr(error))
 
 
-def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
+def _run_service_checks(view: View, service: Service, now: int) -> Iterator[Problem]:
     name, tasks = service.spec.name, view.tasks_of_service(service.id)
 
     def problem(check: str, what: str, why: str, hint: str, part: str = "") -> Problem:
@@ -422,8 +422,8 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         )
     if error := cron.error_of(service.spec.labels):
         yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
-    yield from (left_behind(view, service, move) for move in find_moves(service, tasks, now))
-    yield from volume_problems.of_service(view, service, now)
+    yield from (left_behind_problem(view, service, move) for move in find_moves(service, tasks, now))
+    yield from volume_problems.find_volume_problems(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))

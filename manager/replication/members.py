@@ -10,7 +10,7 @@ from api.types.swarm import ServiceSpec
 from manager.labels import availability
 
 
-def majority(spec: ServiceSpec) -> int:
+def majority_size(spec: ServiceSpec) -> int:
     """Returns how many members keep the program working. Two members could never be updated if both were needed, nor
     could a single one."""
     replicated = spec.mode.replicated
@@ -23,7 +23,7 @@ def min_serving(spec: ServiceSpec) -> int:
     cluster that is broken already."""
     if availability.MIN_AVAILABLE in spec.labels:
         return availability.min_available(spec.labels)
-    return majority(spec)
+    return majority_size(spec)
 
 
 def find_serving(tasks: Iterable[Task], nodes: Mapping[str, Node]) -> dict[int, Task]:
@@ -59,4 +59,4 @@ def keeps_serving(task: Task, nodes: Mapping[str, Node], now: int) -> bool:
 def has_majority(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node], now: int) -> bool:
     """Whether the members that serve have all acknowledged data, so that an empty one can copy it from them."""
     serving = find_serving(tasks, nodes).values()
-    return sum(is_confirmed(task, now) for task in serving) >= max(majority(service.spec), 1)
+    return sum(is_confirmed(task, now) for task in serving) >= max(majority_size(service.spec), 1)

@@ -122,7 +122,7 @@ def _find_wait(
         return wait
     if reason := fencing.why_blocked(view, task, nodes, now):
         return order.Wait(reason, Hold.NONE)
-    placement = volumesets.placement(view, task)
+    placement = volumesets.find_placement(view, task)
     return order.Wait(placement.reason, placement.hold) if placement.reason else None
 
 
@@ -171,7 +171,7 @@ def _decide(
 
 def _refresh_task(view: View, task: Task) -> Task:
     service = view.get(Service, task.service_id)
-    return task if service is None else volumesets.placement(view, sync_with_service(task, service)).task
+    return task if service is None else volumesets.find_placement(view, sync_with_service(task, service)).task
 
 
 def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
@@ -207,7 +207,7 @@ def _is_still_valid(decision: Decision, view: View, nodes: Mapping[str, Node]) -
         return False
     if msgspec.structs.replace(decision.task, generic_resources=task.generic_resources) != _refresh_task(view, task):
         return False  # its service has changed
-    if decision.node_id and volumesets.placement(view, decision.task).reason:
+    if decision.node_id and volumesets.find_placement(view, decision.task).reason:
         return False  # its volumes have begun to move
     limit = locations.limit_of(view, decision.task) if decision.node_id else None
     if limit is not None and (decision.node_id in limit.excluded or limit.only not in ("", decision.node_id)):
@@ -233,7 +233,11 @@ def _apply_decision(decision: Decision, node: Node | None, now: int) -> Task | N
         return replace(task, status=replace(task.status, timestamp=now, err=decision.reason, hold=decision.hold))
     message = CONFIRMED if task.node_id else ASSIGNED
     status = replace(task.status, state=TaskState.ASSIGNED, timestamp=now, message=message, err="", hold=Hold.NONE)
-    labels = publishing.on_node(task.labels, node.spec.labels) if task.host_ports and node is not None else task.labels
+    labels = (
+        publishing.labels_on_node(task.labels, node.spec.labels)
+        if task.host_ports and node is not None
+        else task.labels
+    )
     return replace(task, node_id=decision.node_id, status=status, labels=labels)
 
 

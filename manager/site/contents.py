@@ -50,7 +50,7 @@ def dependencies_of(view: View, service: Service) -> list[Service]:
 
 
 def has_finished(view: View, service: Service) -> bool:
-    return TaskState.COMPLETE in outcomes(view, service)
+    return TaskState.COMPLETE in final_task_states(view, service)
 
 
 def has_failed(view: View, service: Service) -> bool:
@@ -60,10 +60,10 @@ def has_failed(view: View, service: Service) -> bool:
     mounts = spec.task_template.container_spec.mounts
     has_data = BACKUP in spec.labels or any(mount.type == "volume" and mount.source for mount in mounts)
     runs_once = policy is not None and policy.condition == "none" and not has_data
-    return (spec.mode.is_job or runs_once) and TaskState.FAILED in outcomes(view, service)
+    return (spec.mode.is_job or runs_once) and TaskState.FAILED in final_task_states(view, service)
 
 
-def outcomes(view: View, service: Service) -> set[TaskState]:
+def final_task_states(view: View, service: Service) -> set[TaskState]:
     """The state of each slot's last task, once no further task will start; otherwise empty."""
     if not cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
         return set()
@@ -71,7 +71,7 @@ def outcomes(view: View, service: Service) -> set[TaskState]:
     if any(task.desired_state <= TaskState.RUNNING and not task.status.state.terminal for task in tasks):
         return set()
     ended = [task for task in tasks if task.status.state in (TaskState.COMPLETE, TaskState.FAILED)]
-    last = {task.node_id if service.spec.mode.on_each_node else task.slot: task for task in ended}
+    last = {task.node_id if service.spec.mode.is_on_each_node else task.slot: task for task in ended}
     # A job's earlier run may have had other slots or nodes.
     return {task.status.state for task in last.values() if task.job_iteration == ended[-1].job_iteration}
 
@@ -104,7 +104,7 @@ def needed_builds(view: View, service: Service) -> list[str]:
     return pin.images if pin is not None else []
 
 
-def builds(view: View) -> list[str]:
+def list_build_ids(view: View) -> list[str]:
     """The IDs of the images in a backup: those in use, and those of the previous specs for a rollback."""
     image_ids: set[str] = set()
     for service in lasting_services(view):
@@ -121,7 +121,7 @@ def build_names(view: View) -> dict[str, str]:
     return {pin.name: pin.id for pin in sorted(named, key=lambda pin: pin.named_at)}
 
 
-def digest(view: View) -> str:
+def compute_digest(view: View) -> str:
     """Changes when a restore would give another site. The daily backup is enough for everything else."""
     parts = (
         [(service.id, service.registry_auth, _stable_spec(view, service)) for service in lasting_services(view)],
@@ -131,7 +131,7 @@ def digest(view: View) -> str:
         [network.id for network in view.all(SwarmNetwork)],
         [(node.id, node.spec.labels) for node in view.all(Node)],
         [(volume_set.id, volume_set.node_id, volume_set.volumes) for volume_set in view.all(VolumeSet)],
-        [origins.of_set(volume_set) for volume_set in view.all(VolumeSet)],
+        [origins.origins_of_set(volume_set) for volume_set in view.all(VolumeSet)],
         [(location.id, location.node_id) for location in view.all(DataLocation)],
         [(certificate.id, certificate.pem) for certificate in view.all(HttpCertificate)],
         [config.meta.version for config in view.all(HttpConfig)],
@@ -150,6 +150,6 @@ def _with_data(view: View) -> list[Service]:
 def _stable_spec(view: View, service: Service) -> ServiceSpec:
     """Without what schedules and the autoscaler change all the time."""
     spec = runs.with_force_update(proven_spec(view, service), 0)
-    if cron.is_labelled(spec.labels) or autoscaling.of_labels(spec.labels) is not None:
+    if cron.is_labelled(spec.labels) or autoscaling.policy_or_none(spec.labels) is not None:
         return replace(spec, mode=ServiceMode())
     return spec

@@ -68,31 +68,35 @@ class Piece(NamedTuple):
         return sorted({use.service.spec.name for use in self.uses})
 
 
-def of_data(view: View, snapshots: Snapshots, owners: Sequence[str], present: Collection[Member] = ()) -> list[Piece]:
+def assess_data(
+    view: View, snapshots: Snapshots, owners: Sequence[str], present: Collection[Member] = ()
+) -> list[Piece]:
     """All data that the services' mounts and images declare.
 
     Args:
         owners: as for `data.source_of`.
         present: the slots whose volumes the new swarm has already.
     """
-    places = data.places(view)
-    pieces = [_placed(view, place, members, snapshots, owners) for place, members in places.items()]
+    places = data.list_places(view)
+    pieces = [_assess_place(view, place, members, snapshots, owners) for place, members in places.items()]
     placed = {(use.service.id, use.mount.target) for piece in pieces for use in piece.uses}
     restored = {service.id for service in contents.restored_services(view)}
     for service in contents.lasting_services(view):
         for mount in _data_mounts(view, service):
             use = Use(service, 0, mount)
             if mount.type == "volume" and not mount.source:
-                pieces.append(_lacking(f"anonymous volume at {mount.target}", [use], NO_BACKUP, _NAME_IT))
+                pieces.append(_make_uncovered_piece(f"anonymous volume at {mount.target}", [use], NO_BACKUP, _NAME_IT))
             elif mount.type == "volume" and not is_local_volume(mount):
-                pieces.append(_lacking(_name(mount), [use], EXTERNAL, "back it up on its own storage"))
+                pieces.append(
+                    _make_uncovered_piece(_describe_mount(mount), [use], EXTERNAL, "back it up on its own storage")
+                )
             elif service.id not in restored:
                 if not mount.read_only and not _places_of_tasks(view, service, mount) <= places.keys():
-                    pieces.append(_lacking(_name(mount), [use], NO_BACKUP, _HAS_ENDED))
+                    pieces.append(_make_uncovered_piece(_describe_mount(mount), [use], NO_BACKUP, _HAS_ENDED))
             elif (service.id, mount.target) in placed:
-                pieces += _scaled_away(service, mount)
+                pieces += _assess_removed_slots(service, mount)
             elif not mount.read_only and not _is_scheduled(use):  # it has not started yet
-                pieces.append(_without_snapshot(_name(mount), [use]))
+                pieces.append(_without_snapshot(_describe_mount(mount), [use]))
     return _without_copies(pieces, present)
 
 
@@ -123,8 +127,8 @@ def _is_of_member(piece: Piece) -> bool:
     return is_own and is_replicated(use.service.spec.labels) and is_local_volume(use.mount)
 
 
-def as_recorded(view: View) -> list[Piece]:
-    """`of_data` with the snapshots that the store knows."""
+def assess_from_store(view: View) -> list[Piece]:
+    """`assess_data` with the snapshots that the store knows."""
     recorded: dict[str, list[Snapshot]] = {}
     for service in view.all(Service):
         if BACKUP not in service.spec.labels:
@@ -138,10 +142,10 @@ def as_recorded(view: View) -> list[Piece]:
                     id="", name=f"{name}.{number}", time=0, volumes=volumes, origins=slot.backup.origins
                 )
                 recorded.setdefault(name, []).append(snapshot)
-    return of_data(view, recorded, [""])
+    return assess_data(view, recorded, [""])
 
 
-def _placed(
+def _assess_place(
     view: View, place: NodePlace, members: Sequence[Member], snapshots: Snapshots, owners: Sequence[str]
 ) -> Piece:
     uses = []
@@ -149,11 +153,13 @@ def _placed(
         service = view.service_named(member.service)
         assert service is not None
         mounts = contents.proven_spec(view, service).task_template.container_spec.mounts
-        own = [use for mount in mounts if _expanded(use := Use(service, member.slot, mount)) == place.name]
+        own = [use for mount in mounts if _expand_place_name(use := Use(service, member.slot, mount)) == place.name]
         unmounted = Mount(type="bind" if place.is_directory else "volume", source=place.name)
         uses += own or [Use(service, member.slot, unmounted)]
     # A name that differs for each task or node is shown as the user wrote it.
-    name = _name(uses[0].mount, "" if "{{" in uses[0].mount.source and not _can_have_backups(uses[0]) else place.name)
+    name = _describe_mount(
+        uses[0].mount, "" if "{{" in uses[0].mount.source and not _can_have_backups(uses[0]) else place.name
+    )
     if place.is_directory:
         sources = [
             data.source_of(view, NodePlace(place.node_id, name_in_snapshots(use)), [use.member], snapshots, owners)
@@ -176,11 +182,13 @@ def _without_snapshot(name: str, uses: list[Use]) -> Piece:
     for use in filter(_is_scheduled, uses):
         slot = use.service.slots.get(use.slot)
         if slot is not None and slot.backup is not None and slot.backup.error:
-            return _lacking(name, uses, SCHEDULED, "the last attempt has failed; shoal status shows why")
-        return _lacking(name, uses, SCHEDULED, f"shoal volume backup {use.service.spec.name} makes it now")
+            return _make_uncovered_piece(name, uses, SCHEDULED, "the last attempt has failed; shoal status shows why")
+        return _make_uncovered_piece(name, uses, SCHEDULED, f"shoal volume backup {use.service.spec.name} makes it now")
     if not any(map(_can_have_backups, uses)):
-        return _lacking(name, uses, NO_BACKUP, _UNSUPPORTED)
-    return _lacking(name, uses, NO_BACKUP, _add_bind(uses[0]) if uses[0].mount.type == "bind" else ADD_LABEL)
+        return _make_uncovered_piece(name, uses, NO_BACKUP, _UNSUPPORTED)
+    return _make_uncovered_piece(
+        name, uses, NO_BACKUP, _add_bind(uses[0]) if uses[0].mount.type == "bind" else ADD_LABEL
+    )
 
 
 def _add_bind(use: Use) -> str:
@@ -191,7 +199,7 @@ def _add_bind(use: Use) -> str:
     return f"{action} {volumelabels.BINDS}={paths} (a single file belongs in a config)"
 
 
-def _lacking(name: str, uses: list[Use], state: str, hint: str) -> Piece:
+def _make_uncovered_piece(name: str, uses: list[Use], state: str, hint: str) -> Piece:
     """One service cannot give up data that another also uses."""
     if all(disposable.covers_path(use.service.spec.labels, use.mount.target) for use in uses):
         return Piece(name, uses, DECLARED_DISPOSABLE)
@@ -225,24 +233,24 @@ def _data_mounts(view: View, service: Service) -> list[Mount]:
     for path in paths:
         if path not in targets and path not in _TEMPORARY and not is_system_path(path):
             volumes.append(Mount(type="volume", target=path))
-    return [*volumes, *data.directories(service, mounts)]
+    return [*volumes, *data.data_directories_of(service, mounts)]
 
 
 def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[NodePlace]:
     tasks = [task for task in view.tasks_of_service(service.id) if task.status.container_id]
-    return {NodePlace(task.node_id, _expanded(Use(service, task.slot, mount))) for task in tasks}
+    return {NodePlace(task.node_id, _expand_place_name(Use(service, task.slot, mount))) for task in tasks}
 
 
-def _scaled_away(service: Service, mount: Mount) -> Iterator[Piece]:
+def _assess_removed_slots(service: Service, mount: Mount) -> Iterator[Piece]:
     for number in sorted(service.slots.keys() - contents.kept_slots(service).keys()):
         if service.slots[number].removed_at:
             use = Use(service, number, mount)
-            name = f"{_name(mount, _expanded(use))} of replica {number}"
-            yield _lacking(name, [use], SCALED_AWAY, "scale the service up if you need it")
+            name = f"{_describe_mount(mount, _expand_place_name(use))} of replica {number}"
+            yield _make_uncovered_piece(name, [use], SCALED_AWAY, "scale the service up if you need it")
 
 
-def _expanded(use: Use) -> str:
-    """The name of the mount's place, as in `data.places`."""
+def _expand_place_name(use: Use) -> str:
+    """The name of the mount's place, as in `data.list_places`."""
     spec, mount = use.service.spec, use.mount
     known = templates.make_context(service_name=spec.name, labels=spec.labels, slot=use.slot)
     try:
@@ -251,5 +259,5 @@ def _expanded(use: Use) -> str:
         return ""
 
 
-def _name(mount: Mount, expanded: str = "") -> str:
+def _describe_mount(mount: Mount, expanded: str = "") -> str:
     return f"{'directory' if mount.type == 'bind' else 'volume'} {expanded or mount.source}"

@@ -41,12 +41,12 @@ class Source(NamedTuple):
     snapshot: Snapshot
 
 
-def places(old: View) -> dict[NodePlace, list[Member]]:
+def list_places(old: View) -> dict[NodePlace, list[Member]]:
     """Each with the slots that mount it, also read-only. The tasks of a global service have the slot 0."""
     members_by_place: dict[NodePlace, list[Member]] = {}
     for service in contents.restored_services(old):
         template = contents.proven_spec(old, service).task_template
-        mounts = directories(service, template.container_spec.mounts)
+        mounts = data_directories_of(service, template.container_spec.mounts)
         sources = [place_of(mount) for mount in mounts if mount.source.startswith("/")]
         for number, node_id in _nodes_of_slots(old, service, has_directories=bool(sources)):
             known = templates.make_context(service_name=service.spec.name, labels=service.spec.labels, slot=number)
@@ -58,9 +58,9 @@ def places(old: View) -> dict[NodePlace, list[Member]]:
     return members_by_place
 
 
-def directories(service: Service, mounts: Sequence[Mount]) -> list[Mount]:
+def data_directories_of(service: Service, mounts: Sequence[Mount]) -> list[Mount]:
     """The bind mounts that have the service's data."""
-    if not service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
+    if not service.spec.mode.is_on_each_node:  # what a global service only reads belongs to its host
         mounts = [replace(mount, read_only=False) for mount in mounts]
     return list(written_directories(mounts))
 
@@ -72,7 +72,7 @@ def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> li
         return homes
     tasks = sorted(old.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
     ran = [task for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE]
-    if service.spec.mode.on_each_node:
+    if service.spec.mode.is_on_each_node:
         return sorted({(0, task.node_id) for task in ran if old.get(Node, task.node_id) is not None})
     if ran or not has_directories:
         last_nodes = {task.slot: task.node_id for task in ran}
@@ -141,7 +141,7 @@ def _has_present_data(old: View, place: NodePlace, source: Source) -> bool:
         origin = origin_of_directory(path) if path is not None else ""
     for volume_set in old.all(VolumeSet):
         if volume_set.node_id == place.node_id and source.member in volume_set.members:
-            origin = origins.of_set(volume_set).get(place.name, origin)
+            origin = origins.origins_of_set(volume_set).get(place.name, origin)
     return origins.has_data(snapshot.volumes, snapshot.origins, place.name, origin)
 
 
@@ -181,7 +181,7 @@ def current_set(new: View, place: NodePlace, members: Sequence[Member]) -> Volum
 def check_survivors(old: View, new: View) -> None:
     """Before a restore. Raises Conflict if a node has a volume that would pass for the site's data, but is not the one
     that the old swarm used. A restored volume has a new creation time, so a host of an earlier rehearsal has such."""
-    for place, members in places(old).items():
+    for place, members in list_places(old).items():
         own_set = current_set(new, place, members)
         if own_set is None:
             continue

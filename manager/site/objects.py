@@ -47,7 +47,7 @@ def check_empty(old: View, new: View) -> None:
                 raise Conflict(f"this swarm already has a {kind} {dependency.spec.name}. Remove it first")
 
 
-def groups(old: View, new: View, successors: Successors, now: int) -> Iterator[list[StoreObject]]:
+def iter_restore_groups(old: View, new: View, successors: Successors, now: int) -> Iterator[list[StoreObject]]:
     """Each group is one transaction, and comes after the objects to which it refers."""
     for kind in TYPES:
         for dependency in old.list_dependencies(kind):
@@ -57,14 +57,14 @@ def groups(old: View, new: View, successors: Successors, now: int) -> Iterator[l
             # The allocator chooses again, because an automatic subnet has to avoid the routes of the new hosts.
             yield [SwarmNetwork(id=network.id, spec=network.spec, checks_gateway=network.checks_gateway)]
     for config in old.all(HttpConfig):
-        yield [replace(config, constraints=successors.constraints(config.constraints))]
+        yield [replace(config, constraints=successors.rewrite_constraints(config.constraints))]
     for location in old.all(DataLocation):
         yield [location]
     migration = Migration(old)
     for stored in contents.restored_services(old):
         service = replace(stored, data=migration.record(stored))
         # Apart from its service, the volumes' loop would drop a set, or make one that does not know the data.
-        yield [_service(old, new, service, successors, now), *_sets(old, new, service)]
+        yield [_restore_service(old, new, service, successors, now), *_restore_volume_sets(old, new, service)]
     for certificate in old.all(HttpCertificate):
         yield [replace(certificate, order=None)]
     for revision in old.all(StackRevision):
@@ -75,7 +75,7 @@ def groups(old: View, new: View, successors: Successors, now: int) -> Iterator[l
         yield [replace(settings, heartbeat_error="")]
 
 
-def _service(old: View, new: View, service: Service, successors: Successors, now: int) -> Service:
+def _restore_service(old: View, new: View, service: Service, successors: Successors, now: int) -> Service:
     """As if it had just been created, but with its ID, its published ports and its slots."""
     spec = contents.proven_spec(old, service)
     previous = service.previous_spec if spec == service.spec else None
@@ -86,7 +86,7 @@ def _service(old: View, new: View, service: Service, successors: Successors, now
         endpoint=replace(service.endpoint, virtual_ips=[]) if service.endpoint is not None else None,
         registry_auth=service.registry_auth,
         logins=service.logins,
-        slots={number: _slot(slot) for number, slot in contents.kept_slots(service).items()},
+        slots={number: _restore_slot(slot) for number, slot in contents.kept_slots(service).items()},
         newest_build=service.newest_build,
         served_digest=served.compute_digest(successors.spec(spec)),
         data=service.data,
@@ -99,7 +99,7 @@ def _service(old: View, new: View, service: Service, successors: Successors, now
     return replace(created, schedule=schedule)
 
 
-def _slot(slot: SlotStatus) -> SlotStatus:
+def _restore_slot(slot: SlotStatus) -> SlotStatus:
     """Without a backup that was under way, and without the errors and the unused volumes of the old hosts."""
     slot = replace(slot, dropped_volumes={}, left_volumes={}, always_stays=False)
     status = slot.backup
@@ -117,7 +117,7 @@ def _slot(slot: SlotStatus) -> SlotStatus:
     return replace(slot, backup=backup)
 
 
-def _sets(old: View, new: View, service: Service) -> Iterator[VolumeSet]:
+def _restore_volume_sets(old: View, new: View, service: Service) -> Iterator[VolumeSet]:
     """They stay on their lost nodes until they are restored. A node that has survived has made its own set."""
     members = {Member(service=service.spec.name, slot=number) for number in contents.kept_slots(service)}
     known = {member for volume_set in new.all(VolumeSet) for member in volume_set.members}
@@ -140,7 +140,7 @@ def _sets(old: View, new: View, service: Service) -> Iterator[VolumeSet]:
             )
 
 
-def notes(old: View, new: View, successors: Successors) -> Iterator[str]:
+def describe_differences(old: View, new: View, successors: Successors) -> Iterator[str]:
     """A sentence for everything but data that the restored site lacks, or has in another form."""
     yield from _service_notes(old, successors)
     for lost, successor in successors.pairs:
@@ -166,7 +166,7 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             outcome = "failed" if contents.has_failed(old, service) else "finished"
             yield f"{name} had {outcome}, and is not restored. The next deployment runs it again"
             continue
-        if TaskState.FAILED in contents.outcomes(old, service):
+        if TaskState.FAILED in contents.final_task_states(old, service):
             yield f"{name} had failed, and runs again"
         elif contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"

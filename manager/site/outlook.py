@@ -24,7 +24,7 @@ class Outlook(NamedTuple):
     suspended: dict[str, str]
 
 
-def of_services(old: View, new: View, successors: Successors, known: Mapping[str, str]) -> Outlook:
+def predict_restore(old: View, new: View, successors: Successors, known: Mapping[str, str]) -> Outlook:
     """`known`: by name, the services that are blocked by their data or their builds."""
     begun, blocked = new.site_restore(), dict(known)
     # The first step of a restore gives the nodes their labels.

@@ -47,26 +47,26 @@ FIRST_READ_S: Final = 20.0
 """A repository that is down delays those loops no longer. It is less than the time after which a run is missed."""
 
 
-def guarded(store: Store, loops: Loops, repository_read: asyncio.Event) -> Loops:
+def gate_loops(store: Store, loops: Loops, repository_read: asyncio.Event) -> Loops:
     """`repository_read`: set once this manager has tried to read from the repository which swarm is the site."""
     gated = dict(loops)
     for name, run in loops.items():
         if name in ONLY_IN_THE_SITE:
-            gated[name] = partial(_in_the_site, store, run, repository_read)
+            gated[name] = partial(_run_unless_replaced, store, run, repository_read)
         elif name not in RUN_IN_A_REHEARSAL:
-            gated[name] = partial(_only_while, store, lambda view: not view.is_rehearsal, run)
+            gated[name] = partial(_run_only_while, store, lambda view: not view.is_rehearsal, run)
     return gated
 
 
-async def _in_the_site(store: Store, run: Work[None], repository_read: asyncio.Event) -> None:
+async def _run_unless_replaced(store: Store, run: Work[None], repository_read: asyncio.Event) -> None:
     """Hosts that return from an outage would start the runs that are due before they know that they were replaced."""
     if store.view().site_backup() is not None:
         with suppress(TimeoutError):
             await asyncio.wait_for(repository_read.wait(), FIRST_READ_S)
-    await _only_while(store, lambda view: view.is_site, run)
+    await _run_only_while(store, lambda view: view.is_site, run)
 
 
-async def _only_while(store: Store, is_allowed: Callable[[View], bool], run: Work[None]) -> None:
+async def _run_only_while(store: Store, is_allowed: Callable[[View], bool], run: Work[None]) -> None:
     """A restore stores its record before any service or receiver, so the loop ends before it could see them."""
 
     async def until(watch: Watch, *, allowed: bool) -> None:

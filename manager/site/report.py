@@ -53,7 +53,7 @@ def time_text(time_ns: int) -> str:
 def _missing_data(view: View) -> list[MissingData]:
     """The copies of one volume on several nodes share a row."""
     rows = {}
-    for piece in coverage.as_recorded(view):
+    for piece in coverage.assess_from_store(view):
         if piece.source is None:
             paths = sorted({use.mount.target for use in piece.uses})
             row = MissingData(name=piece.name, services=piece.services, paths=paths, state=piece.state, hint=piece.hint)

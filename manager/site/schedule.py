@@ -51,7 +51,7 @@ class RunResult(NamedTuple):
     replaced_by: str = ""
 
 
-def observed(changes: Changes, backup: SiteBackup, digest: str, now: int) -> Changes:
+def record_digest(changes: Changes, backup: SiteBackup, digest: str, now: int) -> Changes:
     if digest == backup.digest:
         return Changes()
     if digest == changes.digest:
@@ -108,7 +108,7 @@ def _is_deploying(view: View, now: int) -> bool:
     return any(updatestatus.is_under_way(service) for service in view.all(Service))
 
 
-def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) -> SiteBackup:
+def record_run_result(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) -> SiteBackup:
     """The record after a run. `began`: the record at the run's start."""
     if stored.settings != began.settings:
         return replace(stored, ready_at=0, waiting="")  # the change has requested a run with the new repository or key

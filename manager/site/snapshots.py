@@ -52,7 +52,9 @@ def term_of(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str
     return max(claimed, len(ancestors), *(snapshot.term for snapshot in snapshots if snapshot.owner == own))
 
 
-def replacement(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str], claimed: int = 0) -> str:
+def find_replacing_swarm(
+    snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str], claimed: int = 0
+) -> str:
     """The swarm that has taken the site over from this one; empty if there is none."""
     others = _last_of_each(snapshots, [own, *ancestors])
     last = others.pop(own, None)
@@ -84,7 +86,7 @@ def _has_outlived(one: SiteSnapshot, other: SiteSnapshot) -> bool:
     return one.time - other.time > OVERDUE_NS
 
 
-def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> SiteSnapshot:
+def choose_snapshot(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> SiteSnapshot:
     """The wanted one, or the newest of the site that has this key. `snapshots`: the oldest first.
 
     Raises NotFound, and InvalidArgument wherever the choice would be a guess.
@@ -92,7 +94,7 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
     if not snapshots:
         raise NotFound("the repository has no backup of a site. shoal volume restore brings back single volumes")
     if wanted:
-        return _named(snapshots, key, wanted)
+        return _find_named(snapshots, key, wanted)
     own = with_key(snapshots, key)
     newest = own[-1]
     site = swarms_of_site(snapshots, [newest.owner])
@@ -109,7 +111,7 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
     return newest
 
 
-def irreplaceable(
+def find_irreplaceable(
     of_volumes: Sequence[Snapshot], swarm: str, own: str, restored: Mapping[str, Sequence[str]]
 ) -> dict[str, list[str]]:
     """The snapshots that stay when `swarm` is forgotten: by ID, the volumes and directories for which they stay.
@@ -152,7 +154,7 @@ def with_key(snapshots: Sequence[SiteSnapshot], key: str) -> list[SiteSnapshot]:
     return own
 
 
-def _named(snapshots: Sequence[SiteSnapshot], key: str, wanted: str) -> SiteSnapshot:
+def _find_named(snapshots: Sequence[SiteSnapshot], key: str, wanted: str) -> SiteSnapshot:
     matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(wanted[:8])]
     if not matching:
         raise NotFound(f"the repository has no site backup {wanted}; {LISTS}")

@@ -18,7 +18,7 @@ from manager.store.view import View
 from manager.volumes.targets import is_ready
 
 
-def chosen(old: View, new: View, user_choices: Mapping[str, str]) -> dict[str, str]:
+def choose_successors(old: View, new: View, user_choices: Mapping[str, str]) -> dict[str, str]:
     """By old node ID. The user's choice comes first, then equal host names, then the least used node, by role."""
     usable = [node for node in new.all(Node) if is_ready(node) and node.spec.availability == "active"]
     if not usable:
@@ -80,16 +80,16 @@ class Successors:
         placement = spec.task_template.placement
         if placement is None:
             return spec
-        return with_constraints(spec, self.constraints(placement.constraints))
+        return with_constraints(spec, self.rewrite_constraints(placement.constraints))
 
-    def constraints(self, texts: Sequence[str]) -> list[str]:
-        return [self._constraint(text) for text in texts]
+    def rewrite_constraints(self, texts: Sequence[str]) -> list[str]:
+        return [self._rewrite_constraint(text) for text in texts]
 
-    def _constraint(self, text: str) -> str:
+    def _rewrite_constraint(self, text: str) -> str:
         (constraint,) = constraints.parse([text])
         key = constraint.key.casefold()
         for lost, successor in self.pairs:
-            before, after = _identifiers(lost).get(key), _identifiers(successor).get(key)
+            before, after = _identifiers_of(lost).get(key), _identifiers_of(successor).get(key)
             if not before or before.casefold() != constraint.value.casefold() or before == after:
                 continue
             if constraint.equal:
@@ -100,5 +100,5 @@ class Successors:
         return text
 
 
-def _identifiers(node: Node) -> dict[str, str]:
+def _identifiers_of(node: Node) -> dict[str, str]:
     return {"node.id": node.id, "node.hostname": node.shown_name, "node.ip": node.status.addr}

@@ -111,7 +111,7 @@ class StackApi:
             )
         before: list[ServiceSpec] = []
         unpromoted = history.unpromoted_by_revision(view, stack)
-        for revision in history.of_stack(view, stack):
+        for revision in history.revisions_of_stack(view, stack):
             # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
             not_deployed = revision.failure.not_deployed if revision.failure is not None else []

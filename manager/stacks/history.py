@@ -27,7 +27,7 @@ stack may exceed it."""
 REMOVED_STACK_NS: Final = 7 * 24 * 3600 * NS
 
 
-def of_stack(view: View, stack: str) -> list[StackRevision]:
+def revisions_of_stack(view: View, stack: str) -> list[StackRevision]:
     """The oldest first."""
     return sorted(
         (revision for revision in view.all(StackRevision) if revision.stack == stack),
@@ -59,7 +59,7 @@ def waiting_canaries(view: View, stack: str) -> list[str]:
 def unpromoted_by_revision(view: View, stack: str) -> dict[int, list[str]]:
     """For each revision, the services whose spec has run only as a canary. A promotion is no deployment, so it changes
     no revision: the services themselves show it, until the next revision begins and stores that."""
-    revisions = of_stack(view, stack)
+    revisions = revisions_of_stack(view, stack)
     names: dict[int, set[str]] = {revision.number: set() for revision in revisions}
     for revision in revisions:
         for spec in revision.services:

@@ -73,7 +73,7 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     if lock.revision:
         return lock.revision  # a repeated request
     _validate(operation, batch)
-    revisions, present = history.of_stack(batch.view, stack), history.present_specs(batch.view, stack)
+    revisions, present = history.revisions_of_stack(batch.view, stack), history.present_specs(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
     added = []
     if history.is_unrecorded(present, revisions):
@@ -166,7 +166,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     lock = locks.renew_lock(batch.view, operation.stack, operation.token, batch.now)
     if not lock.revision:
         raise Conflict(f"this deployment of {operation.stack} has begun no revision")
-    revisions = history.of_stack(batch.view, operation.stack)
+    revisions = history.revisions_of_stack(batch.view, operation.stack)
     if not revisions or revisions[-1].number != lock.revision:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
@@ -176,7 +176,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     for service in history.services_of(batch.view, operation.stack):
         # At once, because the next deployment may begin before the volumes' loop looks.
         has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting
-        if (settled := records.after_update(batch.view, service, has_run=has_run)) != service:
+        if (settled := records.settle_after_update(batch.view, service, has_run=has_run)) != service:
             batch.put_state(settled)
     if operation.result is Result.SUBMITTED:
         # An update can fail before a client that does not wait has reported. The swarm then has the earlier spec again,
@@ -227,7 +227,7 @@ def _store(batch: Batch, revisions: list[StackRevision]) -> None:
 def _clear(operation: ops.ClearHistory, batch: Batch) -> None:
     """Includes the services' previous specs, except those that an unfinished update or a canary may return to."""
     locks.refuse_if_locked(batch.view, operation.stack, batch.now)
-    for revision in history.of_stack(batch.view, operation.stack):
+    for revision in history.revisions_of_stack(batch.view, operation.stack):
         batch.delete(revision)
     if (lock := batch.view.get(StackLock, operation.stack)) is not None:
         batch.delete(lock)

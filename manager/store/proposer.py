@@ -53,10 +53,10 @@ class MemoryProposer:
         self.log.append(data)
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[Any] = loop.create_future()
-        loop.call_soon(self._settle, self.index, data, outcome)
+        loop.call_soon(self._resolve_proposal, self.index, data, outcome)
         return self.index, outcome
 
-    def _settle(self, index: int, data: bytes, outcome: asyncio.Future[Any]) -> None:
+    def _resolve_proposal(self, index: int, data: bytes, outcome: asyncio.Future[Any]) -> None:
         try:
             outcome.set_result(self.agree(index, data))
         except ShoalError as error:

@@ -95,7 +95,7 @@ class View:
         return next((network for network in self.all(SwarmNetwork) if network.spec.ingress), None)
 
     @property
-    def without_mesh(self) -> bool:
+    def is_without_mesh(self) -> bool:
         """Whether a user has removed the ingress network and made no other yet. A new swarm has none either, but soon
         will."""
         cluster = self.cluster()

@@ -91,14 +91,14 @@ def stored_repository(view: View, location: str, credentials: bytes) -> Reposito
     return Repository(location=location, credentials=credentials, read_only=not view.is_site)
 
 
-def _location(view: View, policy: labels.BackupPolicy) -> str:
+def _repository_location(view: View, policy: labels.BackupPolicy) -> str:
     site = view.site_backup()
     if policy.repository or site is None:
         return policy.repository
     return site.settings.location
 
 
-def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -> tuple[Service, int | None]:
+def plan_backups(view: View, service: Service, now: int, new_id: Callable[[], str]) -> tuple[Service, int | None]:
     """The service with the backups that are due, and when to look again."""
     if not view.is_site:
         return _without_runs(service, now), None
@@ -116,27 +116,27 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
             slots[number] = replace(slot, backup=None)
         elif not slot.home and slot.backup is not None and slot.backup.run_id:
             # No node would ever end this run, and the site's backup waits for its turn at the repository.
-            slots[number] = replace(slot, backup=_ended(slot.backup, "no node has the volumes any more", now))
+            slots[number] = replace(slot, backup=_record_end(slot.backup, "no node has the volumes any more", now))
         elif serving is not None and slot.backup is None:
             continue  # another member is backed up
         elif slot.home and _takes_part(service, slot):
             status = slot.backup or BackupStatus(since=now, started_at=now)
             if not policy.repository and (site := view.site_backup()) is not None:
                 status = _following_site(status, site)
-            status = _located(status, _location(view, policy))
+            status = _with_location(status, _repository_location(view, policy))
             due = policy.schedule.next(status.started_at)
             if status.error:
                 due = min(due, status.failed_at + RETRY_NS)
             check_due = check_time(status, policy)
             if not status.run_id and due <= now:
-                status = started(status, slot, now, new_id())
+                status = record_start(status, slot, now, new_id())
             elif not status.run_id and check_due is not None and check_due <= now:
-                status = replace(started(status, slot, status.started_at, new_id()), checking=True)
+                status = replace(record_start(status, slot, status.started_at, new_id()), checking=True)
             is_new_backup = status.run_id and not status.checking and slot.backup is not None and not slot.backup.run_id
             if is_new_backup and serving is not None and number not in serving and not slot.removed_at:
-                status = _ended(status, NO_MEMBER, now)
-            if status.run_id and (error := _obstacle(view, service, status)):
-                status = _ended(status, error, now)
+                status = _record_end(status, NO_MEMBER, now)
+            if status.run_id and (error := _why_blocked(view, service, status)):
+                status = _record_end(status, error, now)
             slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
@@ -208,7 +208,7 @@ def without_snapshots(service: Service, lost: Collection[str]) -> Service:
 def _without_runs(service: Service, now: int) -> Service:
     """A node stops a backup when its order is withdrawn. After a take-over, the error makes it due again."""
     ended = {
-        number: replace(slot, backup=_ended(slot.backup, REPLACED, now))
+        number: replace(slot, backup=_record_end(slot.backup, REPLACED, now))
         for number, slot in service.slots.items()
         if slot.backup is not None and slot.backup.run_id
     }
@@ -222,7 +222,7 @@ def _following_site(status: BackupStatus, site: SiteBackup) -> BackupStatus:
     return replace(status, repository_id="", snapshot="", taken_at=0, started_at=0, checked_at=0, check_error="")
 
 
-def _located(status: BackupStatus, location: str) -> BackupStatus:
+def _with_location(status: BackupStatus, location: str) -> BackupStatus:
     """What is known about a repository does not apply to another location. Release 0.2.0 stored no location."""
     if status.repository and status.repository != location and not status.run_id:
         return replace(status, repository=location, repository_id="", snapshot="", checked_at=0, check_error="")
@@ -237,18 +237,18 @@ def check_time(status: BackupStatus, policy: labels.BackupPolicy) -> int | None:
     return min(due, status.checked_at + CHECK_RETRY_NS) if status.check_error else due
 
 
-def started(status: BackupStatus, slot: SlotStatus, now: int, run_id: str) -> BackupStatus:
+def record_start(status: BackupStatus, slot: SlotStatus, now: int, run_id: str) -> BackupStatus:
     return replace(status, run_id=run_id, node_id=slot.home, started_at=now, copied_bytes=0, total_bytes=0, copied_at=0)
 
 
-def _ended(status: BackupStatus, error: str, now: int) -> BackupStatus:
+def _record_end(status: BackupStatus, error: str, now: int) -> BackupStatus:
     after = replace(status, run_id="", copied_at=0, waiting="", checking=False, new_repository=False)
     if status.checking:
         return replace(after, checked_at=now, check_error=error)
     return replace(after, error=error, failed_at=now if error else 0)
 
 
-def _obstacle(view: View, service: Service, status: BackupStatus) -> str:
+def _why_blocked(view: View, service: Service, status: BackupStatus) -> str:
     node, name = view.get(Node, status.node_id), view.node_name(status.node_id)
     if not is_ready(node):
         return f"node {name} is down"
@@ -264,14 +264,14 @@ def following_moves(service: Service, new_id: Callable[[], str]) -> Service:
     slots = dict(service.slots)
     for number, slot in service.slots.items():
         if slot.backup is not None and slot.backup.run_id and slot.backup.node_id != slot.home:
-            slots[number] = replace(slot, backup=started(slot.backup, slot, slot.backup.started_at, new_id()))
+            slots[number] = replace(slot, backup=record_start(slot.backup, slot, slot.backup.started_at, new_id()))
     return service if slots == service.slots else replace(service, slots=slots)
 
 
-def in_turns(view: View, services: Iterable[Service], now: int) -> Iterator[tuple[str, BackupOrder]]:
+def serialize_orders(view: View, services: Iterable[Service], now: int) -> Iterator[tuple[str, BackupOrder]]:
     """The orders with their nodes. restic cannot create, prune or check a repository beside another run, so of the runs
     that are ready for it only the first may use it."""
-    runs = [entry for service in services for entry in _orders(view, service, now)]
+    runs = [entry for service in services for entry in _iter_orders(view, service, now)]
     taken, site = set(), view.site_backup()
     for status, order in sorted(runs, key=lambda entry: (entry[0].copied_at, entry[1].id)):
         ready_at = status.copied_at
@@ -296,7 +296,7 @@ def is_turn_of_site(view: View, site: SiteBackup) -> bool:
     return True
 
 
-def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStatus, BackupOrder]]:
+def _iter_orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStatus, BackupOrder]]:
     running = {n: slot.backup for n, slot in service.slots.items() if slot.backup is not None and slot.backup.run_id}
     if not running:
         return
@@ -354,7 +354,7 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
         yield status, order
 
 
-def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> Service:
+def apply_report(service: Service, node_id: str, report: VolumeReport, now: int) -> Service:
     for number, slot in service.slots.items():
         status = slot.backup
         if status is None or (status.run_id, status.node_id) != (report.id, node_id):
@@ -364,7 +364,7 @@ def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> 
             status = replace(status, copied_at=status.copied_at or now * report.ready)
             status = replace(status, waiting=status.waiting if report.waiting is None else report.waiting)
         else:
-            status = _ended(status, report.error, now)
+            status = _record_end(status, report.error, now)
         if report.snapshot:  # also with an error, if only the removal of old snapshots failed
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))

@@ -46,28 +46,28 @@ def claim_order(view: View, volume_set: VolumeSet) -> ClaimOrder:
         stays=volume_set.stays,
     )
     identities = volume_set.identities if volume_set.members else {}
-    return ClaimOrder(claim=claim, volumes=volume_set.volumes, identities=identities, version=_version(volume_set))
+    return ClaimOrder(claim=claim, volumes=volume_set.volumes, identities=identities, version=_version_of(volume_set))
 
 
-def _version(volume_set: VolumeSet) -> str:
+def _version_of(volume_set: VolumeSet) -> str:
     """Changes with everything that an earlier inventory cannot answer."""
     unwanted = volume_set.standby.unwanted_since if volume_set.standby is not None else 0
     return f"{volume_set.epoch} {unwanted} {' '.join(volume_set.volumes)}"
 
 
-def current(volume_set: VolumeSet, inventories: Inventories) -> Inventory | None:
+def current_inventory(volume_set: VolumeSet, inventories: Inventories) -> Inventory | None:
     """Of the node with the current copy, if it was made after the last change of the set."""
     inventory = inventories.get(volume_set.node_id)
-    return inventory if inventory is not None and inventory.seen.get(volume_set.id) == _version(volume_set) else None
+    return inventory if inventory is not None and inventory.seen.get(volume_set.id) == _version_of(volume_set) else None
 
 
-def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: int) -> VolumeSet:
+def verify_identities(view: View, volume_set: VolumeSet, inventories: Inventories, now: int) -> VolumeSet:
     """The set with the identities of its volumes, and with what is wrong with them."""
-    inventory, transfer = current(volume_set, inventories), volume_set.transfer
+    inventory, transfer = current_inventory(volume_set, inventories), volume_set.transfer
     # After the copying phase, a transfer itself replaces volumes, which would look like a loss.
     if inventory is None or (transfer is not None and transfer.phase is not Phase.COPYING):
         return volume_set
-    volume_set = _caught_up(volume_set, inventory)
+    volume_set = _catch_up_with_node(volume_set, inventory)
     services = [service for service, _ in services_of(view, volume_set)]
     falls_back = bool(services) and not any(stays_with_data(service.spec.labels) for service in services)
     identities, missing, mounts = {}, {}, None
@@ -101,28 +101,28 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     }
     # A service may return to a restored volume that it has left. Its slot may have got another set in between.
     has_new_volume = not identities.keys() <= volume_set.identities.keys()
-    kept = origins.remembered(view.all(VolumeSet) if has_new_volume else [volume_set], identities) | kept
+    kept = origins.find_stored_origins(view.all(VolumeSet) if has_new_volume else [volume_set], identities) | kept
     return replace(volume_set, identities=identities, origins=kept, missing=missing, other_mounts=mounts)
 
 
-def _caught_up(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:
+def _catch_up_with_node(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:
     """After `shoal restore`, the node may have a later copy than the managers know."""
     later = {
         name: volume
         for name, volume in inventory.volumes.items()
-        if _epoch(volume.claim, volume_set) > volume_set.epoch
+        if _epoch_of_claim(volume.claim, volume_set) > volume_set.epoch
     }
     if not later:
         return volume_set
     return replace(
         volume_set,
-        since=max(_epoch(volume.claim, volume_set) for volume in later.values()),
+        since=max(_epoch_of_claim(volume.claim, volume_set) for volume in later.values()),
         identities=volume_set.identities | {name: volume.identity for name, volume in later.items()},
         volumes=sorted({*volume_set.volumes, *later}),
     )
 
 
-def _epoch(claim: Claim | None, volume_set: VolumeSet) -> int:
+def _epoch_of_claim(claim: Claim | None, volume_set: VolumeSet) -> int:
     """-1 unless the claim is of this set."""
     return claim.epoch if claim is not None and claim.set_id == volume_set.id and claim.epoch < _TIME_MAX else -1
 
@@ -149,7 +149,7 @@ class Copies:
                 elif volume.old_copy_of and (node_id, name) not in expected:
                     self._set_aside.setdefault(volume.old_copy_of, []).append(OtherCopy(node_id=node_id, name=name))
 
-    def _elsewhere(self, volume_set: VolumeSet) -> Iterator[tuple[str, str, Claim]]:
+    def _find_claims_elsewhere(self, volume_set: VolumeSet) -> Iterator[tuple[str, str, Claim]]:
         # A volume that the members have left keeps its claim, so that a prune spares it.
         left = left_volumes(self._view, volume_set)
         for member in volume_set.members:
@@ -161,7 +161,9 @@ class Copies:
         """The set with the copies that nothing else accounts for."""
         # An old copy that its node has not yet set aside still has its claim, and is accounted for.
         pending = {old.node_id for old in volume_set.old_copies if not old.set_aside}
-        others = {(node_id, name) for node_id, name, _ in self._elsewhere(volume_set) if node_id not in pending}
+        others = {
+            (node_id, name) for node_id, name, _ in self._find_claims_elsewhere(volume_set) if node_id not in pending
+        }
         others |= {(copy.node_id, copy.name) for name in volume_set.volumes for copy in self._set_aside.get(name, ())}
         # A node without an inventory may only be down, so its copies stay listed until it is removed.
         silent = (copy for copy in volume_set.other_copies if copy.node_id not in self._inventories)
@@ -169,13 +171,13 @@ class Copies:
         copies = [OtherCopy(node_id=node_id, name=name[:255]) for node_id, name in sorted(others)[:OTHER_COPIES_MAX]]
         return replace(volume_set, other_copies=copies)
 
-    def adopted(self, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> VolumeSet:
+    def adopt_newest_copy(self, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> VolumeSet:
         """The set with a transfer to the node that has the newest copy, if the store names another node."""
         offers = [
-            (_epoch(claim, volume_set), node_id)
-            for node_id, name, claim in self._elsewhere(volume_set)
+            (_epoch_of_claim(claim, volume_set), node_id)
+            for node_id, name, claim in self._find_claims_elsewhere(volume_set)
             if is_ready(self._view.get(Node, node_id))
-            and (_epoch(claim, volume_set) > volume_set.epoch or self._has_rejoined(volume_set, node_id, name))
+            and (_epoch_of_claim(claim, volume_set) > volume_set.epoch or self._has_rejoined(volume_set, node_id, name))
         ]
         # After a failed transfer, wait before the next attempt.
         failed = any(
@@ -186,23 +188,26 @@ class Copies:
         epoch, node_id = max(offers)
         if volume_set.transfer is None:
             # The new epoch must exceed that of the claim, even if the clock is behind.
-            after = transfers.begun(volume_set, TransferKind.RESTORE, node_id, max(now, epoch + NS), new_id())
-            return transfers.changed(after, adopts=True)
+            after = transfers.begin_transfer(volume_set, TransferKind.RESTORE, node_id, max(now, epoch + NS), new_id())
+            return transfers.update_transfer(after, adopts=True)
         # This transfer copies outdated data. Once it has failed, a later round adopts the newer copy.
         if volume_set.transfer.phase is Phase.COPYING:
-            return transfers.failed(volume_set, f"node {self._view.node_name(node_id)} has a newer copy", now)
+            return transfers.fail_transfer(volume_set, f"node {self._view.node_name(node_id)} has a newer copy", now)
         return volume_set
 
     def _has_rejoined(self, volume_set: VolumeSet, node_id: str, name: str) -> bool:
         """Whether the node has the very copy of a node that has left, or is down under the same host name."""
         volume, before = self._inventories[node_id].volumes[name], self._view.get(Node, volume_set.node_id)
-        if volume.identity != volume_set.identities.get(name) or _epoch(volume.claim, volume_set) != volume_set.epoch:
+        if (
+            volume.identity != volume_set.identities.get(name)
+            or _epoch_of_claim(volume.claim, volume_set) != volume_set.epoch
+        ):
             return False
         if before is None:
             return True
         return not is_ready(before) and self._view.node_name(before.id) == self._view.node_name(node_id)
 
-    def recovered(self) -> list[VolumeSet]:
+    def recover_sets(self) -> list[VolumeSet]:
         """Sets that only a node remembers: after `shoal restore`, or after it has left and joined again."""
         view = self._view
         known = {member for other in view.all(VolumeSet) for member in other.members}
@@ -216,7 +221,7 @@ class Copies:
                 member in known
                 or not valid
                 or view.get(VolumeSet, claim.set_id)
-                or not _wants(view, member, node_id, names)
+                or not _may_use_volumes(view, member, node_id, names)
             ):
                 continue
             volumes = self._inventories[node_id].volumes
@@ -232,7 +237,7 @@ class Copies:
         return [*sets.values()]
 
 
-def _wants(view: View, member: Member, node_id: str, names: Sequence[str]) -> bool:
+def _may_use_volumes(view: View, member: Member, node_id: str, names: Sequence[str]) -> bool:
     """Whether the slot may still use these volumes, and has not started elsewhere."""
     service = view.service_named(member.service)
     slot = service.slots.get(member.slot) if service is not None else None
@@ -251,7 +256,7 @@ def _may_use(view: View, member: Member, names: Sequence[str]) -> bool:
     return not set(slot_volumes(view, service, member.slot)).isdisjoint(names)
 
 
-def released(view: View, inventory: Inventory) -> list[str]:
+def find_released_volumes(view: View, inventory: Inventory) -> list[str]:
     """The volumes whose services no longer have the labels, or no longer mount them."""
     by_set: dict[str, list[str]] = {}
     claims = {name: volume.claim for name, volume in inventory.volumes.items() if volume.claim is not None}

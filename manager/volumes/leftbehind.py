@@ -35,10 +35,10 @@ class Watcher:
         self._expected: dict[str, set[tuple[str, str]]] = {}
         """By service ID: the node and the name of each recorded volume."""
 
-    def service_changed(self, service_id: str, service: Service | None) -> bool:
+    def note_service_change(self, service_id: str, service: Service | None) -> bool:
         """Returns whether that needs a look."""
         is_known = service_id in self._watched or service_id in self._expected
-        if is_known or (service is not None and (any(_watched(service)) or any(_expected(service)))):
+        if is_known or (service is not None and (any(_watched_volumes(service)) or any(_expected_volumes(service)))):
             self._due.add(service_id)
         return service_id in self._due
 
@@ -48,7 +48,7 @@ class Watcher:
         names |= after.volumes.keys() - before.volumes.keys()
         self._due |= {service_id for service_id, own in self._watched.items() if not own.isdisjoint(names)}
 
-    def due(self, view: View) -> list[Service]:
+    def due_services(self, view: View) -> list[Service]:
         """The services to compare now. Those with records are few, and also depend on the removal of nodes."""
         due = []
         for service_id in sorted(self._due | self._expected.keys()):
@@ -59,20 +59,20 @@ class Watcher:
                 self._due.discard(service_id)
                 continue
             due.append(service)
-            if watched := set(_watched(service)):
+            if watched := set(_watched_volumes(service)):
                 self._watched[service_id] = watched
-            if expected := set(_expected(service)):
+            if expected := set(_expected_volumes(service)):
                 self._expected[service_id] = expected
         return due
 
-    def settled(self, service_id: str) -> None:
+    def mark_settled(self, service_id: str) -> None:
         """The stored service agrees with the inventories."""
         self._due.discard(service_id)
 
-    def watched(self) -> list[str]:
+    def watched_volumes(self) -> list[str]:
         return sorted({name for names in self._watched.values() for name in names})[:WATCHED_MAX]
 
-    def expected(self) -> list[tuple[str, str]]:
+    def expected_volumes(self) -> list[tuple[str, str]]:
         return sorted({entry for entries in self._expected.values() for entry in entries})
 
 
@@ -84,19 +84,19 @@ def _watched_in_slot(service: Service, number: int) -> list[str]:
     return written_volumes(service, number, with_shared_names=len(service.slots) == 1)
 
 
-def _watched(service: Service) -> Iterator[str]:
+def _watched_volumes(service: Service) -> Iterator[str]:
     for number in service.slots:
         yield from _watched_in_slot(service, number)
 
 
-def _expected(service: Service) -> Iterator[tuple[str, str]]:
+def _expected_volumes(service: Service) -> Iterator[tuple[str, str]]:
     for slot in service.slots.values():
         yield from ((node_id, name) for name, node_id in slot.dropped_volumes.items() if node_id)
         yield from ((node_id, name) for name, nodes in slot.left_volumes.items() for node_id in nodes)
         yield from ((slot.home, name) for name in slot.stranded_volumes if slot.home)
 
 
-def recorded(view: View, service: Service, inventories: Inventories) -> Service:
+def record_left_volumes(view: View, service: Service, inventories: Inventories) -> Service:
     slots = {}
     for number, slot in service.slots.items():
         left = _left_volumes(view, service, number, inventories)
@@ -158,7 +158,7 @@ def _may_have(view: View, node_id: str, name: str, inventories: Inventories) -> 
 def _is_of_others(view: View, service: Service, name: str, node_id: str) -> bool:
     """Whether another service keeps its own data in that node's volume, also at 0 replicas."""
     for other in view.all(Service):
-        if other.spec.mode.on_each_node:
+        if other.spec.mode.is_on_each_node:
             numbers = [0]
         else:
             numbers = [number for number, slot in other.slots.items() if slot.home == node_id]

@@ -25,7 +25,7 @@ from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
 
-def following(view: View, source: str, volume_set: VolumeSet, now: int) -> Iterator[DataLocation | Service]:
+def follow_moved_set(view: View, source: str, volume_set: VolumeSet, now: int) -> Iterator[DataLocation | Service]:
     """What changes in the same transaction when a set's current copy has left the node `source`."""
     members = [location_of(view, service.spec.labels) for service, _ in services_of(view, volume_set)]
     for location in view.all(DataLocation):
@@ -37,13 +37,13 @@ def following(view: View, source: str, volume_set: VolumeSet, now: int) -> Itera
         was_lost = is_member and (view.get(Node, location.node_id) is None or not source)
         if location.node_id != volume_set.node_id and (left_source or was_lost):
             yield replace(location, node_id=volume_set.node_id)
-    for service in constrained_with(view, volume_set, source):
-        spec = _constrained_to(service.spec, source, volume_set.node_id)
-        previous = service.previous_spec and _constrained_to(service.previous_spec, source, volume_set.node_id)
+    for service in find_constrained_services(view, volume_set, source):
+        spec = _move_constraint(service.spec, source, volume_set.node_id)
+        previous = service.previous_spec and _move_constraint(service.previous_spec, source, volume_set.node_id)
         yield replace(revisions.apply_update(view, service, spec, now), previous_spec=previous)
 
 
-def constrained_with(view: View, volume_set: VolumeSet, source: str) -> Iterator[Service]:
+def find_constrained_services(view: View, volume_set: VolumeSet, source: str) -> Iterator[Service]:
     """The services whose constraint changes when the set's current copy leaves the node `source`."""
     for service in view.all(Service):
         uses_volumes = not set(volume_names(service, 1)).isdisjoint(volume_set.volumes)
@@ -76,7 +76,7 @@ def without_node(template: TaskSpec, node_id: str) -> TaskSpec:
     return replace(template, placement=replace(template.placement, constraints=constraints))
 
 
-def _constrained_to(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
+def _move_constraint(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
     if spec.task_template.placement is None:
         return spec
     constraints = [NODE_IS + target if text == NODE_IS + source else text for text in constraints_of(spec)]
@@ -89,7 +89,7 @@ def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> d
     stack, none count: it keeps Docker's behavior."""
     stored = view.get(VolumeSet, volume_set.id)
     source = stored.node_id if stored is not None else ""
-    changes = following(view, source, replace(volume_set, node_id=target), 0)
+    changes = follow_moved_set(view, source, replace(volume_set, node_id=target), 0)
     moved = {change.id for change in changes if isinstance(change, DataLocation)}
     members = {service.id for service, _ in services_of(view, volume_set)}
     directories = {}
@@ -128,7 +128,7 @@ def needed_directory(view: View, volume_set: VolumeSet) -> str:
     return ""
 
 
-def misplaced(view: View, service: Service) -> list[Task]:
+def find_misplaced_tasks(view: View, service: Service) -> list[Task]:
     """The tasks that have to stop because the data that they share is on another node. A transfer stops only the tasks
     of its members, which a service that only reads a volume is not."""
     location = location_of(view, service.spec.labels)

@@ -55,7 +55,7 @@ class VolumeController:
         self._inventories: dict[str, Inventory] = {}
         self._inventory_id = ""
 
-    def orders(self, node_id: str) -> VolumeOrders | None:
+    def orders_for(self, node_id: str) -> VolumeOrders | None:
         """None until this leader knows them: the node then keeps its last orders."""
         if self._orders is None:
             return None
@@ -88,7 +88,7 @@ class VolumeController:
                         if batch.rescan:
                             self._service_ids |= {service.id for service in self._store.view().all(Service)}
                             self._watch_all()
-                        if any([self._matters(change) for change in batch.changes]) or batch.rescan:  # noqa: C419
+                        if any([self._is_relevant_change(change) for change in batch.changes]) or batch.rescan:  # noqa: C419
                             break
         finally:
             self._orders = None
@@ -96,12 +96,12 @@ class VolumeController:
     def _watch_all(self) -> None:
         self._watcher = leftbehind.Watcher()
         for service in self._store.view().all(Service):
-            self._watcher.service_changed(service.id, service)
+            self._watcher.note_service_change(service.id, service)
 
     def _sleep_s(self, wake_at: int) -> float:
         return min(max(wake_at - self._store.clock.now_ns(), 0) / NS, SLEEP_MAX_S)
 
-    def _matters(self, change: Change) -> bool:
+    def _is_relevant_change(self, change: Change) -> bool:
         if change.table == "tasks":
             task = change.new or change.old
             return task.service_id in self._service_ids or bool(volume_policy(task.labels))
@@ -110,17 +110,17 @@ class VolumeController:
                 self._service_ids.add(change.id)
             # A service without the labels may have taken the name of a set's member.
             created = change.old is None and bool(self._orders or self._inventories)
-            is_watched = self._watcher.service_changed(change.id, change.new)
+            is_watched = self._watcher.note_service_change(change.id, change.new)
             return change.id in self._service_ids or created or is_watched
         return change.table == "volumesets" or bool(self._service_ids or self._orders or self._inventories)
 
-    def _services(self, view: View) -> list[Service]:
+    def _list_services(self, view: View) -> list[Service]:
         services = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
         return [service for service in services if service is not None and _is_relevant(service)]
 
     def step(self, batch: Batch) -> int | None:
         """One round of all planners. Returns when to look again, in ns."""
-        services = self._services(batch.view)
+        services = self._list_services(batch.view)
         self._service_ids = {service.id for service in services}
         self._inventories = {
             key: inventory for key, inventory in self._inventories.items() if batch.view.get(Node, key)
@@ -131,22 +131,22 @@ class VolumeController:
 
     def _compare_left_volumes(self, batch: Batch) -> None:
         written = {action.id for action in batch.actions}
-        for service in self._watcher.due(batch.view):
+        for service in self._watcher.due_services(batch.view):
             with batch.isolate_errors(service.id):
-                after = leftbehind.recorded(batch.view, service, self._inventories)
+                after = leftbehind.record_left_volumes(batch.view, service, self._inventories)
                 if after is service:
-                    self._watcher.settled(service.id)
+                    self._watcher.mark_settled(service.id)
                 elif service.id not in written and not batch.full:
                     batch.put_state(after)
 
     def _publish(self) -> None:
         view, before = self._store.view(), self._orders
-        by_node = orders.orders_by_node(view, self._services(view), self._inventories, self._store.clock.now_ns())
-        for node_id, name in self._watcher.expected():
+        by_node = orders.orders_by_node(view, self._list_services(view), self._inventories, self._store.clock.now_ns())
+        for node_id, name in self._watcher.expected_volumes():
             by_node[node_id].expected.append(name)
         self._orders = now = dict(by_node)
-        watched_before, self._watched = self._watched, self._watcher.watched()
-        if before is not None and _transfers(before) != _transfers(now):
+        watched_before, self._watched = self._watched, self._watcher.watched_volumes()
+        if before is not None and _transfer_phases(before) != _transfer_phases(now):
             faultpoint.reach("copy.planned")
         if before is None or self._watched != watched_before:
             self._notify(node.id for node in view.all(Node))
@@ -159,7 +159,7 @@ class VolumeController:
             await self._take_inventory(peer.node_id, report.id, report.inventory)
             return VolumeReported()
         await self._store.update(
-            Component.ORCHESTRATOR, lambda batch: record(batch, self._services(batch.view), peer.node_id, report)
+            Component.ORCHESTRATOR, lambda batch: record(batch, self._list_services(batch.view), peer.node_id, report)
         )
         return VolumeReported()
 
@@ -192,9 +192,9 @@ class VolumeController:
                         batch.delete(removed)
             if operation.dry_run:
                 return after
-            _put(batch, after)
+            _store_set(batch, after)
             if operation.request.adopts and service is not None and any(records.unaccepted_changes(service)):
-                batch.put_state(records.adopted(service))
+                batch.put_state(records.adopt_volumes(service))
             return after
 
         return await self._store.update(Component.CONTROL_API, change)
@@ -208,18 +208,18 @@ class VolumeController:
 
     async def record_locations(self, operation: ops.RecordLocations) -> None:
         def change(batch: Batch) -> None:
-            rows = locationrecords.recorded(batch.view, operation.request)
+            rows = locationrecords.build_records(batch.view, operation.request)
             for row in rows:
                 batch.put(row)
             renewed = {row.id for row in rows}
-            for old in locationrecords.expired(batch.view, batch.now):
+            for old in locationrecords.find_expired(batch.view, batch.now):
                 if old.id not in renewed and not batch.full:
                     batch.delete(old)
 
         await self._store.update(Component.CONTROL_API, change)
 
 
-def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
+def _transfer_phases(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
     return {(order.id, order.phase) for node_orders in by_node.values() for order in node_orders.transfers}
 
 
@@ -249,11 +249,11 @@ def plan(
         if not batch.full:
             batch.put(location)
     copies = identity.Copies(view, inventories)
-    sets = membership.reconciled(view, services, now, new_id)
+    sets = membership.reconcile_sets(view, services, now, new_id)
     wakes: list[int | None] = [now + int(SLEEP_MAX_S * NS)] if sets else []
-    for candidate in copies.recovered() or sets:
+    for candidate in copies.recover_sets() or sets:
         with batch.isolate_errors(candidate.id) as outcome:
-            checked = copies.with_others(identity.checked(view, candidate, inventories, now))
+            checked = copies.with_others(identity.verify_identities(view, candidate, inventories, now))
             if checked != view.get(VolumeSet, candidate.id) and not batch.full:
                 batch.put(checked)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
@@ -264,14 +264,14 @@ def plan(
             batch.put_state(replicated.without_member(view, stored, now))
             batch.delete(stored)
             return now
-        if identity.current(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):
+        if identity.current_inventory(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):
             for service in membership.without_homes(view, stored, now):
                 batch.put_state(service)
             batch.delete(stored)
             return now
     for stored in sets:
         with batch.isolate_errors(stored.id) as outcome:
-            confirmed = identity.current(stored, inventories) is not None
+            confirmed = identity.current_inventory(stored, inventories) is not None
             wakes.append(_plan_set(batch, stored, copies, new_id, confirmed=confirmed))
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
         if batch.actions:
@@ -282,18 +282,18 @@ def plan(
             continue  # the view lacks that change, so the service waits for the next round
         with batch.isolate_errors(stored_service.id) as outcome:
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
-            service, wake_at = backups.planned(view, service, now, new_id)
+            service, wake_at = backups.plan_backups(view, service, now, new_id)
             wakes.append(wake_at)
             if _awaits_its_data(service) and _is_being_deployed(view, service, now):
                 wakes.append(now + NS)
             elif _awaits_its_data(service):
                 proven_at = records.proven_at(view, service)
                 has_run = proven_at is not None and proven_at <= now
-                service = records.after_update(view, service, has_run=has_run)
+                service = records.settle_after_update(view, service, has_run=has_run)
                 wakes.append(None if has_run else proven_at)
             if service != stored_service and not batch.full:
                 batch.put_state(service)
-            for task in locations.misplaced(view, service):
+            for task in locations.find_misplaced_tasks(view, service):
                 if not batch.full:
                     batch.put(task)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
@@ -304,15 +304,15 @@ def _plan_set(
     batch: Batch, stored: VolumeSet, copies: identity.Copies, new_id: Callable[[], str], *, confirmed: bool
 ) -> int | None:
     view, now = batch.view, batch.now
-    if (adopted := copies.adopted(stored, now, new_id)) != stored:
-        _put(batch, adopted)
+    if (adopted := copies.adopt_newest_copy(stored, now, new_id)) != stored:
+        _store_set(batch, adopted)
         return now
     step = transfers.advance(view, _without_lost_copies(view, stored), now, new_id)
-    after = standby.planned(view, step.volume_set, now, new_id, confirmed=confirmed)
+    after = standby.plan_standby(view, step.volume_set, now, new_id, confirmed=confirmed)
     if _is_obsolete(view, after):
         batch.delete(stored)
     elif after != stored:
-        _put(batch, after)
+        _store_set(batch, after)
     for task in step.stop:
         batch.put(task)
     return step.wake_at
@@ -336,7 +336,7 @@ def _is_obsolete(view: View, volume_set: VolumeSet) -> bool:
 def _put_followers(batch: Batch, source: str, volume_set: VolumeSet) -> None:
     """What refers to the node `source`, which the set's current copy has left. Each service is written once."""
     constrained = set()
-    for follower in list(locations.following(batch.view, source, volume_set, batch.now)):
+    for follower in list(locations.follow_moved_set(batch.view, source, volume_set, batch.now)):
         if isinstance(follower, Service):
             constrained.add(follower.id)
             batch.put(homes.following_dropped(follower, volume_set.volumes, source, volume_set.node_id))
@@ -353,14 +353,14 @@ def record(batch: Batch, services: Sequence[Service], node_id: str, report: Volu
     report = replace(report, error=error, notice=report.notice[:1000], snapshot=report.snapshot[:64])
     report = replace(report, repository_id=report.repository_id[:64], waiting=report.waiting and report.waiting[:1000])
     for stored in batch.view.all(VolumeSet):
-        if (after := orders.reported(batch.view, stored, node_id, report, batch.now, swarm_id)) != stored:
-            _put(batch, after)
+        if (after := orders.apply_report(batch.view, stored, node_id, report, batch.now, swarm_id)) != stored:
+            _store_set(batch, after)
     for service in services:
-        if (updated := backups.reported(service, node_id, report, batch.now)) != service:
+        if (updated := backups.apply_report(service, node_id, report, batch.now)) != service:
             batch.put_state(updated)
 
 
-def _put(batch: Batch, after: VolumeSet) -> None:
+def _store_set(batch: Batch, after: VolumeSet) -> None:
     """Logs the start and the end of a transfer. The location of the volumes changes with their current copy."""
     stored, volumes = batch.view.get(VolumeSet, after.id), ",".join(after.volumes)
     before = stored.transfer if stored is not None else None

@@ -31,16 +31,16 @@ def orders_by_node(view: View, services: Iterable[Service], inventories: identit
         source = address_of(node) if node is not None else PeerAddress(node_id=volume_set.node_id)
         orders[volume_set.node_id].claims.append(identity.claim_order(view, volume_set))
         _transfer(view, volume_set, source, orders)
-        _standby(view, volume_set, source if intact else None, orders)
+        _add_standby_orders(view, volume_set, source if intact else None, orders)
         for old in volume_set.old_copies:
             if intact or old.kind is not OldCopyKind.STANDBY:  # without an order, its node keeps it as volumes
                 orders[old.node_id].set_aside.append(_set_aside(volume_set, old, intact, now))
         if _is_unused(view, volume_set):
             orders[volume_set.node_id].unused[volume_set.id] = volume_set.volumes
     for node_id, inventory in inventories.items():
-        if released := identity.released(view, inventory):
+        if released := identity.find_released_volumes(view, inventory):
             orders[node_id].released.extend(released)
-    for node_id, order in backups.in_turns(view, services, now):
+    for node_id, order in backups.serialize_orders(view, services, now):
         orders[node_id].backups.append(order)
     return orders
 
@@ -93,7 +93,7 @@ def _image_of(service: Service) -> Task:
     return Task(id="", spec=spec, registry_auth=login_for(service, spec))
 
 
-def _standby(view: View, volume_set: VolumeSet, source: PeerAddress | None, orders: Orders) -> None:
+def _add_standby_orders(view: View, volume_set: VolumeSet, source: PeerAddress | None, orders: Orders) -> None:
     state, interval = volume_set.standby, standby.interval_ns(view, volume_set)
     if state is None:
         return
@@ -146,16 +146,16 @@ def _is_unused(view: View, volume_set: VolumeSet) -> bool:
     return dormant and volume_set.transfer is None and not volume_set.identities
 
 
-def reported(
+def apply_report(
     view: View, volume_set: VolumeSet, node_id: str, report: VolumeReport, now: int, new_id: Callable[[], str]
 ) -> VolumeSet:
     """The set after a node's report. Only the node that got an order can report on it."""
     transfer, state = volume_set.transfer, volume_set.standby
     if transfer is not None and (report.id, node_id) == (transfer.id, transfer.target):
         if report.error and not report.retrying:
-            return transfers.failed(volume_set, report.error, now)
+            return transfers.fail_transfer(volume_set, report.error, now)
         if report.done and transfer.phase is Phase.FINISHING:
-            return _noted(transfers.finished(view, volume_set, report.identities, now), report, now)
+            return _record_notice(transfers.finish_transfer(view, volume_set, report.identities, now), report, now)
         progress = report.progress or transfer.progress
         transfer = replace(transfer, ready=transfer.ready or report.ready, progress=progress)
         return replace(volume_set, transfer=replace(transfer, waiting=report.error or transfer.waiting))
@@ -164,7 +164,7 @@ def reported(
         # Its node then keeps a standby copy as ordinary volumes: the source may be gone because a disk was lost.
         return replace(volume_set, members=[], standby=None) if removed else volume_set
     if report.id == volume_set.id and state is not None and node_id == state.target:
-        return _noted(standby.reported(volume_set, report, new_id), report, now)
+        return _record_notice(standby.apply_report(volume_set, report, new_id), report, now)
     old_copies = []
     for old in volume_set.old_copies:
         if (report.id, node_id) != (old.id, old.node_id):
@@ -174,7 +174,7 @@ def reported(
     return replace(volume_set, old_copies=old_copies)
 
 
-def _noted(volume_set: VolumeSet, report: VolumeReport, now: int) -> VolumeSet:
+def _record_notice(volume_set: VolumeSet, report: VolumeReport, now: int) -> VolumeSet:
     return (
         replace(volume_set, notice=f"{report.notice}, and was repaired", notice_at=now) if report.notice else volume_set
     )

@@ -17,7 +17,7 @@ from base.clock import NS
 from manager.controlapi.pendingreasons import format_duration
 from manager.data import origins
 from manager.data.membership import services_of, tasks_on_source
-from manager.data.volumesets import arguments_for, loss, ways_back
+from manager.data.volumesets import arguments_for, describe_loss, recovery_commands
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
 from manager.spec.checks import problem_key, service_problem
@@ -40,22 +40,22 @@ def is_watched(service: Service) -> bool:
     return bool(volume_policy(service.spec.labels))
 
 
-def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
+def find_volume_problems(view: View, service: Service, now: int) -> Iterator[Problem]:
     if not is_watched(service):
         return
     name = service.spec.name
-    findings = [*_backups(view, service, now), *_backup_warnings(service)]
+    findings = [*_check_backups(view, service, now), *_backup_warnings(service)]
     for volume_set in view.all(VolumeSet):
         if any(member.service == name for member in volume_set.members):
             of_set = [
-                *_lost(view, volume_set, name),
+                *_check_lost_volumes(view, volume_set, name),
                 *_transfer(view, volume_set),
-                *_stranded(view, volume_set, service),
-                *_standby(view, volume_set, now),
+                *_check_stranded_transfer(view, volume_set, service),
+                *_check_standby(view, volume_set, now),
                 *_old_copies(view, volume_set),
                 *_replaced_copies(view, volume_set),
                 *_other_copies(view, volume_set, service),
-                *_warnings(volume_set, service, now),
+                *_find_warnings(volume_set, service, now),
             ]
             findings += [
                 (check, problem_key(volume_set.id, part), what, why, hint) for check, part, what, why, hint in of_set
@@ -64,7 +64,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield service_problem(check, service, what, why, hint, part=part)
 
 
-def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
+def _check_backups(view: View, service: Service, now: int) -> Iterator[Finding]:
     name = service.spec.name
     try:
         policy = labels.backup_policy(service.spec.labels)
@@ -120,18 +120,22 @@ def _backup_warnings(service: Service) -> Iterator[Finding]:
             )
 
 
-def _lost(view: View, volume_set: VolumeSet, service: str) -> Iterator[Finding]:
-    if volume_set.identities and volume_set.transfer is None and (reason := loss(view, volume_set, volume_set.volumes)):
+def _check_lost_volumes(view: View, volume_set: VolumeSet, service: str) -> Iterator[Finding]:
+    if (
+        volume_set.identities
+        and volume_set.transfer is None
+        and (reason := describe_loss(view, volume_set, volume_set.volumes))
+    ):
         yield (
             "volume-lost",
             "",
             f"The data of {service} is not where it was",
             reason,
-            ways_back(view, volume_set, service),
+            recovery_commands(view, volume_set, service),
         )
 
 
-def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Finding]:
+def _find_warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Finding]:
     name = service.spec.name
     if omitted := labels.describe_uncovered_mounts(service.spec.labels, volume_set.other_mounts):
         yield (
@@ -190,7 +194,7 @@ def _transfer(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
         )
 
 
-def _stranded(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
+def _check_stranded_transfer(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
     transfer = volume_set.transfer
     if transfer is None or not transfers.is_stranded(view, volume_set):
         return
@@ -203,7 +207,7 @@ def _stranded(view: View, volume_set: VolumeSet, service: Service) -> Iterator[F
     yield "volume-home", "stranded", what, f"node {target} is down", hint
 
 
-def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
+def _check_standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
     if state is None or volume_set.transfer is not None or volume_set.missing:
         return
@@ -217,7 +221,7 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     if not is_ready(view.get(Node, volume_set.node_id)):
         if _has_usable_standby(view, volume_set):
             what = f"Volume {volumes} is on node {view.node_name(volume_set.node_id)}, which is down"
-            yield "volume-home", "", what, age, f"if the node does not come back, {_advice(view, volume_set)}"
+            yield "volume-home", "", what, age, f"if the node does not come back, {_recovery_advice(view, volume_set)}"
     elif state.unwanted_since:
         return
     elif state.error:
@@ -259,8 +263,8 @@ def _has_usable_standby(view: View, volume_set: VolumeSet) -> bool:
     return is_ready(view.get(Node, state.node_id))
 
 
-def _advice(view: View, volume_set: VolumeSet) -> str:
-    return f"{SWITCH_OFF if may_take_writes(view, volume_set) else 'run'} {_failover(view, volume_set)}"
+def _recovery_advice(view: View, volume_set: VolumeSet) -> str:
+    return f"{SWITCH_OFF if may_take_writes(view, volume_set) else 'run'} {_failover_command(view, volume_set)}"
 
 
 def may_take_writes(view: View, volume_set: VolumeSet) -> bool:
@@ -273,18 +277,18 @@ def may_take_writes(view: View, volume_set: VolumeSet) -> bool:
     return not all(is_exclusive(task.labels) for task in tasks_on_source(view, volume_set))
 
 
-def failovers(view: View, node_id: str) -> list[str]:
+def failover_hints(view: View, node_id: str) -> list[str]:
     """The advice that starts the services of a lost node on their standby copies."""
     commands = []
     for volume_set in view.all(VolumeSet):
         if volume_set.node_id != node_id or volume_set.transfer is not None:
             continue
         if _has_usable_standby(view, volume_set) and any(services_of(view, volume_set)):
-            commands.append(_advice(view, volume_set))
+            commands.append(_recovery_advice(view, volume_set))
     return sorted(commands)
 
 
-def _failover(view: View, volume_set: VolumeSet) -> str:
+def _failover_command(view: View, volume_set: VolumeSet) -> str:
     """The command, for a member that has the label which it needs."""
     movers = [service for service, _ in services_of(view, volume_set) if labels.has_move_policy(service.spec.labels)]
     return f"shoal volume failover {arguments_for(volume_set, movers[0]) if movers else 'SERVICE'}"

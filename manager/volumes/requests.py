@@ -15,7 +15,7 @@ from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.data import origins
 from manager.data.membership import may_run
-from manager.data.volumesets import ways_back
+from manager.data.volumesets import recovery_commands
 from manager.labels.definitions import MOVE, is_replicated, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.store.view import View
@@ -29,10 +29,10 @@ def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callab
     else:
         if request.kind is TransferKind.FAILOVER:
             _require_standby_label(view, find_service(view, request.service))
-        volume_set = _idle(view, set_of(view, request.service, request.slot), now)
+        volume_set = _require_idle(view, set_of(view, request.service, request.slot), now)
         target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
-    after = transfers.begun(volume_set, request.kind, target, now, new_id())
-    return transfers.changed(
+    after = transfers.begin_transfer(volume_set, request.kind, target, now, new_id())
+    return transfers.update_transfer(
         after, requested=True, restored=request.restored, adopts=request.adopts, origins=request.origins
     )
 
@@ -96,30 +96,32 @@ def _require_standby_label(view: View, service: Service) -> None:
     for volume_set in view.all(VolumeSet):
         is_member = any(member.service == name for member in volume_set.members)
         if is_member and not has_move_policy(service.spec.labels) and not targets.is_intact(view, volume_set):
-            raise Conflict(f"service {name} has no standby copy (label {STANDBY}). {ways_back(view, volume_set, name)}")
+            raise Conflict(
+                f"service {name} has no standby copy (label {STANDBY}). {recovery_commands(view, volume_set, name)}"
+            )
 
 
-def _idle(view: View, volume_set: VolumeSet, now: int) -> VolumeSet:
+def _require_idle(view: View, volume_set: VolumeSet, now: int) -> VolumeSet:
     """The set, ready for a new transfer. Raises Conflict while another one can go on."""
     if volume_set.transfer is None:
         return volume_set
     if not transfers.is_stranded(view, volume_set):
         raise Conflict(f"a {volume_set.transfer.kind.value} of these volumes is under way; see shoal volume ls")
-    return transfers.superseded(volume_set, now)
+    return transfers.drop_stranded_transfer(volume_set, now)
 
 
 def _move_target(view: View, volume_set: VolumeSet, request: TransferRequest) -> str:
-    if reason := targets.refusal(view, volume_set):
+    if reason := targets.why_unmovable(view, volume_set):
         raise Conflict(f"cannot move the volumes: {reason}")
-    ranked, refused = targets.candidates(view, volume_set)
+    ranked, refused = targets.rank_candidates(view, volume_set)
     if request.node:
         target = find_node(view, request.node).id
         if target not in ranked:
             reason = refused.get(target, "they are there already")
             raise Conflict(f"cannot move the volumes to node {view.node_name(target)}: {reason}")
         return target
-    if (best := transfers.preferred(volume_set, ranked)) is None:
-        raise Conflict(f"cannot move the volumes: {targets.no_target(view, refused)}")
+    if (best := transfers.choose_target(volume_set, ranked)) is None:
+        raise Conflict(f"cannot move the volumes: {targets.describe_no_target(view, refused)}")
     return best
 
 
@@ -133,7 +135,7 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
                 f"{missing}, and needs no failover: its data is on node {view.node_name(volume_set.node_id)}, which "
                 "is up. shoal volume move changes the node without a loss"
             )
-        raise Conflict(f"{missing}. {ways_back(view, volume_set, name)}")
+        raise Conflict(f"{missing}. {recovery_commands(view, volume_set, name)}")
     if targets.is_intact(view, volume_set) and not request.force:
         raise Conflict(
             f"node {view.node_name(volume_set.node_id)} with the current copy is up, so shoal volume move loses "
@@ -160,7 +162,7 @@ def _require_usable(view: View, volume_set: VolumeSet, node_id: str, *, is_failo
         raise Conflict(f"node {name} has not set aside an old copy of the volumes yet; see shoal volume ls")
     if (other := targets.other_set_on(view, volume_set, node_id)) is not None:
         raise Conflict(_name_conflict(view, volume_set, other, is_failover=is_failover))
-    if reason := targets.cannot_serve(view, volume_set, node_id):
+    if reason := targets.why_cannot_serve(view, volume_set, node_id):
         raise Conflict(f"no task could start on node {name}: {reason}")
 
 
@@ -197,7 +199,9 @@ def _restore(view: View, request: TransferRequest, now: int, new_id: Callable[[]
         if not request.adopts and set(mounted).isdisjoint(request.restored):
             raise Conflict(f"service {request.service} mounts none of the volumes {', '.join(request.restored)}")
     own_set = next((candidate for candidate in view.all(VolumeSet) if member in candidate.members), None)
-    volume_set = _idle(view, own_set or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target), now)
+    volume_set = _require_idle(
+        view, own_set or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target), now
+    )
     for candidate in view.all(VolumeSet):
         taken = set(candidate.volumes) & set(request.restored.values()) if candidate.node_id == target else ()
         if candidate.members and taken:
@@ -248,6 +252,6 @@ def with_backup(
         if status.run_id:
             run = "check" if status.checking else "backup"
             raise Conflict(f"a {run} of {service.spec.name}.{number} is under way; see shoal volume ls")
-        status = replace(backups.started(status, slot_status, now, new_id()), new_repository=new_repository)
+        status = replace(backups.record_start(status, slot_status, now, new_id()), new_repository=new_repository)
         slots[number] = replace(slot_status, backup=status)
     return replace(service, slots=service.slots | slots)

@@ -36,17 +36,19 @@ def interval_ns(view: View, volume_set: VolumeSet) -> int:
     return min(filter(None, wanted), default=0)
 
 
-def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool) -> VolumeSet:
+def plan_standby(
+    view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool
+) -> VolumeSet:
     """`confirmed`: the node with the current copy has reported its volumes since the set last changed."""
     if volume_set.transfer is not None:
         return volume_set
     if not interval_ns(view, volume_set):
-        return _unwanted(view, volume_set, now, new_id, confirmed=confirmed)
+        return _drop_unwanted_standby(view, volume_set, now, new_id, confirmed=confirmed)
     standby = replace(volume_set.standby or Standby(), unwanted_since=0)
     if standby.node_id == volume_set.node_id or (standby.node_id and view.get(Node, standby.node_id) is None):
         # Only a move has brought all of its data. Without an order, the node keeps the copy as volumes.
         if all(outcome.kind is TransferKind.MOVE for outcome in volume_set.outcomes[-1:]):
-            volume_set = _discarded(volume_set, standby.node_id, new_id)
+            volume_set = _discard_copy(volume_set, standby.node_id, new_id)
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
     if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
         return replace(volume_set, standby=standby)
@@ -64,7 +66,7 @@ def _with_next_target(view: View, volume_set: VolumeSet, standby: Standby, now: 
     if present is not None and targets.is_ready(present) and _may_keep_copy(view, volume_set, present):
         choices.append(present.id)
     if not choices:
-        return replace(standby, target="", error=targets.no_target(view, refused))
+        return replace(standby, target="", error=targets.describe_no_target(view, refused))
     load = Counter(volume_set.standby.target for volume_set in view.all(VolumeSet) if volume_set.standby is not None)
     blocked = targets.nodes_that_block_a_failover(view, volume_set)
 
@@ -123,12 +125,14 @@ def only_blocks_a_failover(view: View, volume_set: VolumeSet) -> bool:
 
 
 def _free_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, str]]:
-    """As `targets.candidates`, without the nodes that are still removing an earlier standby copy."""
-    ranked, refused = targets.candidates(view, volume_set, recovery=True)
-    return [node_id for node_id in ranked if not _discards(volume_set, node_id)], refused
+    """As `targets.rank_candidates`, without the nodes that are still removing an earlier standby copy."""
+    ranked, refused = targets.rank_candidates(view, volume_set, recovery=True)
+    return [node_id for node_id in ranked if not _is_discarding(volume_set, node_id)], refused
 
 
-def _unwanted(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool) -> VolumeSet:
+def _drop_unwanted_standby(
+    view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool
+) -> VolumeSet:
     """Without any of its services the set keeps its copy: a stack may be removed and deployed again."""
     standby = volume_set.standby
     if standby is None or (volume_set.members and next(services_of(view, volume_set), None) is None):
@@ -139,7 +143,7 @@ def _unwanted(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], 
         return replace(volume_set, standby=replace(standby, unwanted_since=now))
     if not confirmed or not targets.is_intact(view, volume_set):
         return volume_set
-    return replace(_discarded(volume_set, standby.node_id, new_id), standby=None)
+    return replace(_discard_copy(volume_set, standby.node_id, new_id), standby=None)
 
 
 def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:
@@ -168,18 +172,18 @@ def _has_better_node(view: View, volume_set: VolumeSet, standby: Standby, now: i
     return any(node_id not in unsuitable for node_id in free)
 
 
-def _discards(volume_set: VolumeSet, node_id: str) -> bool:
+def _is_discarding(volume_set: VolumeSet, node_id: str) -> bool:
     return any(old.kind is OldCopyKind.STANDBY and old.node_id == node_id for old in volume_set.old_copies)
 
 
-def _discarded(volume_set: VolumeSet, node_id: str, new_id: Callable[[], str]) -> VolumeSet:
+def _discard_copy(volume_set: VolumeSet, node_id: str, new_id: Callable[[], str]) -> VolumeSet:
     if not node_id:
         return volume_set
     old = OldCopy(id=new_id(), kind=OldCopyKind.STANDBY, node_id=node_id, volumes=volume_set.volumes, generation=0)
     return replace(volume_set, old_copies=[*volume_set.old_copies, old])
 
 
-def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], str]) -> VolumeSet:
+def apply_report(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], str]) -> VolumeSet:
     """After a report of the standby's target."""
     standby = volume_set.standby
     assert standby is not None
@@ -189,8 +193,8 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
     if standby.node_id != standby.target:
         if volume_set.transfer is not None:  # a failover counts on the copy that it has announced
             return volume_set
-        volume_set = _discarded(volume_set, standby.node_id, new_id)
-    volumes, copied_origins = _contents(volume_set, standby, report)
+        volume_set = _discard_copy(volume_set, standby.node_id, new_id)
+    volumes, copied_origins = _reported_contents(volume_set, standby, report)
     fresh = Standby(
         target=standby.target,
         node_id=standby.target,
@@ -206,7 +210,9 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
     return replace(volume_set, standby=fresh)
 
 
-def _contents(volume_set: VolumeSet, standby: Standby, report: VolumeReport) -> tuple[list[str], dict[str, str]]:
+def _reported_contents(
+    volume_set: VolumeSet, standby: Standby, report: VolumeReport
+) -> tuple[list[str], dict[str, str]]:
     """Return the volumes of the reported copy, and their origins."""
     # A node reports its last copy again whenever its order changes, when the set may have other volumes already.
     is_repeated = (standby.node_id, standby.taken_at) == (standby.target, report.taken_at)
@@ -214,7 +220,7 @@ def _contents(volume_set: VolumeSet, standby: Standby, report: VolumeReport) -> 
         return standby.volumes, standby.origins
     if not report.identities:  # a node before release 0.6.0
         return volume_set.volumes, {}
-    present = origins.of_set(volume_set)
+    present = origins.origins_of_set(volume_set)
     copied = {}
     for name in volume_set.volumes:
         if (identity := report.identities.get(name)) is not None:

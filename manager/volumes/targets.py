@@ -16,8 +16,8 @@ from api.types.volumesets import OldCopyKind, VolumeSet
 from manager import canary
 from manager.data.locations import removal_hint
 from manager.data.membership import may_run, services_of
-from manager.data.places import shown
-from manager.data.volumesets import loss
+from manager.data.places import describe_place
+from manager.data.volumesets import describe_loss
 from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
@@ -72,12 +72,12 @@ def _next_task(view: View, service: Service, slot: int) -> Task:
     return replace(task, spec=template, labels=service.spec.labels, desired_state=TaskState.RUNNING, node_id="")
 
 
-def refusal(view: View, volume_set: VolumeSet) -> str:
+def why_unmovable(view: View, volume_set: VolumeSet) -> str:
     """Why the volumes cannot leave their node now; empty if they can."""
     node, name = view.get(Node, volume_set.node_id), view.node_name(volume_set.node_id)
     if not is_ready(node):
         return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
-    if reason := loss(view, volume_set, volume_set.volumes):
+    if reason := describe_loss(view, volume_set, volume_set.volumes):
         return reason
     moving = {service.spec.name for service, _ in services_of(view, volume_set) if has_move_policy(service.spec.labels)}
     for service, volume in other_users(view, volume_set, moving):
@@ -101,7 +101,7 @@ def other_users(view: View, volume_set: VolumeSet, members: Collection[str]) -> 
             yield from ((service.spec.name, name) for name in volume_names(service, slot) if name in volume_set.volumes)
 
 
-def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> tuple[list[str], dict[str, str]]:
+def rank_candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> tuple[list[str], dict[str, str]]:
     """The other nodes that can take the volumes and all their tasks, the best first; and why the rest cannot."""
     nodes = [node for node in view.all(Node) if node.id != volume_set.node_id]
     ranked, refused = rank_nodes(_next_tasks(view, volume_set, recovery=recovery), nodes, view.all(Task))
@@ -111,7 +111,7 @@ def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> 
             refused.setdefault(node.id, directory)
     for other in view.all(VolumeSet):
         if shared := sorted(set(other.volumes) & set(volume_set.volumes)):
-            for node_id, reason in _occupied(other, other.id == volume_set.id):
+            for node_id, reason in _find_occupied_nodes(other, other.id == volume_set.id):
                 refused.setdefault(node_id, reason.format(shared[0]))
     if not recovery:  # a standby copy is worth having even where its task would wait
         refused = _nodes_of_other_writers(view, _next_tasks(view, volume_set, recovery=False)) | refused
@@ -133,7 +133,8 @@ def _nodes_of_other_writers(view: View, tasks: Iterable[Task]) -> dict[str, str]
             else:
                 hint = removal_hint(service, rival)
             refused[rival.node_id] = (
-                f"{rival.service_name}.{rival.slot} writes to {shown(files.place)} there, and {EXCLUSIVE} allows no "
+                f"{rival.service_name}.{rival.slot} writes to {describe_place(files.place)} there, "
+                f"and {EXCLUSIVE} allows no "
                 f"second writer. {hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true "
                 f"{service.spec.name}"
             )
@@ -159,7 +160,7 @@ def is_in_use(view: View, volume_set: VolumeSet) -> bool:
     return any(not _is_scaled_away(service, slot) for service, slot in services_of(view, volume_set))
 
 
-def cannot_serve(view: View, volume_set: VolumeSet, node_id: str) -> str:
+def why_cannot_serve(view: View, volume_set: VolumeSet, node_id: str) -> str:
     """Why no task could start after a failover or a restore onto this node; empty if the tasks can."""
     node = view.get(Node, node_id)
     if node is None:
@@ -186,7 +187,8 @@ def cannot_serve(view: View, volume_set: VolumeSet, node_id: str) -> str:
 
 
 def serving_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, str]]:
-    """As `candidates`, for a failover or a restore: the set's own node counts too, and its present tasks do not."""
+    """As `rank_candidates`, for a failover or a restore: the set's own node counts too, and its present tasks do
+    not."""
     services = {service.id: service for service, _ in services_of(view, volume_set)}
     tasks = _next_tasks(view, volume_set, recovery=True)
     slots = {(task.service_id, task.slot) for task in tasks}
@@ -206,7 +208,7 @@ def _is_scaled_away(service: Service, slot: int) -> bool:
     return slot in service.slots and bool(service.slots[slot].removed_at)
 
 
-def _occupied(other: VolumeSet, own: bool) -> Iterator[tuple[str, str]]:
+def _find_occupied_nodes(other: VolumeSet, own: bool) -> Iterator[tuple[str, str]]:
     if not own and other.members:
         yield other.node_id, "it has another volume named {}"
         if other.transfer is not None:
@@ -216,7 +218,7 @@ def _occupied(other: VolumeSet, own: bool) -> Iterator[tuple[str, str]]:
             yield old.node_id, "it has not set aside an old copy of {} yet"
 
 
-def no_target(view: View, refused: dict[str, str]) -> str:
+def describe_no_target(view: View, refused: dict[str, str]) -> str:
     by_reason: dict[str, list[str]] = {}
     for node_id, reason in refused.items():
         by_reason.setdefault(reason, []).append(view.node_name(node_id))

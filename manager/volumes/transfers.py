@@ -1,8 +1,8 @@
 """The state machine of moves, failovers and restores. Pure.
 
-Invariants: `VolumeSet.node_id` changes only in `finished`, after the target has reported that the volumes are complete
-and on disk. From the phase STOPPING on, the scheduler gives no task of the set a node. The phase FINISHING begins only
-when no task of the set can run any more.
+Invariants: `VolumeSet.node_id` changes only in `finish_transfer`, after the target has reported that the volumes are
+complete and on disk. From the phase STOPPING on, the scheduler gives no task of the set a node. The phase FINISHING
+begins only when no task of the set can run any more.
 """
 
 from __future__ import annotations
@@ -46,27 +46,27 @@ def advance(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
     if transfer is None:
         return _start_if_needed(view, volume_set, now, new_id)
     if reason := _reason_to_cancel(view, volume_set, transfer):
-        return Step(failed(volume_set, reason, now, cancelled=True))
+        return Step(fail_transfer(volume_set, reason, now, cancelled=True))
     if transfer.phase is Phase.COPYING:
         waiting = _reason_not_to_stop(view, volume_set, transfer, now) if transfer.ready else ""
         if waiting or not transfer.ready:
-            return Step(changed(volume_set, waiting=waiting), wake_at=now + WAITS_NS if waiting else None)
-        volume_set = changed(volume_set, phase=Phase.STOPPING)
+            return Step(update_transfer(volume_set, waiting=waiting), wake_at=now + WAITS_NS if waiting else None)
+        volume_set = update_transfer(volume_set, phase=Phase.STOPPING)
     if transfer.phase is Phase.FINISHING:
         down = f"node {view.node_name(transfer.target)} is down"
         if not targets.is_ready(view.get(Node, transfer.target)):
-            return Step(changed(volume_set, waiting=down))
-        return Step(changed(volume_set, waiting="") if transfer.waiting == down else volume_set)
+            return Step(update_transfer(volume_set, waiting=down))
+        return Step(update_transfer(volume_set, waiting="") if transfer.waiting == down else volume_set)
     return _stop_tasks(view, volume_set, now)
 
 
-def changed(volume_set: VolumeSet, **changes: object) -> VolumeSet:
+def update_transfer(volume_set: VolumeSet, **changes: object) -> VolumeSet:
     """The set with these fields of its transfer replaced."""
     assert volume_set.transfer is not None
     return replace(volume_set, transfer=replace(volume_set.transfer, **changes))
 
 
-def begun(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, transfer_id: str) -> VolumeSet:
+def begin_transfer(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, transfer_id: str) -> VolumeSet:
     # The generation names old copies to the second, and must grow also when the clock goes back.
     earlier = [old.generation for old in volume_set.old_copies] + [
         earlier.generation for earlier in volume_set.superseded
@@ -93,10 +93,10 @@ def is_stranded(view: View, volume_set: VolumeSet) -> bool:
     return not targets.is_ready(view.get(Node, transfer.target))
 
 
-def superseded(volume_set: VolumeSet, now: int) -> VolumeSet:
+def drop_stranded_transfer(volume_set: VolumeSet, now: int) -> VolumeSet:
     """The set without its stranded transfer, so that another one can begin."""
     assert volume_set.transfer is not None
-    ended = _ended(volume_set, "another command has replaced it", now, cancelled=True)
+    ended = _end_transfer(volume_set, "another command has replaced it", now, cancelled=True)
     return replace(ended, superseded=[*volume_set.superseded, volume_set.transfer])
 
 
@@ -115,16 +115,16 @@ def _without_superseded(volume_set: VolumeSet) -> VolumeSet:
 def _start_if_needed(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> Step:
     if not targets.must_move(view, volume_set):
         return Step(replace(volume_set, blocked=""))
-    if reason := targets.refusal(view, volume_set):
+    if reason := targets.why_unmovable(view, volume_set):
         return Step(replace(volume_set, blocked=reason), wake_at=now + 5 * WAITS_NS)
-    ranked, refused = targets.candidates(view, volume_set)
+    ranked, refused = targets.rank_candidates(view, volume_set)
     refused |= {node_id: error for node_id, error in _recent_failures(volume_set, now).items() if node_id in ranked}
-    if (target := preferred(volume_set, [node_id for node_id in ranked if node_id not in refused])) is None:
-        return Step(replace(volume_set, blocked=targets.no_target(view, refused)), wake_at=now + 5 * WAITS_NS)
-    return Step(begun(volume_set, TransferKind.MOVE, target, now, new_id()))
+    if (target := choose_target(volume_set, [node_id for node_id in ranked if node_id not in refused])) is None:
+        return Step(replace(volume_set, blocked=targets.describe_no_target(view, refused)), wake_at=now + 5 * WAITS_NS)
+    return Step(begin_transfer(volume_set, TransferKind.MOVE, target, now, new_id()))
 
 
-def preferred(volume_set: VolumeSet, ranked: list[str]) -> str | None:
+def choose_target(volume_set: VolumeSet, ranked: list[str]) -> str | None:
     """The standby's node comes last: a move there would leave the set without a standby copy for a while."""
     standby = volume_set.standby.node_id if volume_set.standby is not None else ""
     return min(ranked, key=lambda node_id: node_id == standby, default=None)
@@ -156,7 +156,7 @@ def _reason_to_cancel(view: View, volume_set: VolumeSet, transfer: Transfer) -> 
     if transfer.kind is not TransferKind.MOVE:
         return ""
     if not targets.is_ready(view.get(Node, volume_set.node_id)):
-        return targets.refusal(view, volume_set)
+        return targets.why_unmovable(view, volume_set)
     if transfer.phase is not Phase.COPYING:
         return ""
     if target.spec.availability != "active":
@@ -165,14 +165,14 @@ def _reason_to_cancel(view: View, volume_set: VolumeSet, transfer: Transfer) -> 
         return "the volumes no longer have to move"
     if not transfer.ready:
         return ""
-    unsuitable = targets.candidates(view, volume_set)[1].get(target.id)
-    return targets.refusal(view, volume_set) or (f"node {name}: {unsuitable}" if unsuitable else "")
+    unsuitable = targets.rank_candidates(view, volume_set)[1].get(target.id)
+    return targets.why_unmovable(view, volume_set) or (f"node {name}: {unsuitable}" if unsuitable else "")
 
 
 def _reason_not_to_stop(view: View, volume_set: VolumeSet, transfer: Transfer, now: int) -> str:
     """The replicas of a service move one after the other, and `shoal.min-available` holds as in a drain."""
     for service, slot in services_of(view, volume_set):
-        serving = {task.slot for task in view.tasks_of_service(service.id) if _serves(task)}
+        serving = {task.slot for task in view.tasks_of_service(service.id) if _is_serving(task)}
         if slot not in serving:
             continue
         own = {member.slot for member in volume_set.members if member.service == service.spec.name}
@@ -185,7 +185,7 @@ def _reason_not_to_stop(view: View, volume_set: VolumeSet, transfer: Transfer, n
     return ""
 
 
-def _serves(task: Task) -> bool:
+def _is_serving(task: Task) -> bool:
     return task.wanted and task.status.state is TaskState.RUNNING
 
 
@@ -207,21 +207,21 @@ def _stop_tasks(view: View, volume_set: VolumeSet, now: int) -> Step:
         replace(task, desired_state=TaskState.SHUTDOWN) for task in tasks if task.desired_state <= TaskState.RUNNING
     ]
     if source is not None and source.status.state is not NodeState.DOWN and tasks:
-        return Step(changed(volume_set, waiting=""), stop)
+        return Step(update_transfer(volume_set, waiting=""), stop)
     if any(is_exclusive(task.labels) and not fencing.is_fenced(task, source, now) for task in tasks):
         waiting = f"node {view.node_name(volume_set.node_id)} may still run the task ({EXCLUSIVE})"
-        return Step(changed(volume_set, waiting=waiting), stop, now + WAITS_NS)
-    return Step(changed(volume_set, phase=Phase.FINISHING, waiting=""), stop)
+        return Step(update_transfer(volume_set, waiting=waiting), stop, now + WAITS_NS)
+    return Step(update_transfer(volume_set, phase=Phase.FINISHING, waiting=""), stop)
 
 
-def failed(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = False) -> VolumeSet:
+def fail_transfer(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = False) -> VolumeSet:
     """The current copy stays where it is."""
     transfer = volume_set.transfer
     assert transfer is not None
     old_copies = volume_set.old_copies
     if transfer.kind is TransferKind.MOVE and transfer.phase is Phase.FINISHING:
         old_copies = [*old_copies, _old_copy(volume_set, OldCopyKind.ABORTED, transfer.target)]
-    after = _ended(replace(volume_set, old_copies=old_copies), error, now, cancelled=cancelled)
+    after = _end_transfer(replace(volume_set, old_copies=old_copies), error, now, cancelled=cancelled)
     if not after.superseded:
         return after
     # With another ID, its target reports again if it has finished meanwhile.
@@ -229,7 +229,7 @@ def failed(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = Fal
     return replace(after, transfer=replace(resumed, id=f"{transfer.id}-resumed"), superseded=earlier)
 
 
-def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIdentity], now: int) -> VolumeSet:
+def finish_transfer(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIdentity], now: int) -> VolumeSet:
     """The target's copy becomes the current one."""
     volume_set = _without_superseded(volume_set)
     transfer = volume_set.transfer
@@ -256,14 +256,14 @@ def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIden
         standby=standby,
         old_copies=[*(volume_set.old_copies if transfer.kind is TransferKind.MOVE else kept_for_good(volume_set)), old],
     )
-    return _ended(replace(after, origins=_origins_after(volume_set, after)), "", now)
+    return _end_transfer(replace(after, origins=_origins_after(volume_set, after)), "", now)
 
 
 def _origins_after(before: VolumeSet, after: VolumeSet) -> dict[str, str]:
     """Return `VolumeSet.origins` after a transfer. Copies keep a volume's creation time, but a restore does not."""
     transfer = before.transfer
     assert transfer is not None
-    earlier = origins.of_set(before)
+    earlier = origins.origins_of_set(before)
     result = {}
     for name, identity in after.identities.items():
         if name in before.identities and before.identities[name].created_ns == identity.created_ns:
@@ -273,7 +273,7 @@ def _origins_after(before: VolumeSet, after: VolumeSet) -> dict[str, str]:
         elif name in transfer.restored and not transfer.adopts:
             # A snapshot of an earlier release does not say, and counts as one of the present data.
             result[name] = transfer.origins.get(name) or earlier.get(name, "")
-    own = origins.of_set(replace(after, origins={}))
+    own = origins.origins_of_set(replace(after, origins={}))
     return {name: origin for name, origin in result.items() if origin not in ("", own[name])}
 
 
@@ -295,7 +295,7 @@ def _old_copy(volume_set: VolumeSet, kind: OldCopyKind, node_id: str) -> OldCopy
     )
 
 
-def _ended(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = False) -> VolumeSet:
+def _end_transfer(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = False) -> VolumeSet:
     transfer = volume_set.transfer
     assert transfer is not None
     outcome = Outcome(

@@ -69,7 +69,7 @@ def _free_address(config: WireGuardConfig, node: Node, nodes: Iterable[Node]) ->
     raise Conflict(f"WireGuard's subnet {subnet} has no free address")
 
 
-def as_seen(node: Node | None) -> object:
+def peer_relevant_state(node: Node | None) -> object:
     """What the other nodes' plans depend on."""
     if node is None or node.wireguard is None:
         return None

@@ -242,7 +242,7 @@ class Leadership:
 
     def report_snapshot(self, peer: int, *, delivered: bool) -> None:
         if peer in self.progress:
-            self.progress[peer].snapshot_over(delivered=delivered)
+            self.progress[peer].on_snapshot_finished(delivered=delivered)
 
     # Commitment
 

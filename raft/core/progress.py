@@ -111,7 +111,7 @@ class Progress:
             self._become(Flow.PROBE)
             self.next = self.match + 1
 
-    def snapshot_over(self, *, delivered: bool) -> None:
+    def on_snapshot_finished(self, *, delivered: bool) -> None:
         """The transport finished with the snapshot, or has given up."""
         if self.flow is Flow.SNAPSHOT:
             self._become(Flow.PROBE)

@@ -122,7 +122,7 @@ class SqliteStorage:
         return None if self._state is None else self._state.raft_id
 
     @property
-    def went_back(self) -> bool:
+    def was_rolled_back(self) -> bool:
         """Whether this log has been further than now: its owner has forgotten promises."""
         state, mark = self._state, self._mark
         if state is None or mark is None:
@@ -168,7 +168,7 @@ class SqliteStorage:
         with self._transaction():
             self._db.execute("DELETE FROM entries WHERE idx <= ?", (base_index,)).close()
             self._keep_old(keep_old)
-            self._put(SNAPSHOT, snapshot, self._sealer)
+            self._write_value(SNAPSHOT, snapshot, self._sealer)
             self._put_state(msgspec.structs.replace(self._state, base_index=base_index, base_term=base_term))
 
     def close(self) -> None:
@@ -185,7 +185,7 @@ class SqliteStorage:
     ) -> None:
         if snapshot is not None:
             self._db.execute("DELETE FROM entries").close()
-            self._put(SNAPSHOT, snapshot, self._sealer)
+            self._write_value(SNAPSHOT, snapshot, self._sealer)
             state = msgspec.structs.replace(
                 state, base_index=snapshot.index, base_term=snapshot.term, last_index=snapshot.index
             )
@@ -235,10 +235,10 @@ class SqliteStorage:
         # Not sealed: a file's owner must be known before its key; terms and votes are no secrets.
         before = self._mark.writes if self._mark is not None and self._mark.raft_id == state.raft_id else 0
         state = msgspec.structs.replace(state, writes=max(before, state.writes) + 1)
-        self._put("state", state, None)
+        self._write_value("state", state, None)
         self._next_state = state
 
-    def _put(self, name: str, value: msgspec.Struct, sealer: Sealer | None) -> None:
+    def _write_value(self, name: str, value: msgspec.Struct, sealer: Sealer | None) -> None:
         data = msgspec.msgpack.encode(value)
         if sealer is not None:
             data = sealer.seal(data, name.encode())

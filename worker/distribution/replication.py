@@ -49,7 +49,7 @@ class Replication:
                         await self._due.wait()
                 self._due.clear()
                 with suppress(ShoalError):  # the agent reports a missing leader
-                    await self._keep(await self._ask(NeededImagesRequest()))
+                    await self._fetch_kept_images(await self._ask_leader(NeededImagesRequest()))
         finally:
             if self._source.link is link:
                 self._source.link = None
@@ -60,7 +60,7 @@ class Replication:
         self._due.set()
         await stream.send(ImageAck())
 
-    async def _keep(self, needed: NeededImages) -> None:
+    async def _fetch_kept_images(self, needed: NeededImages) -> None:
         loop = asyncio.get_running_loop()
         names = {image: pin.name for pin in needed.keep for image in pin.images}
         self._retries = {image: retry for image, retry in self._retries.items() if image in names}
@@ -78,7 +78,7 @@ class Replication:
             else:
                 self._retries.pop(image, None)
 
-    async def _ask(self, request: NeededImagesRequest) -> NeededImages:
+    async def _ask_leader(self, request: NeededImagesRequest) -> NeededImages:
         if self._source.link is None:
             raise Unavailable("this node has no connection to its swarm")
         try:
@@ -94,7 +94,7 @@ class Replication:
         ids = {record.id for record in index.visible_images() if record.is_managed}
         names = {local.parse_name(name) for name, image in index.references.items() if image in ids}
         last = sorted({name.path.rpartition("/")[2] for name in names if name is not None})
-        needed = await self._ask(NeededImagesRequest(ids=sorted(ids), names=last))
+        needed = await self._ask_leader(NeededImagesRequest(ids=sorted(ids), names=last))
         named = (index.images_of(str(name)) for name in map(local.parse_name, needed.references) if name is not None)
         return {*needed.ids, *(image for images in named for image in images)}
 
@@ -109,6 +109,6 @@ class Replication:
             if record.pinned_as or (record.for_tasks and record.id not in pulled)
         }
         try:
-            return set((await self._ask(NeededImagesRequest(ids=sorted(ids)))).ids) if ids else ids
+            return set((await self._ask_leader(NeededImagesRequest(ids=sorted(ids)))).ids) if ids else ids
         except ShoalError:
             return ids

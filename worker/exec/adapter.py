@@ -250,14 +250,14 @@ class EngineAdapter:
             self._with_secrets.pop(known, None)
             self._health.pop(known, None)
         if not self._looked or task.id in self._unsure:
-            await self._look()
+            await self._index_containers()
             self._unsure.discard(task.id)
             if task.id in self._ids:
                 with contextlib.suppress(NotFound):
                     return _to_observation(await self._containers.inspect(self._ids[task.id]))
         return Observation(Phase.ABSENT)
 
-    async def _look(self) -> None:
+    async def _index_containers(self) -> None:
         """Learn the container of every task."""
         for summary in await self._containers.list(all=True, filters={"label": [TASK_ID_LABEL]}):
             self._ids[summary.labels[TASK_ID_LABEL]] = summary.id

@@ -124,7 +124,7 @@ def _decode(data: bytes) -> str:
 
 def names_of(task: Task) -> Record:
     """The values of placeholders in a task on this node."""
-    return templates.of_task(task, hostname=socket.gethostname(), architecture=platform.machine(), os="linux")
+    return templates.context_of_task(task, hostname=socket.gethostname(), architecture=platform.machine(), os="linux")
 
 
 def expand_templates(task: Task) -> Task:

@@ -87,16 +87,16 @@ class Pieces:
             ends = line.data.endswith(b"\n")
             whole = len(self._held) if ends else whole
             if self._size >= (PIECE_BYTES if ends else LONG_BYTES):
-                yield self._take(len(self._held))
+                yield self._take_entries(len(self._held))
                 whole = 0
         if whole:
-            yield self._take(whole)
+            yield self._take_entries(whole)
 
     def rest(self) -> list[LogEntry]:
         """The log is over."""
-        return self._take(len(self._held))
+        return self._take_entries(len(self._held))
 
-    def _take(self, count: int) -> list[LogEntry]:
+    def _take_entries(self, count: int) -> list[LogEntry]:
         taken, self._held = self._held[:count], self._held[count:]
         self._size = sum(len(line.data) for line in self._held)
         return taken

@@ -80,7 +80,7 @@ class LogArchive:
             return
         self._arriving.add(record.id)
         try:
-            await asyncio.to_thread(files.keep, self.root, task, path, self._most_bytes)
+            await asyncio.to_thread(files.keep_log, self.root, task, path, self._most_bytes)
         except OSError as error:
             log.warning("cannot keep the log of a removed task task=%s error=%s", record.name, error)
         finally:

@@ -37,7 +37,7 @@ def parts_of(log: Path) -> list[Path]:
     return [*rotated, log] if log.exists() else rotated
 
 
-def keep(root: Path, task: LoggedTask, log: Path, most_bytes: int) -> KeptLog | None:
+def keep_log(root: Path, task: LoggedTask, log: Path, most_bytes: int) -> KeptLog | None:
     """None if the log is empty. Can be repeated after a crash."""
     directory, parts = root / task.container_id, parts_of(log)
     if (known := read(directory)) is not None or not any(part.stat().st_size for part in parts):

@@ -64,7 +64,7 @@ class VolumeAgent:
         store = self._volumes.local.store
         self._peers.serve(READ, self._serve_read)
         self._peers.serve(QUERY, self._serve_query)
-        self._agent.volume_orders = self._follow
+        self._agent.volume_orders = self._sync_jobs
         store.check_mount = self._check_mount
         store.on_change = self._inventory.wake
         self._owner.supervise(self._inventory.run, name="inventory", on_failure=OnFailure.RESTART)
@@ -76,7 +76,7 @@ class VolumeAgent:
             store.on_change = lambda: None
             await self._owner.close()
 
-    def _follow(self, orders: VolumeOrders) -> None:
+    def _sync_jobs(self, orders: VolumeOrders) -> None:
         self._orders = orders
         self._changed.set()
         self._changed = asyncio.Event()

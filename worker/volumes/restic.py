@@ -217,7 +217,7 @@ class Restic:
             if wait_s and self._show is not None:
                 await self._show(lock)
             await self._run_once(["unlock"], None)  # removes only stale locks
-            async with run_alongside(self._running_again(wait_s)):
+            async with run_alongside(self._note_lock_acquired_after(wait_s)):
                 code, data, errors = await self._run_once(words, directory)
         if code and words[0] == "check" and _DAMAGED.search(errors):
             raise Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
@@ -225,7 +225,7 @@ class Restic:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")
         return data
 
-    async def _running_again(self, wait_s: float) -> None:
+    async def _note_lock_acquired_after(self, wait_s: float) -> None:
         """A command that still runs after this time has got its lock."""
         await asyncio.sleep(LOCKING_S)
         if wait_s and self._show is not None:

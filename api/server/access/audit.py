@@ -81,13 +81,13 @@ class Recording:
             if created:
                 target = self._backend.find(self._action.partition(".")[0], created)
             target = Target(summary.requested_name(request.query, body) or target.name, created, stack=target.stack)
-        lines: Iterable[str] = summary.of_request(request.query, body, target.name)
+        lines: Iterable[str] = summary.summarize_request(request.query, body, target.name)
         if notes.specs is not None:
             differences = logged_differences(*map(self._with_network_names, notes.specs))
             changes = sorted(differences, key=summary.rank_line)
-            lines = [*summary.of_request(request.query, {}, target.name), *changes]
+            lines = [*summary.summarize_request(request.query, {}, target.name), *changes]
         elif self._action == "service.update":  # a refused rollback, which ignores the body
-            lines = summary.of_request(request.query, {}, target.name)
+            lines = summary.summarize_request(request.query, {}, target.name)
         elif self._action.endswith("exec") and (exec_id := created or request.match_info.get("exec")):
             lines = [*lines, f"exec={exec_id[:12]}"]
         elif self._action == "exec.start":

@@ -52,15 +52,15 @@ def requested_name(query: Mapping[str, str], body: Mapping[str, Any]) -> str:
     return ""
 
 
-def of_request(query: Mapping[str, str], body: Mapping[str, Any], name: str) -> Iterator[str]:
+def summarize_request(query: Mapping[str, str], body: Mapping[str, Any], name: str) -> Iterator[str]:
     """`name`: the object's, which is not repeated."""
     for key, value in query.items():
         if key in _PARAMETERS and value not in ("", "0", "false", "False", name):
             yield f"{key}={value}"
-    yield from _of_body(body, 2)
+    yield from _summarize_body(body, 2)
 
 
-def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
+def _summarize_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
     """The API reads keys in any case."""
     for key, value in body.items():
         lower = key.lower()
@@ -77,7 +77,7 @@ def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
                 yield f"{key}={policy}"
         elif isinstance(value, dict):
             if lower in _NESTED and depth:
-                yield from _of_body(value, depth - 1)
+                yield from _summarize_body(value, depth - 1)
         elif lower in _COMMANDS or lower in _KEYS or lower in _SETTINGS:
             words = [str(element) for element in value] if isinstance(value, list) else [str(value)]
             if lower in _COMMANDS:

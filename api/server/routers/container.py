@@ -33,7 +33,7 @@ from api.server.jsoncache import Encoded
 from api.server.queries import attach_options, log_options, parse_terminal_size
 from api.server.requestkeys import HEADERS, VERSION
 from api.server.streams import send_all
-from api.server.version_defaults import settle, settle_update
+from api.server.version_defaults import apply_version_defaults, settle_update
 from api.server.websocket import WebSocket
 from api.types.container import (
     ContainerSummary,
@@ -46,7 +46,7 @@ from api.types.container import (
 from api.types.since import Version
 from api.wire.accept import NDJSON, json_stream_type, record_separator
 from api.wire.hijack import UPGRADE_HEADER
-from api.wire.stats import of_version
+from api.wire.stats import adapt_to_version
 
 if TYPE_CHECKING:
     from worker.engine.containers.engine import Containers
@@ -90,7 +90,7 @@ def routes(backend: Containers) -> list[Route]:
     async def create(request: web.Request) -> web.StreamResponse:
         version = version_of(request)
         platform = query_text(request, "platform") if version >= (1, 41) else ""
-        body, options = settle(await read_json(request, CreateBody), version, platform)
+        body, options = apply_version_defaults(await read_json(request, CreateBody), version, platform)
         created = await backend.create(query_text(request, "name") or None, body, options)
         if any(name.lower().startswith("shoal.") for name in body.labels or ()):
             from manager.labels.names import object_warnings  # late: a host without a swarm does not load `manager`
@@ -241,7 +241,7 @@ def routes(backend: Containers) -> list[Route]:
         with contextlib.suppress(ConnectionResetError):
             async for document in documents:
                 system = {"os_type": "linux"} if version_of(request) >= (1, 52) else {}
-                await stream.send({**of_version(document, version_of(request)), **system})
+                await stream.send({**adapt_to_version(document, version_of(request)), **system})
         return stream.response
 
     async def archive_stat(request: web.Request) -> web.StreamResponse:

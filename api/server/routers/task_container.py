@@ -46,7 +46,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def of_container(request: web.Request) -> web.StreamResponse:
         task, what = request.match_info["id"], request.match_info["what"]
         async with backend.control().open_tunnel(task) as (container_id, tunnel):
-            head = await _ask(request, tunnel, f"containers/{container_id}/{what}")
+            head = await _forward_request(request, tunnel, f"containers/{container_id}/{what}")
             if not request.get(WHOLE):
                 return await _relay_response(request, head, tunnel)
             body = head.rest
@@ -60,12 +60,14 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def of_exec(request: web.Request) -> web.StreamResponse:
         task, what = request.match_info["id"], request.match_info["what"]
         async with backend.control().open_tunnel(task) as (_, tunnel):
-            return await _relay_response(request, await _ask(request, tunnel, f"{_exec(request)}/{what}"), tunnel)
+            return await _relay_response(
+                request, await _forward_request(request, tunnel, f"{_exec(request)}/{what}"), tunnel
+            )
 
     async def start(request: web.Request) -> web.StreamResponse:
         body = await body_of(request)
         async with backend.control().open_tunnel(request.match_info["id"]) as (_, tunnel):
-            head = await _ask(request, tunnel, f"{_exec(request)}/start", body)
+            head = await _forward_request(request, tunnel, f"{_exec(request)}/start", body)
             if head.status != 200 or _read_body_flag(body, "Detach"):
                 return await _relay_response(request, head, tunnel)
             connection = await hijack(request, framed=not _read_body_flag(body, "Tty"))
@@ -75,7 +77,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def attach(request: web.Request) -> web.StreamResponse:
         task = await backend.control().get_task(request.match_info["id"])
         async with backend.control().open_tunnel(task.id) as (container_id, tunnel):
-            head = await _ask(request, tunnel, f"containers/{container_id}/attach", b"")
+            head = await _forward_request(request, tunnel, f"containers/{container_id}/attach", b"")
             if head.status != 200:
                 return await _relay_response(request, head, tunnel)
             connection = await hijack(request, framed=not task.spec.container_spec.tty)
@@ -84,7 +86,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
 
     async def connect(request: web.Request) -> web.StreamResponse:
         async with backend.control().open_tunnel(request.match_info["id"]) as (container_id, tunnel):
-            head = await _ask(request, tunnel, f"containers/{container_id}/connect", b"")
+            head = await _forward_request(request, tunnel, f"containers/{container_id}/connect", b"")
             if head.status != 200:
                 return await _relay_response(request, head, tunnel)
             connection = await hijack(request, framed=False)
@@ -123,7 +125,7 @@ def _exec(request: web.Request) -> str:
     return f"exec/{urllib.parse.quote(request.match_info['exec'], safe='')}"
 
 
-async def _ask(request: web.Request, tunnel: TunnelStream, path: str, body: bytes | None = None) -> Head:
+async def _forward_request(request: web.Request, tunnel: TunnelStream, path: str, body: bytes | None = None) -> Head:
     """Send the request on, to another path. HTTP/1.0: the response ends with the connection, and has no chunks."""
     if body is None:
         body = await body_of(request)

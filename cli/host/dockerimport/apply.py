@@ -46,7 +46,7 @@ def hold_import_lock(engine: Engine) -> Iterator[None]:
         os.close(descriptor)
 
 
-def look(engine: Engine) -> Existing:
+def list_existing(engine: Engine) -> Existing:
     """The engine's objects, without half-made ones of an earlier import."""
     images = [engine.get(f"/images/{image['Id']}/json") for image in engine.get("/images/json")]
     volumes = engine.get("/volumes")["Volumes"] or []

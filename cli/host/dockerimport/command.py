@@ -14,7 +14,7 @@ from pathlib import Path
 
 from api.errors import Cancelled, Forbidden, Upstream
 from api.wire.hosts import DEFAULT_HOST
-from cli.host.dockerimport.apply import Importer, hold_import_lock, look
+from cli.host.dockerimport.apply import Importer, hold_import_lock, list_existing
 from cli.host.dockerimport.dataroot import DataRoot
 from cli.host.dockerimport.owners import root_of
 from cli.host.dockerimport.plan import plan_import
@@ -39,7 +39,7 @@ def main(words: Sequence[str]) -> str:
     engine = Engine(args.host)
     with contextlib.nullcontext() if args.dry_run else hold_import_lock(engine):
         source = root.read()
-        there = look(engine)
+        there = list_existing(engine)
         plan = plan_import(source, there, kinds)
         if args.dry_run:
             lines = [f"would import: {line}" for line in plan.lines()] or ["nothing to import"]

@@ -32,15 +32,15 @@ class Engine:
 
     def get(self, path: str, **query: Any) -> Any:
         """The response's JSON. Raises the engine's refusal by its kind of error, and Unavailable."""
-        return self._ask("GET", path, None, query)
+        return self._send_request("GET", path, None, query)
 
     def post(self, path: str, body: Any = None, **query: Any) -> Any:
         """As `get`."""
-        return self._ask("POST", path, body, query)
+        return self._send_request("POST", path, body, query)
 
     def delete(self, path: str, **query: Any) -> None:
         """As `get`."""
-        self._ask("DELETE", path, None, query)
+        self._send_request("DELETE", path, None, query)
 
     def load(self, archive: Iterable[bytes]) -> None:
         """Load images from an archive during its making. Raises as `get`, and the errors of `archive`."""
@@ -50,7 +50,7 @@ class Engine:
             if line.strip() and (error := msgspec.json.decode(line).get("error")):
                 raise InvalidArgument(str(error))
 
-    def _ask(self, method: str, path: str, body: Any, query: dict[str, Any]) -> Any:
+    def _send_request(self, method: str, path: str, body: Any, query: dict[str, Any]) -> Any:
         with Client(self._target, version=self._version) as client, suppress(NotModified):
             return decode(client.request(method, quote(path, safe="/:@"), body, None, **query), object)
         return None

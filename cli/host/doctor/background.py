@@ -22,7 +22,7 @@ def judge(tasks: BackgroundTasks) -> Iterator[Finding]:
         yield ok("background", f"all {len(tasks.supervised)} tasks of the daemon are running")
 
 
-def of_audit_log(warnings: Iterable[str]) -> Iterator[Finding]:
+def check_audit_log(warnings: Iterable[str]) -> Iterator[Finding]:
     """`warnings`: those of `docker info`."""
     for text in warnings:
         if UNWRITABLE in text:

@@ -138,7 +138,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *findings,
         *(background.judge(tasks) if tasks is not None else ()),
         *(warning("settings", text, "correct the setting, or apply it as described") for text in pending or ()),
-        *(background.of_audit_log(about.warnings or ()) if about is not None else ()),
+        *(background.check_audit_log(about.warnings or ()) if about is not None else ()),
         *(await _check_labels(client) if about is not None else ()),
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),

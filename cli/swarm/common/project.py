@@ -14,17 +14,17 @@ from cli import output
 from cli.swarm.common.compose import FILE_NAMES, Project
 
 
-def stack_here(client: Client) -> str:
+def current_stack_name(client: Client) -> str:
     """The name that `shoal deploy` gives this directory's stack; empty without a Compose file. Raises ShoalError for
     a file that Compose cannot read."""
     return Project(None, client.environment).name() if _has_file() else ""
 
 
-def deployed_stack_here(client: Client) -> str:
-    """As `stack_here`, but also empty if the swarm has no such stack. For a command that has a meaning without a
-    project, so that a broken Compose file does not make it fail."""
+def current_deployed_stack(client: Client) -> str:
+    """As `current_stack_name`, but also empty if the swarm has no such stack. For a command that has a meaning without
+    a project, so that a broken Compose file does not make it fail."""
     try:
-        name = stack_here(client)
+        name = current_stack_name(client)
     except ShoalError:
         return ""
     return name if name and _is_deployed(client, name) else ""
@@ -32,7 +32,7 @@ def deployed_stack_here(client: Client) -> str:
 
 def required_stack(client: Client) -> str:
     """For a command that was given no name. Raises InvalidArgument outside a project."""
-    name = stack_here(client)
+    name = current_stack_name(client)
     if not name:
         raise InvalidArgument(
             f"name a stack, or run this in a directory with a Compose file. {output.program} ls lists the stacks"
@@ -60,7 +60,7 @@ def full_name(client: Client, name: str | None) -> str:
     if not candidates:
         return name
     try:
-        return candidates.get(stack_here(client), name)
+        return candidates.get(current_stack_name(client), name)
     except ShoalError as error:
         output.warn(f"{name} is taken as a full name: {error.message}")
         return name

@@ -20,12 +20,14 @@ def possible_nodes(service: StackService, nodes: Sequence[NodeView]) -> list[Nod
     if location is not None and (location.shared or replicas_of(service.spec, None) <= 1):
         return [node for node in nodes if node.id == location.node_id]
     try:
-        return [node for node in nodes if constraints.meets_placement(_as_stored(node), service.spec.task_template)]
+        return [
+            node for node in nodes if constraints.meets_placement(_to_stored_node(node), service.spec.task_template)
+        ]
     except InvalidArgument:  # the manager refuses such a constraint
         return []
 
 
-def _as_stored(node: NodeView) -> Node:
+def _to_stored_node(node: NodeView) -> Node:
     """With the fields that constraints can name."""
     shown = node.description
     description = NodeDescription(

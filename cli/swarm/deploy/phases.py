@@ -183,7 +183,7 @@ def _check_references(
             continue
         name = service_name(stack, key)
         for reference in label_references:
-            other, own = references.of_other_stack(stack, reference, config)
+            other, own = references.find_other_stack(stack, reference, config)
             if not other or not services_of(client, other):
                 continue
             text = (

@@ -252,7 +252,7 @@ class _Addition:
             yield text, lambda: vxlan.check(host, self._others, port)
         if not self._node_id:
             action = "create a new swarm" if self._client is None else f"join the swarm as a {self.role}"
-            yield f"{action}, with the address {self._address}", self._enter
+            yield f"{action}, with the address {self._address}", self._enter_swarm
         elif self._promotes:
             yield "promote it to a manager", self._promote
         yield f"record {host.name} in the node's label {SSH}, and wait until the node is ready", self._record
@@ -302,7 +302,7 @@ class _Addition:
         script = firewall.build_script(self.facts.firewall, peers, port, wireguard_port=self._tunnel_port)
         self._host.run(script, self._address, what="change the firewall")
 
-    def _enter(self) -> None:
+    def _enter_swarm(self) -> None:
         """The token travels in the request's body."""
         body: dict[str, object] = {
             "AdvertiseAddr": self._address,

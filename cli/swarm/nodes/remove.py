@@ -60,7 +60,7 @@ def _take_out(client: Client, node: NodeView, host: Host | None, guarded: list[N
     if is_manager(node) or node.spec["Role"] == "manager":
         demote(client, node.id, host, timeout_s)
     if host is not None:
-        swarm.wait(lambda: _leave(host), timeout_s)
+        swarm.wait(lambda: _leave_swarm(host), timeout_s)
     swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
     client.request("DELETE", f"/nodes/{node.id}", force=True)
 
@@ -70,7 +70,7 @@ def demote(client: Client, node_id: str, host: Host | None, timeout_s: int) -> N
     swarm.wait(lambda: _pending_demotion_steps(client, node_id, host), timeout_s)
 
 
-def _leave(host: Host) -> list[str]:
+def _leave_swarm(host: Host) -> list[str]:
     """Returns what is missing. A demoted node refuses until it has a worker's certificate, with advice that is meant
     for a manager."""
     try:

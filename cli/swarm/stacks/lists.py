@@ -83,7 +83,7 @@ def list_tasks(words: Sequence[str]) -> str:
     parser.add_target()
     args = parser.parse(words)
     with connect(args, changes=False) as client:
-        name = project.deployed_stack_here(client) if args.name is None else project.full_name(client, args.name)
+        name = project.current_deployed_stack(client) if args.name is None else project.full_name(client, args.name)
         is_swarm = args.name is None and not name
         services = client.get("/services", list[ServiceView]) if is_swarm else services_named(client, name)
         tasks = client.get("/tasks", list[TaskView], filters={} if is_swarm else {"service": [s.id for s in services]})

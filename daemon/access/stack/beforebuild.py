@@ -42,7 +42,7 @@ async def find_needs(
     if any(build.network == "host" for build in planned.builds):
         needs.append(Need("build:host-network"))
     for sources in await asyncio.to_thread(_read_dockerfiles, planned.builds):
-        needs += _of_images(images, sources.images)
+        needs += _needs_of_images(images, sources.images)
         needs += [Need(download_grant(url)) for url in sources.urls]
     return needs
 
@@ -68,7 +68,7 @@ def _read_dockerfiles(builds: Sequence[PlannedBuild]) -> list[OutsideSources]:
     return sources
 
 
-def _of_images(images: ScopedImages, names: Sequence[str]) -> Iterator[Need]:
+def _needs_of_images(images: ScopedImages, names: Sequence[str]) -> Iterator[Need]:
     for name in filter(None, map(parse_name, set(names))):
         # A build asks no registry for an image of this manager that the client may use.
         is_here = any(map(images.may_use, images.index.images_of(str(name))))

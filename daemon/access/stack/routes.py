@@ -75,7 +75,7 @@ async def _fetch_full_and_masked(call: Call) -> tuple[Any, Any]:
     return msgspec.json.decode(response.body), msgspec.json.decode(redact_json(rule.kind, response.body))
 
 
-async def as_reader(call: Call) -> web.StreamResponse:
+async def respond_as_reader(call: Call) -> web.StreamResponse:
     return reply(call.request, (await _fetch_full_and_masked(call))[1])
 
 
@@ -262,15 +262,15 @@ RULES: Final[dict[str, Rule]] = {
     "GET /_ping": allow_always,
     "GET /swarm/listeners": allow_always,
     "POST /swarm/missing-images": allow_always,
-    "GET /info": as_reader,
-    "GET /networks": as_reader,
-    "GET /networks/{name}": as_reader,
-    "GET /nodes": as_reader,
-    "GET /nodes/{id}": as_reader,
-    "GET /swarm/site": as_reader,
-    "GET /swarm/troubles": as_reader,
-    "GET /swarm/volumes": as_reader,
-    "GET /version": as_reader,
+    "GET /info": respond_as_reader,
+    "GET /networks": respond_as_reader,
+    "GET /networks/{name}": respond_as_reader,
+    "GET /nodes": respond_as_reader,
+    "GET /nodes/{id}": respond_as_reader,
+    "GET /swarm/site": respond_as_reader,
+    "GET /swarm/troubles": respond_as_reader,
+    "GET /swarm/volumes": respond_as_reader,
+    "GET /version": respond_as_reader,
     "GET /configs": _BY_SPEC,
     "GET /configs/{id}": _BY_SPEC,
     "GET /secrets": _BY_SPEC,

@@ -30,7 +30,7 @@ class SwarmListeners:
 
         await self._service.serve(member, {LISTENERS_SERVICE: handle})
 
-    async def of_nodes(self) -> list[NodeListeners]:
+    async def list_all(self) -> list[NodeListeners]:
         """Without the nodes that do not respond: an outage must not stop a deployment. Raises Unavailable."""
         nodes = self._service.require_nodes()
 

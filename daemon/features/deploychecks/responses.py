@@ -21,7 +21,7 @@ USER_AGENT: Final = "shoal-deploy"
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})")
 
 
-async def of_service(swarm: Swarm, service: Service) -> list[UrlResponse]:
+async def probe_urls(swarm: Swarm, service: Service) -> list[UrlResponse]:
     """One for each host name of each route, with its first path. The names need not resolve yet."""
     # A host without a swarm does not load the manager.
     from manager.httpproxy.routes import config_of, listeners_of

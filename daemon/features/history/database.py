@@ -112,7 +112,7 @@ class Database:
         second within it."""
         with self._db:
             for entry in entries:
-                self._put(entry)
+                self._insert_entry(entry)
             rows = ((msgspec.json.encode(event),) for event in events)
             self._db.executemany("INSERT INTO events (data) VALUES (?)", rows)
             self._db.executemany(
@@ -125,7 +125,7 @@ class Database:
                 ),
             )
 
-    def _put(self, entry: TimelineEntry) -> None:
+    def _insert_entry(self, entry: TimelineEntry) -> None:
         conflict = "REPLACE" if entry.kind == PROBLEM else "IGNORE"
         times = (entry.time_ns, max(entry.time_ns, entry.last_seen_ns))
         about = (entry.kind, entry.type, entry.id, entry.name, entry.node_id, entry.severity, entry.ongoing)

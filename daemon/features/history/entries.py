@@ -45,26 +45,26 @@ _Event = tuple[str, str, str, str]
 """Action, text, reason and severity."""
 
 
-def of_changes(view: View, changes: Iterable[Change], now_ns: int) -> Iterator[TimelineEntry]:
+def entries_of_changes(view: View, changes: Iterable[Change], now_ns: int) -> Iterator[TimelineEntry]:
     """`view`: the state after the changes."""
     for change in changes:
         if change.table in features.TABLES:
-            yield from features.of_change(view, change, now_ns)
+            yield from features.entries_of_change(view, change, now_ns)
         elif change.table != "tasks":
-            yield from _of_object(change, now_ns)
+            yield from _entries_of_object(change, now_ns)
         elif change.new is not None and not (change.old is not None and change.old.status.state.terminal):
-            yield from _of_task(view, change.new)
+            yield from _entries_of_task(view, change.new)
 
 
-def of_state(view: View) -> Iterator[TimelineEntry]:
+def entries_of_state(view: View) -> Iterator[TimelineEntry]:
     """What the present objects show of the past, for a manager that has not seen it happen."""
     for service in view.all(Service):
-        yield replace(next(_of_object(Change(0, "services", service.id, None, service), 0)), reason="")
+        yield replace(next(_entries_of_object(Change(0, "services", service.id, None, service), 0)), reason="")
     for task in view.all(Task):
-        yield from _of_task(view, task)
+        yield from _entries_of_task(view, task)
 
 
-def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
+def _entries_of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
     status = task.status
     failed = status.state in _FAILED and status.err != MISPLACED
     if not task.service_id or not (failed or (status.state is TaskState.COMPLETE and _is_restarted(task))):
@@ -101,7 +101,7 @@ def _is_restarted(task: Task) -> bool:
     return always and task.job_iteration is None and not cron.is_labelled(task.labels)
 
 
-def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
+def _entries_of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
     old, new, kind = change.old, change.new, KINDS[change.table]
     attributes = attributes_of(change)
     events: Iterable[_Event]
@@ -115,7 +115,9 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
         time_ns, version, events = now_ns, "", [("remove", "removed", "", "")]
     else:
         time_ns, version = new.meta.updated_at, f"{new.meta.version}/{new.meta.updated_at}"
-        events = _of_service(old, new) if kind == "service" else _of_node(old, new) if kind == "node" else ()
+        events = (
+            _events_of_service(old, new) if kind == "service" else _events_of_node(old, new) if kind == "node" else ()
+        )
     for action, text, reason, severity in events:
         yield TimelineEntry(
             key=f"{change.id}/{version}/{action}",
@@ -133,7 +135,7 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
         )
 
 
-def _of_service(old: Service, new: Service) -> Iterator[_Event]:
+def _events_of_service(old: Service, new: Service) -> Iterator[_Event]:
     before, after = (side.update_status.state if side.update_status else "" for side in (old, new))
     message = new.update_status.message if new.update_status else ""
     changes = ", ".join(_list_differences(old.spec, new.spec))
@@ -168,7 +170,7 @@ def _of_service(old: Service, new: Service) -> Iterator[_Event]:
             yield f"backup-{slot}", f"slot {slot} backed up", f"snapshot {backup.snapshot[:8]}", ""
 
 
-def _of_node(old: Node, new: Node) -> Iterator[_Event]:
+def _events_of_node(old: Node, new: Node) -> Iterator[_Event]:
     state = new.status.state
     if state is not old.status.state and state in (NodeState.DOWN, NodeState.READY):
         down = state is NodeState.DOWN

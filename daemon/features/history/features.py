@@ -16,26 +16,26 @@ from manager.store.view import View
 TABLES: Final = ("alert_receivers", "alert_settings", "stack_revisions", "volumesets")
 
 
-def of_change(view: View, change: Change, now_ns: int) -> Iterator[TimelineEntry]:
+def entries_of_change(view: View, change: Change, now_ns: int) -> Iterator[TimelineEntry]:
     old, new = change.old, change.new
     if isinstance(new, AlertReceiver):
-        yield from of_delivery(new.id, old.mailbox if old is not None else Mailbox(), new.mailbox)
+        yield from entries_of_delivery(new.id, old.mailbox if old is not None else Mailbox(), new.mailbox)
     elif isinstance(new or old, AlertSettings):
-        yield from _of_silences(old or AlertSettings(), new or AlertSettings(), now_ns)
+        yield from _entries_of_silences(old or AlertSettings(), new or AlertSettings(), now_ns)
     elif isinstance(new, StackRevision) and old is None and new.result is not Result.FOUND:
-        yield _of_revision(new)
+        yield _entry_of_revision(new)
     elif isinstance(new, VolumeSet) and old is not None and old.node_id != new.node_id:
-        yield from _of_move(view, old, new)
+        yield from _entries_of_move(view, old, new)
 
 
-def of_delivery(receiver: str, old: Mailbox, new: Mailbox) -> Iterator[TimelineEntry]:
+def entries_of_delivery(receiver: str, old: Mailbox, new: Mailbox) -> Iterator[TimelineEntry]:
     if new.delivered_at != old.delivered_at:
         yield _make_alert_entry(
             f"{receiver}/{new.delivered_at}", new.delivered_at, "sent", f"Sent to {receiver}", new.delivered_title
         )
 
 
-def _of_silences(old: AlertSettings, new: AlertSettings, now_ns: int) -> Iterator[TimelineEntry]:
+def _entries_of_silences(old: AlertSettings, new: AlertSettings, now_ns: int) -> Iterator[TimelineEntry]:
     """Without their comments, which only administrators may read."""
     time_ns = new.meta.updated_at or now_ns  # the last silence takes the record with it
     for silence in new.silences:
@@ -54,7 +54,7 @@ def _make_alert_entry(key: str, time_ns: int, action: str, text: str, reason: st
     return TimelineEntry(key=f"{action}/{key}", time_ns=time_ns, kind=ALERT, action=action, text=text, reason=reason)
 
 
-def _of_revision(revision: StackRevision) -> TimelineEntry:
+def _entry_of_revision(revision: StackRevision) -> TimelineEntry:
     details = [f"revision {revision.number}"]
     if revision.user:
         details.append(f"by {revision.user}")
@@ -72,7 +72,7 @@ def _of_revision(revision: StackRevision) -> TimelineEntry:
     )
 
 
-def _of_move(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[TimelineEntry]:
+def _entries_of_move(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[TimelineEntry]:
     for member in dict.fromkeys(member.service for member in new.members):
         if (service := view.service_named(member)) is not None:
             yield TimelineEntry(

@@ -31,7 +31,7 @@ async def record_timeline(member: SwarmMember, store: HistoryStore) -> None:
         if (manager := member.manager) is not None:
             await store.end_problems()
             try:
-                await _follow(member, manager, store)
+                await _record_changes(member, manager, store)
             except Unavailable:
                 if member.manager is manager:  # otherwise the node was demoted meanwhile, which is no failure
                     raise
@@ -39,20 +39,22 @@ async def record_timeline(member: SwarmMember, store: HistoryStore) -> None:
         await member.wait_until_manager()
 
 
-async def _follow(member: SwarmMember, manager: Manager, store: HistoryStore) -> None:
+async def _record_changes(member: SwarmMember, manager: Manager, store: HistoryStore) -> None:
     clock, tracker, problem_list = manager.store.clock, ProblemTracker(), manager.problem_list
     judged_ns = clock.now_ns()  # not at once: until it has caught up, a manager sees the problems of the past
     own_mailboxes: dict[str, Mailbox] = {}
     async with manager.store.watch([*KINDS, "tasks", *features.TABLES]) as watch:
         known = objects_of(manager.store.view())
-        store.add_entries(entries.of_state(manager.store.view()))
+        store.add_entries(entries.entries_of_state(manager.store.view()))
         while member.manager is manager:
             if abs(clock.now_ns() - judged_ns) >= PROBLEMS_S * NS:
                 judged_ns = clock.now_ns()
                 store.add_entries(tracker.observe(await problem_list.look(), judged_ns))
             for receiver in manager.store.view().all(AlertReceiver):  # what is sent without a leader is in no store
                 mailbox = manager.quorum_mailboxes.get(receiver)
-                store.add_entries(features.of_delivery(receiver.id, own_mailboxes.get(receiver.id, Mailbox()), mailbox))
+                store.add_entries(
+                    features.entries_of_delivery(receiver.id, own_mailboxes.get(receiver.id, Mailbox()), mailbox)
+                )
                 own_mailboxes[receiver.id] = mailbox
             await asyncio.sleep(PAUSE_S)
             batch = await watch.next(PROBLEMS_S)
@@ -63,9 +65,9 @@ async def _follow(member: SwarmMember, manager: Manager, store: HistoryStore) ->
                     known.pop((change.table, change.id), None)
                 elif change.table in KINDS:
                     known[change.table, change.id] = change.new
-            store.add_entries(entries.of_changes(view, changes, clock.now_ns()))
+            store.add_entries(entries.entries_of_changes(view, changes, clock.now_ns()))
             if batch.rescan:
-                store.add_entries(entries.of_state(view))
+                store.add_entries(entries.entries_of_state(view))
 
 
 def record_event(node_id: str, store: HistoryStore, event: EventMessage) -> None:

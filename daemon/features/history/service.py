@@ -92,10 +92,10 @@ class SwarmHistory:
     async def _ask_all(
         self, nodes: Nodes, asked: Sequence[Node], query: HistoryQuery
     ) -> tuple[list[HistoryPage], list[MissingNode]]:
-        responses = await ask_all(asked, lambda node: self._ask(nodes, node, query))
+        responses = await ask_all(asked, lambda node: self._query_node(nodes, node, query))
         return [page for _, page in responses.results], responses.missing_nodes()
 
-    async def _ask(self, nodes: Nodes, node: Node, query: HistoryQuery) -> HistoryPage:
+    async def _query_node(self, nodes: Nodes, node: Node, query: HistoryQuery) -> HistoryPage:
         if node.id == nodes.own_id:
             return await self._store.read(query)
         async with nodes.connect(node, HISTORY_SERVICE) as stream:

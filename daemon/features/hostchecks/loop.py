@@ -63,13 +63,13 @@ class HostChecks:
     async def _check(self, member: SwarmMember) -> list[HostFinding]:
         containers = self._engine.containers
         findings = [
-            *await asyncio.to_thread(self._of_kernel),
+            *await asyncio.to_thread(self._check_kernel),
             *await asyncio.to_thread(
                 self._meter.collect_findings, containers.running_records(), list(containers.host_kills)
             ),
             *self._disk_users.findings(),
-            *await self._of_other_disks(),
-            *self._of_engine(),
+            *await self._check_other_disks(),
+            *self._check_engine(),
         ]
         if member.manager is not None:
             findings += rules.slow_disk(member.manager.raft.slow_write_s())
@@ -77,7 +77,7 @@ class HostChecks:
             findings += rules.check_clock(clock.ahead_s, clock.round_trip_s)
         return findings
 
-    def _of_kernel(self) -> list[HostFinding]:
+    def _check_kernel(self) -> list[HostFinding]:
         findings = [
             *rules.check_network(
                 forwarding=read_text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
@@ -91,7 +91,7 @@ class HostChecks:
             findings += rules.check_inodes(str(self._data_root), _measure_space(str(self._data_root)))
         return findings
 
-    async def _of_other_disks(self) -> list[HostFinding]:
+    async def _check_other_disks(self) -> list[HostFinding]:
         """The file systems to which running containers write, through volumes and bind mounts."""
         users = {
             mount.source: f"volume {mount.name}" if mount.type == "volume" else mount.source
@@ -115,7 +115,7 @@ class HostChecks:
                         )
         return findings
 
-    def _of_engine(self) -> Iterator[HostFinding]:
+    def _check_engine(self) -> Iterator[HostFinding]:
         yield from rules.restored_settings(self._engine.networks.restored_settings, time.monotonic())
         yield from rules.report_stalled_mounts(pathcalls.list_stalled())
         receivers = {

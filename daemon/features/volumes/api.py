@@ -74,7 +74,7 @@ class VolumeApi:
             return None
         return await manager.current_view()
 
-    async def _ask(self, view: View | None, node_id: str, query: Query) -> QueryResult:
+    async def _query_node(self, view: View | None, node_id: str, query: Query) -> QueryResult:
         if view is None or self._member is None or node_id == self._node_id:
             return await self._node.answer(query)
         node = view.get(Node, node_id)
@@ -126,7 +126,7 @@ class VolumeApi:
         paths = [name for name in names if name.startswith("/") and "\0" not in name][:PATHS_MAX]
         volumes, _ = await self._fetch_inventories(view, [node.id for node in view.all(Node)], Query())
         directories = (await self._fetch_inventories(view, list(volumes), Query(paths=paths)))[0] if paths else None
-        result = survey.of_responses(view, volumes, directories)
+        result = survey.build_survey(view, volumes, directories)
         if not subdirectories:
             return result
         filled, _ = await self._fetch_inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
@@ -142,7 +142,7 @@ class VolumeApi:
         async def ask(node_id: str) -> None:
             try:
                 async with turns, asyncio.timeout(LIST_S):
-                    inventories[node_id] = (await self._ask(view, node_id, query)).volumes
+                    inventories[node_id] = (await self._query_node(view, node_id, query)).volumes
             except (ShoalError, TimeoutError) as error:
                 warnings.append(f"the list lacks volumes of node {view.node_name(node_id)}: {str(error) or 'timeout'}")
 
@@ -155,7 +155,7 @@ class VolumeApi:
         view = await self._manager().current_view()
         node = find_node(view, body.node)
         check_removal(view, node, body.name)
-        await self._ask(view, node.id, Query(remove=body.name))
+        await self._query_node(view, node.id, Query(remove=body.name))
 
     async def missing_images(self, body: Images) -> Images:
         """Those that no node that is up has. If such a node does not answer, it may have any of them."""
@@ -169,7 +169,7 @@ class VolumeApi:
                 return Images()
             try:
                 async with asyncio.timeout(LIST_S):
-                    missing -= set((await self._ask(view, node.id, Query(images=sorted(missing)))).images)
+                    missing -= set((await self._query_node(view, node.id, Query(images=sorted(missing)))).images)
             except (ShoalError, TimeoutError):
                 return Images()
         return Images(images=sorted(missing))
@@ -208,7 +208,7 @@ class VolumeApi:
         view = await manager.current_view()
         service, node = find_service(view, body.service), find_node(view, body.node)
         slot = chosen_slot(service, service.slots or [1], body.slot)
-        present = (await self._ask(view, node.id, Query())).volumes
+        present = (await self._query_node(view, node.id, Query())).volumes
         restored = adoption.choose_replacements(
             volume_names(service, slot), body.copies, present, view.node_name(node.id)
         )
@@ -279,7 +279,7 @@ class VolumeApi:
             max_freeze_ns=duration_of({}, MAX_FREEZE),
             new_repository=body.new_repository,
         )
-        result = await self._ask(view, self._chosen_node(view, body), Query(backup=order))
+        result = await self._query_node(view, self._chosen_node(view, body), Query(backup=order))
         return [
             _to_snapshot_view(view, replace(snapshot, owner=MANUAL), result.notice) for snapshot in result.snapshots
         ]
@@ -292,7 +292,7 @@ class VolumeApi:
         ]
 
     async def _list_snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
-        snapshots = (await self._ask(view, node_id, Query(repository=_resolve_repository(view, body)))).snapshots
+        snapshots = (await self._query_node(view, node_id, Query(repository=_resolve_repository(view, body)))).snapshots
         names = snapshotchoice.backup_names(view, body.name)
         return [
             snapshot
@@ -352,7 +352,7 @@ class VolumeApi:
             # A refusal comes before the download.
             await self._start(request, dry_run=True, allow_empty=body.allow_empty_volumes)
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
-        result = await self._ask(view, node_id, Query(repository=_resolve_repository(view, body), restore=order))
+        result = await self._query_node(view, node_id, Query(repository=_resolve_repository(view, body), restore=order))
         return Restored(
             snapshot=_to_snapshot_view(view, snapshot),
             node=node,

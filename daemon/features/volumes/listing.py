@@ -20,7 +20,7 @@ from manager.data import origins
 from manager.data.membership import may_run
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
-from manager.volumes.locations import constrained_with
+from manager.volumes.locations import find_constrained_services
 from manager.volumes.problems import may_take_writes
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
@@ -70,7 +70,9 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
         for node_id, number, label in places:
             slot = service.slots.get(number)
             names = [*volume_names(service, number), *bind_sources(service, number)]
-            present = origins.of_slot(view, service, number) if slot is not None and slot.backup is not None else {}
+            present = (
+                origins.origins_of_slot(view, service, number) if slot is not None and slot.backup is not None else {}
+            )
             for entry in (row(node_id, name) for name in names):
                 if is_bind_name(entry.name):
                     entry.driver, rows[node_id, entry.name] = "bind", entry
@@ -85,7 +87,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
                     if rank >= ranks.setdefault((node_id, entry.name), rank):
                         entry.backup, ranks[node_id, entry.name] = backup, rank
     for volume_set in view.all(VolumeSet):
-        present = origins.of_set(volume_set)
+        present = origins.origins_of_set(volume_set)
         for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
             entry.current, entry.owners = True, _slot_names(volume_set)
             entry.standby = _standby_view(view, volume_set, entry.name, present.get(entry.name, ""))
@@ -226,7 +228,7 @@ def _transfer_warnings(view: View, volume_set: VolumeSet, transfer: Transfer) ->
     if transfer.target == volume_set.node_id:
         return
     # The managers cannot tell a constraint of an earlier `shoal deploy` from one that the user has written.
-    for service in constrained_with(view, volume_set, volume_set.node_id):
+    for service in find_constrained_services(view, volume_set, volume_set.node_id):
         yield (
             f"the constraint {NODE_IS}{volume_set.node_id} of {service.spec.name} becomes {NODE_IS}{transfer.target}. "
             "If your Compose file has it, change it there too"

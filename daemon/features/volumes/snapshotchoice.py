@@ -43,7 +43,7 @@ def slot_of(snapshot: Snapshot, body: BackupBody, names: Collection[str]) -> int
     return 0 if snapshot.name == body.name and not body.slot else None
 
 
-def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+def _snapshots_of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
     """Those of replicas that were scaled away."""
     service = view.service_named(body.name) if view is not None else None
     if service is None:
@@ -72,13 +72,13 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     Raises Conflict if the service would be restarted on other data that only has the same name.
     """
     swarm = _own_swarm(view, snapshots)
-    candidates = _select_candidates(snapshots, body, swarm, node, _of_removed_slots(view, body, snapshots))
+    candidates = _select_candidates(snapshots, body, swarm, node, _snapshots_of_removed_slots(view, body, snapshots))
     newest = candidates[-1]
     service = view.service_named(body.name) if view is not None else None
     # Another swarm's volumes are never this one's, so its snapshots count by their names.
     if body.snapshot or view is None or service is None or newest.owner != swarm:
         return newest
-    present = origins.of_slot(view, service, slot_of(newest, body, backup_names(view, body.name)) or 0)
+    present = origins.origins_of_slot(view, service, slot_of(newest, body, backup_names(view, body.name)) or 0)
     wanted = _wanted_names(present, body.volumes)
     with_names = [snapshot for snapshot in candidates if not wanted or not wanted.isdisjoint(snapshot.volumes)]
     newer: list[Snapshot] = []

@@ -10,7 +10,7 @@ from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import SwarmVolume
 from daemon.features.volumes import listing
-from manager.data.places import is_path, of_slot, places_of, replicas_of, slots_of
+from manager.data.places import is_path, name_for_slot, places_of, replicas_of, slots_of
 from manager.data.plan import paths
 from manager.data.plan.state import Plan, Survey
 from manager.store.view import View
@@ -26,11 +26,11 @@ def places_to_survey(view: View, stack: str, request: DataRequest) -> tuple[list
     own += [(mount.place, record.replicas) for record in plan.records.values() for mount in record.mounts]
     if not own:
         return [], []
-    subdirectories = paths.subdirectories(plan)
+    subdirectories = paths.subdirectories_to_survey(plan)
     others = [(place.name, replicas_of(other.spec)) for other in view.all(Service) for place in places_of(other.spec)]
-    names = [of_slot(name, slot) for name, replicas in own for slot in slots_of(replicas)]
+    names = [name_for_slot(name, slot) for name, replicas in own for slot in slots_of(replicas)]
     names += filter(is_path, subdirectories)
-    names += [of_slot(name, slot) for name, replicas in others if is_path(name) for slot in slots_of(replicas)]
+    names += [name_for_slot(name, slot) for name, replicas in others if is_path(name) for slot in slots_of(replicas)]
     return list(dict.fromkeys(names)), [name for name in subdirectories if not is_path(name) and "\0" not in name]
 
 
@@ -42,7 +42,7 @@ def directory_rows(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) 
     ]
 
 
-def of_responses(
+def build_survey(
     view: View, volumes: Mapping[str, Sequence[VolumeInfo]], directories: Mapping[str, Sequence[VolumeInfo]] | None
 ) -> Survey:
     """Both by node, for those that have responded. `directories`: None if none were asked for."""

@@ -179,7 +179,7 @@ def _needs_of_template(owner: Ownership, spec: swarm.ServiceSpec) -> Iterator[Ne
     """A container's host name is an alias on each of its networks."""
     container = msgspec.structs.replace(spec.task_template.container_spec, mounts=mounts_of(spec))
     yield from needs_of(owner, msgspec.structs.replace(spec.task_template, container_spec=container))
-    yield from sizes.of_templates(spec.task_template.container_spec)
+    yield from sizes.needs_of_templates(spec.task_template.container_spec)
     if hostname := spec.task_template.container_spec.hostname:
         for attachment in network_attachments_of(spec):
             yield from references.needs_of_aliases(owner, msgspec.structs.replace(attachment, aliases=[hostname]))
@@ -196,7 +196,7 @@ def _older_networks(owner: Ownership, spec: swarm.ServiceSpec) -> Iterator[Need]
 def _needs_of_labels(
     owner: Ownership, part: swarm.VolumeOptions | swarm.NetworkSpec | DependencySpec
 ) -> Iterator[Need]:
-    return labels.of_object(owner, part.labels)
+    return labels.needs_of_object(owner, part.labels)
 
 
 def _make_grant_rule(template: str, unless: Callable[[Any], bool] = lambda part: False) -> Rule:
@@ -223,7 +223,7 @@ FIELDS: Final[dict[type, Fields]] = {
     swarm.ServiceSpec: Fields(
         "mode update_config rollback_config endpoint_spec",
         name=leave_to_spec_checks,
-        labels=labels.of_service,
+        labels=labels.needs_of_service,
         task_template=_needs_of_template,
         networks=_older_networks,
     ),
@@ -236,7 +236,7 @@ FIELDS: Final[dict[type, Fields]] = {
         "command args hostname env dir user groups tty open_stdin read_only mounts stop_signal stop_grace_period "
         "healthcheck hosts dns_config privileges init capability_drop ulimits secrets configs wait_for_attach",
         image=_needs_of_image,
-        labels=lambda owner, container: labels.of_container(owner, container.labels),
+        labels=lambda owner, container: labels.needs_of_container(owner, container.labels),
         sysctls=_needs_of_sysctls,
         capability_add=_needs_of_capabilities,
         oom_score_adj=_make_grant_rule("resource:oom-score", unless=lambda container: container.oom_score_adj > 0),

@@ -30,7 +30,7 @@ needs the priority to keep its site up."""
 NAMING: Final = frozenset(
     "after backup.secret env. http.basic-auth http.forward-auth http.host http.maintenance-page http.tls".split()  # noqa: SIM905
 )
-"""Their values name objects or hosts, which `of_service` checks."""
+"""Their values name objects or hosts, which `needs_of_service` checks."""
 PROJECT_LABEL: Final = "com.docker.compose.project"
 _FAMILIES: Final = ("env.", "http.header.", "publish.")
 _OTHER_PROXIES: Final = ("traefik", "caddy")
@@ -43,11 +43,13 @@ def key_of(name: str) -> str:
     return next((family for family in _FAMILIES if key.startswith(family)), key)
 
 
-def of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
+def needs_of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
     labels, stack = spec.labels, stack_of(spec.labels)
-    yield from of_object(owner, {name: value for name, value in labels.items() if key_of(name) not in FREE | NAMING})
+    yield from needs_of_object(
+        owner, {name: value for name, value in labels.items() if key_of(name) not in FREE | NAMING}
+    )
     yield from _needs_of_hosts(owner, labels)
-    yield from sizes.of_routes([labels, labels])  # as during an update
+    yield from sizes.needs_of_routes([labels, labels])  # as during an update
     for named in find_in_labels(labels):
         if named.kind == "service":
             yield from references.needs_of_service(owner, named.name)
@@ -87,12 +89,12 @@ def _needs_of_hosts(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Nee
                 yield Need(f"shared-host:{host}" if is_shared else f"host:{host}")
 
 
-def of_container(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
+def needs_of_container(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     """The labels of services have no effect on containers."""
-    return of_object(owner, {name: value for name, value in labels.items() if not is_service_label(name)})
+    return needs_of_object(owner, {name: value for name, value in labels.items() if not is_service_label(name)})
 
 
-def of_object(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
+def needs_of_object(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     for name, value in labels.items():
         if name in (STACK_LABEL, PROJECT_LABEL) and not owner.scope.covers(value):
             yield ungrantable_need(f"the label of the stack {value}")

@@ -18,21 +18,21 @@ TEMPLATE_MAX: Final = 255
 ROUTE_COMBINATIONS_MAX: Final = 1000
 
 
-def of_new_network(owner: Ownership, spec: NetworkSpec) -> Iterator[Need]:
+def needs_of_new_network(owner: Ownership, spec: NetworkSpec) -> Iterator[Need]:
     """A node gets the networks of all stacks in one message."""
     own = [network for network in owner.view.all(SwarmNetwork) if owner.owns(network.spec.labels)]
     if len(msgspec.msgpack.encode([*own, spec])) > NETWORKS_BYTES_MAX:
         yield Need("resource:networks")
 
 
-def of_templates(container: ContainerSpec) -> Iterator[Need]:
+def needs_of_templates(container: ContainerSpec) -> Iterator[Need]:
     """The leader expands these for each task, again and again."""
     for text in (container.hostname, *(mount.source for mount in container.mounts)):
         if "{{" in text and (len(text) > TEMPLATE_MAX or "{{" in FIXED_PLACEHOLDER.sub("", text)):
             yield Need("resource:templates")
 
 
-def of_routes(versions: Sequence[Mapping[str, str]]) -> Iterator[Need]:
+def needs_of_routes(versions: Sequence[Mapping[str, str]]) -> Iterator[Need]:
     """`versions`: the labels of a service and of its earlier tasks. For each version, the leader and the proxies
     compare every host name with every path, also behind every stripped prefix."""
     routes = [route for labels in versions for route in httplabels.routes(labels)]

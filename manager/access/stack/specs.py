@@ -38,7 +38,7 @@ def check_object(owner: Ownership, kind: str, spec: NetworkSpec | DependencySpec
     owner.require_stack(stack_of(spec.labels))
     needs = [*references.new_name(owner, spec.name), *needs_of(owner, spec)]
     if isinstance(spec, NetworkSpec):
-        needs += sizes.of_new_network(owner, spec)
+        needs += sizes.needs_of_new_network(owner, spec)
     owner.scope.require(f"{kind} {spec.name}", needs)
 
 

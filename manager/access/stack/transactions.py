@@ -112,7 +112,7 @@ def _check_writes(owner: Ownership, batch: Batch, images: Collection[ImageUse]) 
                 )
             if before is not None and after.spec.labels != before.spec.labels:
                 earlier = protection.earlier_labels(after, batch.view.tasks_of_service(after.id))
-                owner.scope.require(f"service {after.spec.name}", sizes.of_routes([after.spec.labels, *earlier]))
+                owner.scope.require(f"service {after.spec.name}", sizes.needs_of_routes([after.spec.labels, *earlier]))
         elif isinstance(after, SwarmNetwork | Secret | Config):
             specs.check_object(owner, action.table.removesuffix("s"), after.spec)
 

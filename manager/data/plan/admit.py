@@ -28,7 +28,7 @@ from api.types.volumesets import VolumeSet
 from api.types.volumeviews import SwarmVolume
 from manager.data import records
 from manager.data.locations import location_of
-from manager.data.places import is_path, of_slot, replicas_of
+from manager.data.places import is_path, name_for_slot, replicas_of
 from manager.data.plan import changes, copies, replicas, sharing
 from manager.data.plan.placement.placer import assign_nodes
 from manager.data.plan.state import Plan, Planned, Survey
@@ -57,7 +57,7 @@ def admit(
     if request.counts:
         _check_scaling(plan)
         return Admission(plan.result, {}, {})
-    specs, counts = _declared(view, stack, request)
+    specs, counts = _declared_services(view, stack, request)
     nodes = assign_nodes(plan, this_node)
     changes.check(plan)
     sharing.check(plan, specs if has_file else None, nodes)
@@ -80,11 +80,11 @@ def _check_scaling(plan: Plan) -> None:
         stored = location_of(plan.view, service.spec.labels)
         replicas.check(plan, service, copies.as_location(stored) if stored is not None else None)
         homes = set(service.homes) if stays_with_data(service.spec.labels) else set()
-        nodes[service.name] = homes or copies.allowed(plan, [service])
+        nodes[service.name] = homes or copies.find_allowed_nodes(plan, [service])
     sharing.check(plan, {}, nodes)
 
 
-def _declared(view: View, stack: str, request: DataRequest) -> tuple[dict[str, ServiceSpec], dict[str, int]]:
+def _declared_services(view: View, stack: str, request: DataRequest) -> tuple[dict[str, ServiceSpec], dict[str, int]]:
     """The services of the file, and their counts there. A rollback has the file of its revision."""
     if not request.is_rollback:
         specs = {spec.name: spec for spec in (*(service.spec for service in request.services), *request.unselected)}
@@ -108,7 +108,7 @@ def _declared_record(service: Planned, count: int | None) -> DataRecord:
     if count:  # a file that only stops the service says nothing about its replicas
         record = replace(record, replicas=count)
     accepted = {mount.target: mount for mount in record.accepted or ()}
-    lasting = {mount.target for mount in records.lasting(record.mounts, service.spec)} - accepted.keys()
+    lasting = {mount.target for mount in records.select_lasting_mounts(record.mounts, service.spec)} - accepted.keys()
     remaining = {mount.target: mount for mount in record.mounts if mount.target not in lasting}
     return replace(record, accepted=None) if remaining == accepted else record
 
@@ -137,7 +137,7 @@ def _survey_of_store(view: View, stack: str, request: DataRequest) -> Survey:
         for name in volume_set.identities
     ]
     left = {
-        of_slot(place, 1)
+        name_for_slot(place, 1)
         for record in Plan(view, Survey(), stack, request).records.values()
         for mount in record.mounts
         for place in mount.left
@@ -152,7 +152,7 @@ def _without_returns(view: View, survey: Survey, stack: str, request: DataReques
     if request.is_rollback:
         return admission  # such a client has required the flag itself
     attempts = [admission]
-    if successors := _successors(view, stack, request):
+    if successors := _find_successors(view, stack, request):
         # It does not say which services its file lacks. A file with a service's earlier name is an older one.
         older = replace(request, leaving=sorted({*request.leaving, *successors}))
         attempts.append(admit(view, survey, stack, older, has_file=False))
@@ -160,12 +160,12 @@ def _without_returns(view: View, survey: Survey, stack: str, request: DataReques
     for attempt in attempts:
         outdated = {refusal.place for refusal in attempt.plan.refusals if refusal.code is RefusalCode.LEFT_DATA}
         for name, record in attempt.records.items():
-            if any(mount.left and of_slot(mount.place, 1) in outdated for mount in record.accepted or ()):
+            if any(mount.left and name_for_slot(mount.place, 1) in outdated for mount in record.accepted or ()):
                 stored[name] = replace(record, accepted=None)
     return admission._replace(records=stored)
 
 
-def _successors(view: View, stack: str, request: DataRequest) -> set[str]:
+def _find_successors(view: View, stack: str, request: DataRequest) -> set[str]:
     """The services outside the request that have replaced one which it creates again, in any number of renames."""
     sent = {service.spec.name for service in request.services}
     names = {name for name in sent if view.service_named(name) is None}

@@ -17,7 +17,7 @@ from api.types.mountsharing import is_local_volume
 from api.types.volumesets import VolumeSet
 from manager.data import records
 from manager.data.mountindex import MountIndex
-from manager.data.places import is_path, of_slot, replicas_of, shown, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot, replicas_of, slots_of
 from manager.data.plan import copies, paths, subpaths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
@@ -50,9 +50,9 @@ def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> N
     accepted = {}
     until_it_runs = {}
     for mount, earlier in matches:
-        accepted[mount.target] = _accepted(plan, service, predecessors, mount, earlier)
+        accepted[mount.target] = _accept_mount(plan, service, predecessors, mount, earlier)
         if earlier is not None:
-            judge.compare(mount, _newest_data(plan, service, mount, _likeliest(plan, earlier)))
+            judge.compare(mount, _newest_data(plan, service, mount, _choose_likeliest_predecessor(plan, earlier)))
             if earlier.service == service.name or _is_renamed(plan, service, predecessors, earlier):
                 subpath_check.compare(mount, earlier)
             if earlier.mount.place in accepted[mount.target].left:
@@ -66,23 +66,25 @@ def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> N
     service.record = replace(service.record, accepted=list(accepted.values()))
     if service.before is None:  # if it fails, its predecessor returns to data that was not left
         mounts = list((accepted | until_it_runs).values())
-        service.record = _as_successor(plan, service, replace(service.record, mounts=mounts))
+        service.record = _inherit_from_predecessor(plan, service, replace(service.record, mounts=mounts))
 
 
 def _is_renamed(plan: Plan, service: Planned, predecessors: Predecessors, earlier: Predecessor) -> bool:
-    return not predecessors.keeps(earlier) and plan.has_same_image(earlier.service, service.spec)
+    return not predecessors.is_still_mounted(earlier) and plan.has_same_image(earlier.service, service.spec)
 
 
-def _likeliest(plan: Plan, earlier: Predecessor) -> Predecessor:
+def _choose_likeliest_predecessor(plan: Plan, earlier: Predecessor) -> Predecessor:
     """Among several services that may have been renamed, one with an empty volume must not hide one with data."""
     if not earlier.alternatives:
         return earlier
     options = [earlier, *earlier.alternatives]
-    chosen = next((option for option in options if copies.may_have_data(plan, of_slot(option.mount.place, 1))), earlier)
+    chosen = next(
+        (option for option in options if copies.may_have_data(plan, name_for_slot(option.mount.place, 1))), earlier
+    )
     return chosen._replace(alternatives=tuple(option for option in options if option is not chosen))
 
 
-def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
+def _inherit_from_predecessor(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
     """A renamed service keeps the host name of its predecessor, and its grants, whichever partner has recorded them."""
     name = plan.result.replaces.get(service.name)
     if name is None:
@@ -96,16 +98,16 @@ def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecor
     return replace(record, grants=grants, hostname=plan.records[name].hostname)
 
 
-def _accepted(
+def _accept_mount(
     plan: Plan, service: Planned, predecessors: Predecessors, mount: RecordedMount, earlier: Predecessor | None
 ) -> RecordedMount:
     """Return the mount with the places that its data has left."""
     if earlier is None or not earlier.is_certain:
         removed = plan.removed_from_other_stack(mount.place)
-        return records.continued(mount, removed[1]) if removed is not None else mount
-    if earlier.service != service.name and not predecessors.keeps(earlier):
+        return records.continue_mount(mount, removed[1]) if removed is not None else mount
+    if earlier.service != service.name and not predecessors.is_still_mounted(earlier):
         plan.result.replaces[service.name] = earlier.service
-    return records.continued(mount, earlier.mount)
+    return records.continue_mount(mount, earlier.mount)
 
 
 def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: Predecessor) -> Predecessor:
@@ -115,14 +117,14 @@ def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: Pr
         return earlier
     later: list[str] = []
     for place in (earlier.mount.place, *left[: left.index(mount.place)]):
-        names = {of_slot(place, slot) for slot in slots_of(service.replicas)}
+        names = {name_for_slot(place, slot) for slot in slots_of(service.replicas)}
         if any(copies.may_have_data(plan, name) for name in names):
             return earlier._replace(mount=replace(earlier.mount, place=place))
         later += names
     # Only volumes that were seen count as empty. A lost one that was created again does not.
     lost = {name for volume_set in plan.view.all(VolumeSet) for name in volume_set.missing}
-    if lost.isdisjoint(later) and all(map(plan.copies, later)):
-        plan.result.harmless.append(of_slot(mount.place, 1))
+    if lost.isdisjoint(later) and all(map(plan.copies_of, later)):
+        plan.result.harmless.append(name_for_slot(mount.place, 1))
     return earlier
 
 
@@ -147,8 +149,8 @@ class _Judge:
         present = plan.view.service_named(earlier.service)
         had = slots_of(replicas_of(present.spec) if present is not None else plan.records[earlier.service].replicas)
         for slot in slots_of(self._service.replicas or len(had)):
-            old = of_slot(earlier.mount.place, slot)
-            if plan.identity(old) == plan.identity(of_slot(mount.place, slot)):
+            old = name_for_slot(earlier.mount.place, slot)
+            if plan.identity(old) == plan.identity(name_for_slot(mount.place, slot)):
                 continue
             # A replica that does not exist now can have left data only under a name of its own.
             had_data = (slot in had or SLOT in earlier.mount.place) and copies.may_have_data(plan, old)
@@ -158,10 +160,10 @@ class _Judge:
     def _refuse_change(self, mount: RecordedMount, earlier: Predecessor, slot: int, replicas: int) -> bool:
         """A replica gets other data than it has. Return whether that needs a flag."""
         plan, service = self._plan, self._service
-        old = of_slot(earlier.mount.place, slot)
-        new = of_slot(mount.place, slot)
+        old = name_for_slot(earlier.mount.place, slot)
+        new = name_for_slot(mount.place, slot)
         whose = "its data" if earlier.service == service.name else f"the data of {earlier.service}"
-        text = f"{whose} is in {shown(old)}, but it would mount {shown(new)}"
+        text = f"{whose} is in {describe_place(old)}, but it would mount {describe_place(new)}"
         if not earlier.is_certain:
             plan.warn(service, text)
             return False
@@ -169,15 +171,17 @@ class _Judge:
             plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")
         if (mount.target, mount.place) in self._named_before or plan.request.is_restore:
             return False  # the user has named it before, or its version has just failed
-        objection = self._objection(mount, earlier.mount, slot, replicas)
+        objection = self._find_objection(mount, earlier.mount, slot, replicas)
         if objection is None:
             if mount.place in earlier.mount.left:
                 plan.warn(service, f"{text}, which lacks what was written since")
             return False
         if earlier.alternatives:
-            text = f"it may continue one of several services, but it would mount {shown(new)}"
+            text = f"it may continue one of several services, but it would mount {describe_place(new)}"
         text += f", which {objection.reason}. {self._advice_to_choose(earlier) or objection.remedy}"
-        plan.risk([service], text, places=[of_slot(mount.place, 1), new, old], code=objection.code)
+        plan.refuse_unless_allowed(
+            [service], text, places=[name_for_slot(mount.place, 1), new, old], code=objection.code
+        )
         return True
 
     def _advice_to_choose(self, earlier: Predecessor) -> str:
@@ -186,36 +190,38 @@ class _Judge:
             return ""
         if earlier.alternatives:
             options = sorted([earlier, *earlier.alternatives], key=lambda option: option.service)
-            return copies.way_to_choose((option.service, option.mount) for option in options)
+            return copies.advise_choosing_predecessor((option.service, option.mount) for option in options)
         successors = self._predecessors.possible_successors(earlier)
         if len(successors) < 2:
             return ""
         return (
             f"To keep the data, choose which of {' and '.join(successors)} continues {earlier.service}, and mount "
-            f"{shown(earlier.mount.place)} by its full name in only that service"
+            f"{describe_place(earlier.mount.place)} by its full name in only that service"
         )
 
-    def _objection(self, mount: RecordedMount, earlier: RecordedMount, slot: int, replicas: int) -> _Objection | None:
+    def _find_objection(
+        self, mount: RecordedMount, earlier: RecordedMount, slot: int, replicas: int
+    ) -> _Objection | None:
         """Return None for a place that the user has filled, and for a rollback from one directory to another."""
         plan = self._plan
-        old = of_slot(earlier.place, slot)
-        new = of_slot(mount.place, slot)
-        remedy = _remedy(plan, earlier, new)
-        if not plan.copies(new):
+        old = name_for_slot(earlier.place, slot)
+        new = name_for_slot(mount.place, slot)
+        remedy = _describe_remedy(plan, earlier, new)
+        if not plan.copies_of(new):
             return _Objection(copies.describe_emptiness(plan, old), remedy)
         if plan.request.is_rollback and is_path(old) and is_path(new):
             return None  # directories often hold a release's files, to which a rollback is meant to return
         if plan.request.is_rollback or mount.place in earlier.left:
             if not plan.request.is_rollback:
-                remedy = f"If this file is outdated, deploy the one that mounts {shown(earlier.place)}"
+                remedy = f"If this file is outdated, deploy the one that mounts {describe_place(earlier.place)}"
             return _Objection("lacks what was written since", remedy, RefusalCode.LEFT_DATA)
-        if plan.identity(new) in plan.identities(earlier.place, replicas):
+        if plan.identity(new) in plan.identities_of(earlier.place, replicas):
             return _Objection("belongs to another replica", remedy)
         if mount.is_anonymous:
             return _Objection("the file does not name", remedy)
         if (owner := self._other_use(mount, earlier)) is not None:
             # To rename that volume in the file would change its other use too.
-            remedy = copies.way_to_keep(plan, earlier)
+            remedy = copies.advise_keeping_mount(plan, earlier)
             return _Objection(f"is the data of {owner.service} at {owner.mount.target}", remedy)
         if mount.subpath and slot == 1 and not subpaths.has_files(plan, new, mount.subpath):
             return _Objection(f"has no files in its subpath {mount.subpath}", remedy)
@@ -231,12 +237,12 @@ class _Judge:
         return None
 
 
-def _remedy(plan: Plan, earlier: RecordedMount, new: str) -> str:
+def _describe_remedy(plan: Plan, earlier: RecordedMount, new: str) -> str:
     if plan.request.is_rollback or earlier.is_anonymous:
-        return copies.way_to_keep(plan, earlier)
+        return copies.advise_keeping_mount(plan, earlier)
     if is_path(earlier.place) or is_path(new):
-        return f"{copies.way_to_keep(plan, earlier)}, or stop the service and move the files"
-    return f"To keep the data, give the volume name: {copies.quoted(earlier.place)} in the file"
+        return f"{copies.advise_keeping_mount(plan, earlier)}, or stop the service and move the files"
+    return f"To keep the data, give the volume name: {copies.quote_for_yaml(earlier.place)} in the file"
 
 
 def _note_volumes_above_data(plan: Plan, service: Planned) -> None:
@@ -245,12 +251,13 @@ def _note_volumes_above_data(plan: Plan, service: Planned) -> None:
     present = MountIndex(records.mounts_of(service.before.spec))
     added = MountIndex(mount for mount in service.mounts if mount.is_anonymous and present.at(mount.target) != mount)
     for earlier in service.record.mounts:
-        old = of_slot(earlier.place, 1)
-        above = added.above(earlier.target)
+        old = name_for_slot(earlier.place, 1)
+        above = added.find_above(earlier.target)
         if above is not None and plan.has_data(old) and present.with_place(earlier.place) is not None:
             plan.warn(
                 service,
-                f"gets an empty volume at {above.target}, above its data in {shown(old)}. If the new image keeps "
+                f"gets an empty volume at {above.target}, above its data in {describe_place(old)}. If "
+                "the new image keeps "
                 f"its files there, it starts without that data",
             )
 
@@ -259,9 +266,11 @@ def _note_undone_changes(plan: Plan) -> None:
     """`--atomic` returns to the earlier data, although the version that it undoes may have served."""
     for name, record in plan.records.items():
         for mount in record.accepted or ():
-            new = of_slot(mount.place, 1)
+            new = name_for_slot(mount.place, 1)
             if mount.left and plan.is_given_up(mount) and plan.has_data(new):
-                plan.result.warnings.append(f"{name}: what the failed version has written stays in {shown(new)}")
+                plan.result.warnings.append(
+                    f"{name}: what the failed version has written stays in {describe_place(new)}"
+                )
 
 
 def _check_node(plan: Plan, service: Planned) -> None:
@@ -274,11 +283,11 @@ def _check_node(plan: Plan, service: Planned) -> None:
         return
     (slot,) = before.slots.values()
     for name, nodes in slot.left_volumes.items():
-        if nodes and name in copies.volumes(service):
+        if nodes and name in copies.local_volumes_of(service):
             old = plan.node_names(nodes[:1])
             text = f"it has started on {plan.node_names([slot.home])} without the data that volume {name} has on {old}"
             remedy = f"To return to that data, deploy with the flag, and run shoal volume adopt {service.name} {old}"
-            plan.risk([service], text, remedy, places=[name])
+            plan.refuse_unless_allowed([service], text, remedy, places=[name])
 
 
 def _check_new_volumes(plan: Plan, service: Planned) -> None:
@@ -288,8 +297,8 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
     for place in service.places:
         if not is_local_volume(place.mount) or place.mount.source in mounted or is_path(place.name):
             continue
-        for name in sorted({of_slot(place.name, slot) for slot in slots_of(service.replicas)}):
-            rows, texts = plan.copies(name), []
+        for name in sorted({name_for_slot(place.name, slot) for slot in slots_of(service.replicas)}):
+            rows, texts = plan.copies_of(name), []
             if not rows and place.mount.source in service.given.external_volumes:
                 texts += _describe_missing_volume(plan, name)
             elif not rows and returns and not place.mount.read_only:
@@ -301,7 +310,7 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
                     for container in row.writers
                 ]
             for text in texts:
-                plan.risk([service], text, places=[name])
+                plan.refuse_unless_allowed([service], text, places=[name])
 
 
 def _describe_missing_volume(plan: Plan, name: str) -> list[str]:

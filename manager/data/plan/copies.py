@@ -13,7 +13,7 @@ from api.types.objects import Node
 from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
 from manager.data.locations import location_of
-from manager.data.places import is_path, of_slot, places_of, shown, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot, places_of, slots_of
 from manager.data.plan.state import Plan, Planned
 
 
@@ -21,19 +21,19 @@ def as_location(stored: DataLocation) -> Location:
     return Location(name=stored.name, service=stored.service, node_id=stored.node_id, shared=stored.shared)
 
 
-def allowed(plan: Plan, group: Iterable[Planned]) -> set[str]:
+def find_allowed_nodes(plan: Plan, group: Iterable[Planned]) -> set[str]:
     """The nodes that meet the constraints of all these services."""
     wanted = constraints.parse(text for service in group for text in constraints_of(service.spec))
     return {node.id for node in plan.view.all(Node) if constraints.are_satisfied(wanted, node)}
 
 
-def volumes(service: Planned) -> list[str]:
+def local_volumes_of(service: Planned) -> list[str]:
     """The local ones of all its replicas, also those that it only reads."""
     places = [place for place in service.places if is_local_volume(place.mount) and not is_path(place.name)]
-    return sorted({of_slot(place.name, slot) for place in places for slot in slots_of(service.replicas)})
+    return sorted({name_for_slot(place.name, slot) for place in places for slot in slots_of(service.replicas)})
 
 
-def directories(service: Planned, *, read_only: bool = False) -> list[str]:
+def host_directories_of(service: Planned, *, read_only: bool = False) -> list[str]:
     """The paths of a node that it writes to, or that it only reads. Those of the project do not count."""
     places = [place for place in service.places if place.mount.read_only == read_only and is_path(place.name)]
     return [place.name for place in places if place.name not in service.given.project_paths]
@@ -45,14 +45,16 @@ def has_run_with(service: Planned, name: str) -> bool:
 
 def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[str]:
     """A copy that is in use counts before the others."""
-    rows = [row for row in plan.copies(name) if plan.view.get(Node, row.node_id) is not None]
+    rows = [row for row in plan.copies_of(name) if plan.view.get(Node, row.node_id) is not None]
     names = {service.name for service in group}
-    own = [row for row in rows if not names.isdisjoint(_services(row.slots))]
+    own = [row for row in rows if not names.isdisjoint(_services_of_slots(row.slots))]
     chosen = own or [row for row in rows if row.slots] or [row for row in rows if row.current] or rows
     # A replica that was scaled away has left a copy too. The file's constraints may still choose that one.
     inherited = [row for row in chosen if any(inherited_slots(plan, row, service) for service in group)]
-    if inherited and {row.node_id for row in inherited} <= allowed(plan, group):
-        chosen = [row for row in chosen if row in inherited or not row.owners or _service_remains(plan, row.slots)]
+    if inherited and {row.node_id for row in inherited} <= find_allowed_nodes(plan, group):
+        chosen = [
+            row for row in chosen if row in inherited or not row.owners or _has_remaining_service(plan, row.slots)
+        ]
     if unused := [row.node_id for row in rows if row not in chosen and not row.slots]:
         plan.warn(
             group[0],
@@ -64,22 +66,22 @@ def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[st
 
 def inherited_slots(plan: Plan, row: SwarmVolume, service: Planned) -> set[int]:
     """The replicas of this service that take the copy over from a removed one."""
-    if _service_remains(plan, row.owners):
+    if _has_remaining_service(plan, row.owners):
         return set()
     return {int(owner.rpartition(".")[2]) for owner in row.owners} & set(slots_of(service.replicas))
 
 
-def _services(slots: Iterable[str]) -> set[str]:
+def _services_of_slots(slots: Iterable[str]) -> set[str]:
     return {slot.partition(".")[0] for slot in slots}
 
 
-def _service_remains(plan: Plan, slots: Iterable[str]) -> bool:
-    return any(plan.view.service_named(name) and name not in plan.request.removed for name in _services(slots))
+def _has_remaining_service(plan: Plan, slots: Iterable[str]) -> bool:
+    return any(plan.view.service_named(name) and name not in plan.request.removed for name in _services_of_slots(slots))
 
 
 def nodes_with_files(plan: Plan, path: str) -> set[str]:
     """A node on which the stack has used the directory counts before the others."""
-    filled, recorded = {row.node_id for row in plan.copies(path)}, recorded_nodes(plan, path)
+    filled, recorded = {row.node_id for row in plan.copies_of(path)}, recorded_nodes(plan, path)
     return filled & recorded or filled or silent_nodes(plan, path)
 
 
@@ -121,7 +123,7 @@ def has_prepared(plan: Plan, owner: str, service: Planned, mount: RecordedMount)
     stays = plan.view.service_named(owner) is not None and owner not in plan.request.leaving
     if stays or service.before is None:  # for a new service, the one that leaves may be its own earlier name
         return False
-    if of_slot(mount.place, 1) in service.earlier_places:
+    if name_for_slot(mount.place, 1) in service.earlier_places:
         return False  # both have shared it for another purpose
     places = places_of(spec)
     has_same_mount = any((place.target, place.name) == (mount.target, mount.place) for place in places)
@@ -138,25 +140,30 @@ def describe_emptiness(plan: Plan, old: str) -> str:
     return "is empty"
 
 
-def way_to_keep(plan: Plan, earlier: RecordedMount) -> str:
+def advise_keeping_mount(plan: Plan, earlier: RecordedMount) -> str:
     """Return the advice for a service that would no longer have this mount."""
     if plan.request.is_rollback:
-        return f"To keep the data, deploy the earlier version from a Compose file that mounts {shown(earlier.place)}"
+        return (
+            "To keep the data, deploy the earlier version from a Compose file that mounts "
+            f"{describe_place(earlier.place)}"
+        )
     if earlier.is_anonymous:
-        return f"To keep the data, mount an external volume with name: {quoted(earlier.place)} at {earlier.target}"
-    return f"To keep the data, mount {shown(earlier.place)} at {earlier.target} again"
+        return (
+            f"To keep the data, mount an external volume with name: {quote_for_yaml(earlier.place)} at {earlier.target}"
+        )
+    return f"To keep the data, mount {describe_place(earlier.place)} at {earlier.target} again"
 
 
-def way_to_choose(candidates: Iterable[tuple[str, RecordedMount]]) -> str:
+def advise_choosing_predecessor(candidates: Iterable[tuple[str, RecordedMount]]) -> str:
     """Return the advice for a service that may continue any of these services, each with its mount."""
-    options = " or ".join(f"{shown(mount.place)} of {name}" for name, mount in candidates)
+    options = " or ".join(f"{describe_place(mount.place)} of {name}" for name, mount in candidates)
     return (
         f"To keep the data, choose which data this service continues, and mount that by its full name: {options}. "
         "Give each of these to only one service"
     )
 
 
-def quoted(name: str) -> str:
+def quote_for_yaml(name: str) -> str:
     """YAML needs quotes around a template."""
     return f'"{name}"' if SLOT in name else name
 
@@ -169,14 +176,18 @@ def is_only_in_history(plan: Plan, place: str) -> bool:
 
 def find_own_directories(service: Planned) -> list[str]:
     """Return those that it needs on another node: the project's, and those that it writes to or has written to."""
-    return [*directories(service), *sorted(filter(is_path, service.read_only_data)), *service.given.project_paths]
+    return [
+        *host_directories_of(service),
+        *sorted(filter(is_path, service.read_only_data)),
+        *service.given.project_paths,
+    ]
 
 
 def has_directories_of(plan: Plan, service: Planned, home: str, nodes: Collection[str]) -> set[str]:
     """Those of `nodes` that have files in each directory in which the service has files on `home`."""
     remaining = set(nodes)
     for path in find_own_directories(service):
-        filled = {row.node_id for row in plan.copies(path)}
+        filled = {row.node_id for row in plan.copies_of(path)}
         # Nodes do not expand a template.
         if home in filled or home in plan.survey.silent or "{{" in path:
             remaining &= filled

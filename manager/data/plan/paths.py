@@ -16,7 +16,7 @@ from api.types.mountsharing import is_adopted
 from api.types.swarm import ServiceSpec
 from manager.data import records
 from manager.data.mountindex import MountIndex
-from manager.data.places import is_path, of_slot, places_of, shown
+from manager.data.places import describe_place, is_path, name_for_slot, places_of
 from manager.data.plan import copies, subpaths
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
@@ -32,13 +32,17 @@ class Nesting(NamedTuple):
     def subdirectory(self) -> str:
         """Where the files of the inner path are without the inner mount."""
         relative = posixpath.relpath(self.inner.target, self.outer.target)
-        return posixpath.join(of_slot(self.outer.place, 1), self.outer.subpath or "", relative)
+        return posixpath.join(name_for_slot(self.outer.place, 1), self.outer.subpath or "", relative)
 
 
-def subdirectories(plan: Plan) -> list[str]:
+def subdirectories_to_survey(plan: Plan) -> list[str]:
     """Return those about which the nodes must be asked. Each begins with the name of a volume, or is a path."""
-    nestings = [nesting for service in plan.services for nesting in (*_added(plan, service), *_dropped(plan, service))]
-    return sorted({nesting.subdirectory for nesting in nestings} | subpaths.subdirectories(plan))
+    nestings = [
+        nesting
+        for service in plan.services
+        for nesting in (*_find_added_nestings(plan, service), *_find_dropped_nestings(plan, service))
+    ]
+    return sorted({nesting.subdirectory for nesting in nestings} | subpaths.subdirectories_to_survey(plan))
 
 
 def _earlier_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
@@ -87,45 +91,45 @@ def _is_unrelated(plan: Plan, name: str, service: Planned) -> bool:
     return (old.command, old.args) != (new.command, new.args)
 
 
-def _added(plan: Plan, service: Planned) -> Iterator[Nesting]:
+def _find_added_nestings(plan: Plan, service: Planned) -> Iterator[Nesting]:
     earlier = MountIndex(_earlier_mounts(plan, service))
     # These paths have had a mount already, which a record does not have: for example an unnamed volume.
-    covered = _targets(service.before.spec) if service.before is not None else set()
+    covered = _mount_targets_of(service.before.spec) if service.before is not None else set()
     covered |= {place.target for place in service.places if is_adopted(place.mount)}
     for mount in service.mounts:
         is_new = earlier.at(mount.target) is None and mount.target not in covered
-        if is_new and (outer := earlier.above(mount.target)) is not None:
+        if is_new and (outer := earlier.find_above(mount.target)) is not None:
             yield Nesting(mount, outer)
 
 
-def _dropped(plan: Plan, service: Planned) -> Iterator[Nesting]:
+def _find_dropped_nestings(plan: Plan, service: Planned) -> Iterator[Nesting]:
     mounts = MountIndex(service.mounts)
-    covered = _targets(service.spec)
-    for earlier in _unmounted(plan, service):
+    covered = _mount_targets_of(service.spec)
+    for earlier in _find_unmounted(plan, service):
         # A bind mount within a volume is usually a configuration file.
         is_uncovered = earlier.target not in covered and not is_path(earlier.place)
-        if is_uncovered and (outer := mounts.above(earlier.target)) is not None:
+        if is_uncovered and (outer := mounts.find_above(earlier.target)) is not None:
             yield Nesting(earlier, outer)
 
 
 def _find_moved(plan: Plan, service: Planned) -> Iterator[Nesting]:
     """Yield the mounts whose data moves to another path, while a new mount of other data covers the earlier path."""
     earlier_mounts = _earlier_mounts(plan, service)
-    covered = _targets(service.spec)
-    unmounted = {mount.target for mount in _unmounted(plan, service)}
+    covered = _mount_targets_of(service.spec)
+    unmounted = {mount.target for mount in _find_unmounted(plan, service)}
     added = MountIndex(_find_new_mounts(plan, service))
     for earlier in earlier_mounts:
         if earlier.target in covered or earlier.target in unmounted:
             continue
-        outer = added.above(earlier.target)
-        if outer is not None and plan.identities(outer.place, 1) != plan.identities(earlier.place, 1):
+        outer = added.find_above(earlier.target)
+        if outer is not None and plan.identities_of(outer.place, 1) != plan.identities_of(earlier.place, 1):
             yield Nesting(earlier, outer)
 
 
 def _find_new_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
     """Return the mounts at paths that had none. Unlike a record, this includes all read-only ones."""
     earlier = plan.earlier_spec(_earlier_name(plan, service))
-    known = _targets(earlier) if earlier is not None else set()
+    known = _mount_targets_of(earlier) if earlier is not None else set()
     return [
         RecordedMount(target=place.target, place=place.name, subpath=place.subpath)
         for place in service.places
@@ -133,7 +137,7 @@ def _find_new_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
     ]
 
 
-def _targets(spec: ServiceSpec) -> set[str]:
+def _mount_targets_of(spec: ServiceSpec) -> set[str]:
     return {posixpath.normpath(mount.target) for mount in spec.task_template.container_spec.mounts}
 
 
@@ -145,10 +149,12 @@ def _file_targets(spec: ServiceSpec) -> set[str]:
     return set(map(posixpath.normpath, paths))
 
 
-def _unmounted(plan: Plan, service: Planned) -> list[RecordedMount]:
+def _find_unmounted(plan: Plan, service: Planned) -> list[RecordedMount]:
     """Return the earlier mounts whose data the service no longer has at any path, not even read-only."""
-    mounted = {plan.identity(of_slot(place.name, 1)) for place in service.places}
-    return [mount for mount in _earlier_mounts(plan, service) if plan.identity(of_slot(mount.place, 1)) not in mounted]
+    mounted = {plan.identity(name_for_slot(place.name, 1)) for place in service.places}
+    return [
+        mount for mount in _earlier_mounts(plan, service) if plan.identity(name_for_slot(mount.place, 1)) not in mounted
+    ]
 
 
 def check(
@@ -160,13 +166,13 @@ def check(
         new: the mounts that continue no recorded data.
         continued: the recorded places that the other mounts continue.
     """
-    dropped = [mount for mount in _unmounted(plan, service) if mount.place not in continued]
+    dropped = [mount for mount in _find_unmounted(plan, service) if mount.place not in continued]
     if service.before is None and _earlier_name(plan, service) == service.name:
         # The record is that of a removed service with this name, whose data may have gone on under another one.
         dropped = [mount for mount in dropped if plan.is_given_up(mount)]
     dropped = _without_dispensable(plan, service, [mount for mount in dropped if not plan.is_handed_over(mount)])
-    had = service.earlier_places | {of_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
-    gained = [mount for mount in service.mounts if of_slot(mount.place, 1) not in had]
+    had = service.earlier_places | {name_for_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
+    gained = [mount for mount in service.mounts if name_for_slot(mount.place, 1) not in had]
     new_targets = {mount.target for mount in new}
     if not plan.request.is_restore:
         _check_hidden_files(plan, service, new_targets)
@@ -177,11 +183,11 @@ def check(
     successor = next((mount for mount in gained if mount.target in new_targets), None)
     # The transaction that stores this cannot ask the nodes, so it must not depend on what they have.
     is_only_data = len(service.record.mounts) == len(service.mounts) == 1
-    is_named = plan.is_named([of_slot(mount.place, 1) for mount in (*gained, *dropped)])
+    is_named = plan.is_named([name_for_slot(mount.place, 1) for mount in (*gained, *dropped)])
     if successor is None or not dropped or not (is_only_data or is_named):
         return None
     left = [place for earlier in dropped for place in (earlier.place, *earlier.left)]
-    return records.continued(successor, replace(successor, left=left))
+    return records.continue_mount(successor, replace(successor, left=left))
 
 
 def _without_dispensable(plan: Plan, service: Planned, dropped: Sequence[RecordedMount]) -> list[RecordedMount]:
@@ -199,9 +205,9 @@ def _without_dispensable(plan: Plan, service: Planned, dropped: Sequence[Recorde
 
 
 def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[str]) -> None:
-    for nesting in _added(plan, service):
+    for nesting in _find_added_nestings(plan, service):
         mount = nesting.inner
-        name = of_slot(mount.place, 1)
+        name = name_for_slot(mount.place, 1)
         # `changes.py` has judged a mount that takes the place of the one around it.
         is_judged = mount.target not in new_targets and not service.has_mount(nesting.outer)
         # The volume of an earlier revision lacks what the service has written to the mount around it since.
@@ -210,15 +216,20 @@ def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[st
         if is_judged or is_prepared or disposable.covers_path(service.spec.labels, mount.target):
             continue
         if plan.has_data(nesting.subdirectory):
-            text = f"its files at {mount.target} are in {shown(of_slot(nesting.outer.place, 1))}"
+            text = f"its files at {mount.target} are in {describe_place(name_for_slot(nesting.outer.place, 1))}"
             remedy = f"To keep them, move the files into a volume, and mount that at {mount.target}"
-            plan.risk([service], f"{text}, but it would mount {shown(name)} over them", remedy, places=[name])
-        elif copies.silent_nodes(plan, of_slot(nesting.outer.place, 1)):
-            text = f"{shown(name)} may hide files at {mount.target}, because the node with its data did not respond"
-            plan.risk([service], text, places=[name])
+            plan.refuse_unless_allowed(
+                [service], f"{text}, but it would mount {describe_place(name)} over them", remedy, places=[name]
+            )
+        elif copies.silent_nodes(plan, name_for_slot(nesting.outer.place, 1)):
+            text = (
+                f"{describe_place(name)} may hide files at {mount.target}, because the node with its data "
+                "did not respond"
+            )
+            plan.refuse_unless_allowed([service], text, places=[name])
         elif nesting.subdirectory in plan.survey.unknown:
-            outer = shown(of_slot(nesting.outer.place, 1))
-            text = f"{shown(name)} hides any files that {outer} has at {mount.target}"
+            outer = describe_place(name_for_slot(nesting.outer.place, 1))
+            text = f"{describe_place(name)} hides any files that {outer} has at {mount.target}"
             plan.warn(service, f"{text}. Its node runs a release that cannot tell whether there are some")
 
 
@@ -228,19 +239,24 @@ def _advice_to_choose(plan: Plan, service: Planned) -> str:
     if len(names) < 2 or plan.request.is_rollback:
         return ""
     options = [(name, mount) for name in names for mount in _find_unclaimed_mounts(plan, name)]
-    return copies.way_to_choose(options)
+    return copies.advise_choosing_predecessor(options)
 
 
 def _check_moved(plan: Plan, service: Planned) -> None:
     """The program may still look at the earlier path, and would take the new mount for its data."""
     moved = {nesting.inner.target: nesting for nesting in _find_moved(plan, service)}
     for earlier in _without_dispensable(plan, service, [nesting.inner for nesting in moved.values()]):
-        old, new = of_slot(earlier.place, 1), of_slot(moved[earlier.target].outer.place, 1)
+        old, new = name_for_slot(earlier.place, 1), name_for_slot(moved[earlier.target].outer.place, 1)
         # Files that the user has put there are a choice. Those of a revision are outdated, except between directories.
         is_chosen = is_path(old) and is_path(new) if plan.request.is_rollback else not plan.owners_of(new)
         if not (is_chosen and plan.has_data(new)) and copies.may_have_data(plan, old):
-            text = f"its data at {earlier.target} is in {shown(old)}, but that path would be in {shown(new)}"
-            plan.risk([service], f"{text}. {copies.way_to_keep(plan, earlier)}", places=[new, old])
+            text = (
+                f"its data at {earlier.target} is in {describe_place(old)}, but that path would be in "
+                f"{describe_place(new)}"
+            )
+            plan.refuse_unless_allowed(
+                [service], f"{text}. {copies.advise_keeping_mount(plan, earlier)}", places=[new, old]
+            )
 
 
 def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMount) -> bool:
@@ -254,29 +270,31 @@ def _check_dropped(
 ) -> None:
     if not dropped:
         return
-    nestings = {nesting.inner.target: nesting for nesting in _dropped(plan, service)}
-    empty = next((mount for mount in gained if not plan.has_data(of_slot(mount.place, 1))), None)
+    nestings = {nesting.inner.target: nesting for nesting in _find_dropped_nestings(plan, service)}
+    empty = next((mount for mount in gained if not plan.has_data(name_for_slot(mount.place, 1))), None)
     foreign = next((mount for mount in gained if _belongs_to_another_service(plan, service, mount)), None)
     added = MountIndex(
         mount
         for mount in _find_new_mounts(plan, service)
-        if not plan.has_data(of_slot(mount.place, 1)) or _belongs_to_another_service(plan, service, mount)
+        if not plan.has_data(name_for_slot(mount.place, 1)) or _belongs_to_another_service(plan, service, mount)
     )
     for earlier in dropped:
-        old = of_slot(earlier.place, 1)
+        old = name_for_slot(earlier.place, 1)
         nesting = nestings.get(earlier.target)
         if not copies.may_have_data(plan, old):
             continue
-        text = f"its data at {earlier.target} is in {shown(old)}"
-        remedy = _advice_to_choose(plan, service) or copies.way_to_keep(plan, earlier)
-        substitute = empty or added.overlapping(earlier.target) or (foreign if plan.is_given_up(earlier) else None)
+        text = f"its data at {earlier.target} is in {describe_place(old)}"
+        remedy = _advice_to_choose(plan, service) or copies.advise_keeping_mount(plan, earlier)
+        substitute = empty or added.find_overlapping(earlier.target) or (foreign if plan.is_given_up(earlier) else None)
         if nesting is not None and not plan.has_data(nesting.subdirectory):
-            outer = shown(of_slot(nesting.outer.place, 1))
-            plan.risk([service], f"{text}, but it would get an empty directory of {outer}. {remedy}", places=[old])
+            outer = describe_place(name_for_slot(nesting.outer.place, 1))
+            plan.refuse_unless_allowed(
+                [service], f"{text}, but it would get an empty directory of {outer}. {remedy}", places=[old]
+            )
         elif nesting is None and substitute is not None:
-            new = of_slot(substitute.place, 1)
+            new = name_for_slot(substitute.place, 1)
             why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
-            text += f", but it would mount {shown(new)} at {substitute.target} instead, which {why}"
-            plan.risk([service], f"{text}. {remedy}", places=[new, old])
+            text += f", but it would mount {describe_place(new)} at {substitute.target} instead, which {why}"
+            plan.refuse_unless_allowed([service], f"{text}. {remedy}", places=[new, old])
         elif service.before is not None and plan.has_data(old) and plan.is_given_up(earlier):
-            plan.warn(service, f"no longer writes to {shown(old)}, which keeps the data of {earlier.target}")
+            plan.warn(service, f"no longer writes to {describe_place(old)}, which keeps the data of {earlier.target}")

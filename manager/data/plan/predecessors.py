@@ -30,7 +30,7 @@ class _Indexes:
         self.by_identity = {
             identity: mount
             for mount in reversed(record.mounts)
-            for identity in plan.identities(mount.place, record.replicas)
+            for identity in plan.identities_of(mount.place, record.replicas)
         }
         present = plan.view.service_named(name)
         spec = plan.spec_after(present) if present is not None else None
@@ -44,7 +44,7 @@ class Predecessors:
         self._indexes = {name: _Indexes(plan, name, record) for name, record in plan.records.items()}
         self._new_services = [(service, MountIndex(service.mounts)) for service in plan.services if not service.before]
 
-    def keeps(self, earlier: Predecessor) -> bool:
+    def is_still_mounted(self, earlier: Predecessor) -> bool:
         """Return whether its service still mounts it after the deployment."""
         return earlier.mount.place in self._indexes[earlier.service].kept_places
 
@@ -60,18 +60,22 @@ class Predecessors:
             service.name
             for service, mounts in self._new_services
             if plan.has_same_image(earlier.service, service.spec)
-            if (mount := mounts.overlapping(earlier.mount.target)) is not None and not plan.owners_of(mount.place)
+            if (mount := mounts.find_overlapping(earlier.mount.target)) is not None and not plan.owners_of(mount.place)
         ]
 
     def match(self, service: Planned) -> list[tuple[RecordedMount, Predecessor | None]]:
         """Return each mount of the service with its predecessor. Stored facts come before the guess of a rename."""
         plan = self._plan
         # The data of a removed service with this name may have gone on under another one.
-        written = plan.written_afterwards if service.before is None else plan.written_by(service.spec, service.replicas)
+        written = (
+            plan.written_afterwards
+            if service.before is None
+            else plan.identities_written_by(service.spec, service.replicas)
+        )
         own = plan.records.get(service.name, DataRecord()).mounts
         own = [mount for mount in own if not service.has_mount(mount)]
-        dropped = MountIndex(mount for mount in own if not plan.identities(mount.place, 1) <= written)
-        matches = [(mount, self._recorded(service, mount, dropped)) for mount in service.mounts]
+        dropped = MountIndex(mount for mount in own if not plan.identities_of(mount.place, 1) <= written)
+        matches = [(mount, self._find_recorded(service, mount, dropped)) for mount in service.mounts]
         if service.before is not None and all(earlier is not None for _, earlier in matches):
             return matches
         owners = [earlier.service for _, earlier in matches if earlier is not None]
@@ -91,9 +95,9 @@ class Predecessors:
             return recorded
         has_other_image = not self._plan.has_same_image(recorded.service, service.spec)
         is_unrelated = has_other_image and recorded.mount.target != guess.mount.target
-        return guess if self.keeps(recorded) or is_unrelated else recorded
+        return guess if self.is_still_mounted(recorded) or is_unrelated else recorded
 
-    def _recorded(self, service: Planned, mount: RecordedMount, dropped: MountIndex) -> Predecessor | None:
+    def _find_recorded(self, service: Planned, mount: RecordedMount, dropped: MountIndex) -> Predecessor | None:
         """Return the service's own data at that path, or else the same data, or data that has left this place."""
         names = list(self._indexes)
         if service.before is not None and service.name in self._indexes:
@@ -101,14 +105,14 @@ class Predecessors:
             if (at_path := self._indexes[service.name].mounts.at(mount.target)) is not None:
                 return Predecessor(service.name, at_path)
             names.insert(0, service.name)
-        identities = sorted(self._plan.identities(mount.place, service.replicas))
+        identities = sorted(self._plan.identities_of(mount.place, service.replicas))
         for name in names:
             indexes = self._indexes[name]
             same = next((indexes.by_identity[key] for key in identities if key in indexes.by_identity), None)
             if same is not None:
-                return Predecessor(name, self._at_same_path(name, mount, service) or same)
+                return Predecessor(name, self._find_at_same_path(name, mount, service) or same)
             # A new major version may mount its data a level higher.
-            earlier = dropped.overlapping(mount.target) if name == service.name else None
+            earlier = dropped.find_overlapping(mount.target) if name == service.name else None
             if (earlier := earlier or self._find_newer_data(name, mount, service)) is not None:
                 return Predecessor(name, earlier)
         return None
@@ -119,11 +123,11 @@ class Predecessors:
         newer = indexes.given_up.having_left(mount.place)
         if newer is None and service.before is None and name in self._plan.request.leaving:
             # A rename is undone. The path gets older data even if the newer data stays mounted somewhere else.
-            at_path = indexes.mounts.overlapping(mount.target)
+            at_path = indexes.mounts.find_overlapping(mount.target)
             newer = at_path if at_path is not None and mount.place in at_path.left else None
         return None if newer is None or service.has_mount(newer) else newer
 
-    def _at_same_path(self, name: str, mount: RecordedMount, service: Planned) -> RecordedMount | None:
+    def _find_at_same_path(self, name: str, mount: RecordedMount, service: Planned) -> RecordedMount | None:
         """The path also decides for a service that takes over from `name`, with the same program."""
         at_path = self._indexes[name].mounts.at(mount.target)
         is_successor = service.before is None and self._plan.has_same_image(name, service.spec)
@@ -133,7 +137,7 @@ class Predecessors:
 
     def _path_of(self, name: str, mount: RecordedMount, service: Planned) -> Predecessor | None:
         """Return the data that a renamed service had at this path, also if it now mounts that data at another one."""
-        at_path = self._at_same_path(name, mount, service)
+        at_path = self._find_at_same_path(name, mount, service)
         if at_path is None or not any(own.place == at_path.place for own in service.mounts):
             return None
         return Predecessor(name, at_path)
@@ -178,7 +182,7 @@ def _guess_rename(mount: RecordedMount, candidates: list[_Candidate]) -> Predece
     service with the same image gives up at that path. The plan shows it, and the revision stores it."""
     guesses: dict[str, Predecessor] = {}
     for candidate in candidates:
-        earlier = candidate.given_up.overlapping(mount.target)
+        earlier = candidate.given_up.find_overlapping(mount.target)
         if earlier is not None and (candidate.is_recent or mount.is_anonymous):
             guesses.setdefault(earlier.place, Predecessor(candidate.service, earlier, candidate.has_same_image))
     if not guesses:

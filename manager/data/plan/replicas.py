@@ -15,7 +15,7 @@ from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_adopted, is_anonymous
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL, Location
-from manager.data.places import Place, is_path, mounted_places, of_slot, replicas_of, shown
+from manager.data.places import Place, describe_place, is_path, mounted_places, name_for_slot, replicas_of
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, replicas_may_share
@@ -29,11 +29,11 @@ _KEEP_ONE: Final = "A database needs one replica"
 def established_count(plan: Plan, service: Planned) -> int:
     """Return how many replicas the service's data is known to have. New data has as many as the service asks for."""
     if service.before is None or not service.homes:
-        owners = [record for place in _written(service) for record in plan.records_with(place.name)]
+        owners = [record for place in _written_local_places(service) for record in plan.records_with(place.name)]
         counts = [record.replicas for record in owners]
         if service.before is not None:  # it has not run, but may have taken the data over at scale 0
             counts += [service.record.replicas, replicas_of(service.before.spec)]
-        is_new = not any(copies.may_have_data(plan, name) for name in _names(service))
+        is_new = not any(copies.may_have_data(plan, name) for name in _written_place_names(service))
         return service.replicas if is_new or not counts else max(1, *counts)
     slots = list(service.before.slots.values())
     first_created = min((slot.created_at for slot in slots), default=0)
@@ -55,7 +55,7 @@ def _without_outdated_consent(plan: Plan, service: Planned) -> ServiceSpec:
     """Return the spec without a sharing label that only a revision has, because releases up to 0.5.0 added it."""
     if not plan.request.is_rollback or plan.request.is_restore:
         return service.spec
-    owners = [name for place in _written(service) for name in plan.owners_of(place.name)]
+    owners = [name for place in _written_local_places(service) for name in plan.owners_of(place.name)]
     names = [service.name] if service.before is not None else owners
     if any(allows_sharing(present.spec) for present in filter(None, map(plan.view.service_named, names))):
         return service.spec
@@ -69,9 +69,9 @@ def check(plan: Plan, service: Planned, location: Location | None) -> None:
         return
     if is_replicated(service.spec.labels):
         return  # the label is the user's word, and gives each replica a node of its own
-    common = [place for place in _written(service) if ".Task." not in place.mount.source]
+    common = [place for place in _written_local_places(service) if ".Task." not in place.mount.source]
     volumes = [place for place in common if place.mount.type == "volume"]
-    nodes = copies.allowed(plan, [service])
+    nodes = copies.find_allowed_nodes(plan, [service])
     is_together = len(nodes) < 2 or (location is not None and location.shared)
     refusals = len(plan.result.refusals)
     # `--atomic` returns to the count that has just run, and the tasks of a schedule end by themselves.
@@ -91,7 +91,7 @@ def check(plan: Plan, service: Planned, location: Location | None) -> None:
         plan.warn(service, text, is_standing=True)
 
 
-def _written(service: Planned) -> list[Place]:
+def _written_local_places(service: Planned) -> list[Place]:
     return [place for place in service.places if place.is_local and not place.mount.read_only]
 
 
@@ -102,8 +102,8 @@ def _find_read_only_data(service: Planned) -> list[Place]:
     return [place for place in places if place.name in written]
 
 
-def _names(service: Planned) -> list[str]:
-    return [of_slot(place.name, 1) for place in _written(service)]
+def _written_place_names(service: Planned) -> list[str]:
+    return [name_for_slot(place.name, 1) for place in _written_local_places(service)]
 
 
 def _check_second_writer(plan: Plan, service: Planned, places: list[Place]) -> None:
@@ -112,7 +112,7 @@ def _check_second_writer(plan: Plan, service: Planned, places: list[Place]) -> N
         return
     # The revision of a rollback cannot get the label.
     advice = "deploy that version from a file, and " if plan.request.is_rollback else ""
-    text = f"all its replicas would write to {shown(guarded[0].name)}, which has had one writer so far"
+    text = f"all its replicas would write to {describe_place(guarded[0].name)}, which has had one writer so far"
     plan.refuse(
         service,
         RefusalCode.SECOND_WRITER,
@@ -133,20 +133,20 @@ def _check_other_nodes(plan: Plan, service: Planned, places: list[Place]) -> Non
     if not names:
         return
     homes = service.homes[:1] or copies.nodes_with_files(plan, names[0])
-    text = f"{shown(names[0])} is on {plan.node_names(homes)}, and new replicas may run on other nodes"
+    text = f"{describe_place(names[0])} is on {plan.node_names(homes)}, and new replicas may run on other nodes"
     sharing = "If the program supports several writers, constrain the service to that node"
     if not may_share(plan, service):
         sharing += f", and {_LABEL}"
     remedies = [_KEEP_ONE, sharing]
     if not is_path(names[0]):
         remedies.append(f"For a volume per replica, put {SLOT} into its name")
-    plan.risk([service], text, *remedies, places=names)
+    plan.refuse_unless_allowed([service], text, *remedies, places=names)
 
 
 def _check_anonymous_volumes(plan: Plan, service: Planned) -> None:
     """As under Compose, each replica has its own. Most are caches, so only a guard makes that a risk."""
-    for place in _written(service):
-        name = of_slot(place.name, 1)
+    for place in _written_local_places(service):
+        name = name_for_slot(place.name, 1)
         if disposable.covers_path(service.spec.labels, place.target):
             continue
         if is_adopted(place.mount) and service.before is not None:
@@ -158,5 +158,5 @@ def _check_anonymous_volumes(plan: Plan, service: Planned) -> None:
             text = f"volume {name} has {place.target} of the first replica, and new replicas start empty. {_KEEP_ONE}"
         else:
             continue
-        plan.risk([service], text, places=[name])
+        plan.refuse_unless_allowed([service], text, places=[name])
         return

@@ -14,7 +14,7 @@ from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from manager.data import records
-from manager.data.places import Place, is_path, of_slot, replicas_of, shown, written_places
+from manager.data.places import Place, describe_place, is_path, name_for_slot, replicas_of, written_places
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.writers import Writer, may_share
@@ -29,7 +29,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
         declared: the services of the file. None for a client before 0.5.0, which has checked its file itself.
         nodes: by service, those on which it may run.
     """
-    present = {other.id: (other, _in_use(plan, other)) for other in plan.others}
+    present = {other.id: (other, _places_in_use(plan, other)) for other in plan.others}
     users: dict[str, dict[str, None]] = {}
     for other, used in present.values():
         for name in (name for _, names in used for name in names):
@@ -37,7 +37,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
     stopped = _stopped_owners(plan)
     partners: dict[str, list[str]] = {}
     for spec in declared.values() if declared is not None else (other.spec for other in plan.services):
-        for name in plan.written_by(spec, replicas_of(spec)):
+        for name in plan.identities_written_by(spec, replicas_of(spec)):
             partners.setdefault(name, []).append(spec.name)
     for service in plan.services:
         used = present[service.before.id][1] if service.before is not None and service.before.id in present else []
@@ -49,7 +49,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
             if grant.service not in plan.records or plan.view.service_named(grant.service) is not None
         ]
         for place in written_places(service.spec):
-            own = plan.identities(place.name, service.replicas)
+            own = plan.identities_of(place.name, service.replicas)
             in_file = {partner for name in own for partner in partners.get(name, ())} - {service.name}
             grants += [Grant(place=place.name, service=partner) for partner in sorted(in_file)]
             if not service.replicas:
@@ -78,7 +78,7 @@ def _users_of(names: set[str], users: Mapping[str, Iterable[str]]) -> dict[str, 
     return dict.fromkeys(identifier for name in sorted(names) for identifier in users.get(name, ()))
 
 
-def _in_use(plan: Plan, service: Service) -> list[tuple[Place, set[str]]]:
+def _places_in_use(plan: Plan, service: Service) -> list[tuple[Place, set[str]]]:
     """The places to which its tasks keep writing, each with its identities. A job ends by itself."""
     specs = [service.spec]
     status = service.update_status
@@ -87,7 +87,7 @@ def _in_use(plan: Plan, service: Service) -> list[tuple[Place, set[str]]]:
         specs.append(service.previous_spec)
     running = [spec for spec in specs if replicas_of(spec) and not spec.mode.is_job]
     return [
-        (place, plan.identities(place.name, replicas_of(spec))) for spec in running for place in written_places(spec)
+        (place, plan.identities_of(place.name, replicas_of(spec))) for spec in running for place in written_places(spec)
     ]
 
 
@@ -98,7 +98,7 @@ class _Meeting:
         self, plan: Plan, service: Planned, place: Place, other: Service, theirs: Place, nodes: set[str]
     ) -> None:
         self._plan, self._service, self._place, self._other, self._theirs = plan, service, place, other, theirs
-        self._name, self._where = other.spec.name, shown(of_slot(place.name, 1))
+        self._name, self._where = other.spec.name, describe_place(name_for_slot(place.name, 1))
         self._is_granted = may_share(
             Writer(service.spec, service.record, place), Writer(other.spec, records.record_of(other), theirs)
         )
@@ -117,11 +117,11 @@ class _Meeting:
             if is_new or (self._meets and not self._is_granted):
                 text = f"{name} is not in the file, and still writes to {self._where}"
                 self._refuse(f"{text}. Deploy with --prune, or run docker service rm {name}")
-        elif after is None or not self._keeps(after, shared):
+        elif after is None or not self._keeps_writing(after, shared):
             if is_new or after is None:
                 self._hand_over(after)
         elif is_new and declared is not None and name in declared:
-            if not request.is_rollback and not self._keeps(declared[name], shared):
+            if not request.is_rollback and not self._keeps_writing(declared[name], shared):
                 key = name.removeprefix(f"{plan.stack}_")
                 self._refuse(
                     f"takes over {self._where} from {name}, which still writes to it. Also pass --service {key}"
@@ -147,11 +147,11 @@ class _Meeting:
             self._hand_over(None)
         elif self._name in self._plan.request.leaving:
             text = f"may write to the same files as {self._name}, which is not in the file and still writes to"
-            self._plan.warn(self._service, f"{text} {shown(self._theirs.name)}")
+            self._plan.warn(self._service, f"{text} {describe_place(self._theirs.name)}")
 
-    def _keeps(self, spec: ServiceSpec, shared: set[str]) -> bool:
+    def _keeps_writing(self, spec: ServiceSpec, shared: set[str]) -> bool:
         replicas = replicas_of(spec, replicas_of(self._other.spec))
-        return replicas > 0 and shared <= self._plan.written_by(spec, replicas)
+        return replicas > 0 and shared <= self._plan.identities_written_by(spec, replicas)
 
     def _hand_over(self, after: ServiceSpec | None) -> None:
         plan, source = self._plan, self._theirs.mount.source
@@ -209,7 +209,7 @@ def _stopped_owners(plan: Plan) -> dict[str, list[tuple[Service, Place]]]:
         is_periodic = SCHEDULE in spec.labels or (policy is not None and policy.condition == "none")
         if not replicas_of(spec) and stays_with_data(spec.labels) and not is_periodic:
             for place in written_places(spec):
-                for name in plan.identities(place.name, len(other.slots)):
+                for name in plan.identities_of(place.name, len(other.slots)):
                     owners.setdefault(name, []).append((other, place))
     return owners
 
@@ -218,7 +218,7 @@ def _is_newcomer(plan: Plan, service: Planned, place: Place) -> bool:
     """Return whether the stack has not had this data. Stacks that both have had it may take turns, at scale 0."""
     others = set(plan.owners_of(place.name)) - {service.name}
     has_run_beside = any(_has_run(plan, name) for name in others)
-    return not has_run_beside and not copies.has_run_with(service, of_slot(place.name, 1))
+    return not has_run_beside and not copies.has_run_with(service, name_for_slot(place.name, 1))
 
 
 def _has_run(plan: Plan, name: str) -> bool:

@@ -18,7 +18,7 @@ from api.types.swarm import ReplicatedService, ServiceSpec
 from api.types.volumelocations import DataLocation
 from api.types.volumeviews import SwarmVolume
 from manager.data import records
-from manager.data.places import Place, of_slot, places_of, replicas_of, slots_of, written_places
+from manager.data.places import Place, name_for_slot, places_of, replicas_of, slots_of, written_places
 from manager.store.view import View
 
 
@@ -26,7 +26,8 @@ class Survey(NamedTuple):
     """What the nodes have."""
 
     copies: Sequence[SwarmVolume] = ()
-    """The volumes, without outdated copies, and the directories and `paths.subdirectories` that have files."""
+    """The volumes, without outdated copies, and the directories and `paths.subdirectories_to_survey` that have
+    files."""
     silent: Collection[str] = ()
     """The nodes that have not responded."""
     unknown: Collection[str] = ()
@@ -73,7 +74,7 @@ class Planned:
         if self.before is None:
             return set()
         numbers = self.before.slots or [1]
-        return {of_slot(place.name, slot) for place in places_of(self.before.spec) for slot in numbers}
+        return {name_for_slot(place.name, slot) for place in places_of(self.before.spec) for slot in numbers}
 
 
 class Plan:
@@ -89,15 +90,17 @@ class Plan:
         ]
         """The present services of all stacks that have or had data."""
         self.removed = records.removed_records(view, stack)
-        self.records = self._records()
+        self.records = self._load_records()
         """By service: those of the stack. The present services come first, and then the one that was removed last."""
-        self.services = [self._planned(data_service) for data_service in (*request.services, *self._scaled_services())]
+        self.services = [
+            self._plan_service(data_service) for data_service in (*request.services, *self._scaled_services())
+        ]
         self._by_name = {service.name: service for service in self.services}
         self._copies: dict[str, list[SwarmVolume]] = {}
         for row in survey.copies:
             self._copies.setdefault(row.name, []).append(row)
 
-    def _records(self) -> dict[str, DataRecord]:
+    def _load_records(self) -> dict[str, DataRecord]:
         present = [service for service in self.others if records.stack_of(service.spec) == self.stack]
         by_service = {service.spec.name: records.record_of(service) for service in present}
         by_service |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
@@ -107,7 +110,7 @@ class Plan:
                 by_service.setdefault(spec.name, records.record_of_spec(spec))
         return by_service
 
-    def _planned(self, data_service: DataService) -> Planned:
+    def _plan_service(self, data_service: DataService) -> Planned:
         spec, before = data_service.spec, self.view.service_named(data_service.spec.name)
         # Without a count in the file, a service keeps its own.
         replicas = replicas_of(spec, replicas_of(before.spec) if before is not None else 1)
@@ -180,23 +183,23 @@ class Plan:
     def _owners(self) -> dict[str, list[str]]:
         owners: dict[str, list[str]] = {}
         for name, record in self.records.items():
-            for place in {of_slot(mount.place, 1) for mount in record.mounts}:
+            for place in {name_for_slot(mount.place, 1) for mount in record.mounts}:
                 owners.setdefault(place, []).append(name)
         return owners
 
     def owners_of(self, place: str) -> list[str]:
         """Return the stack's services, present or removed, whose records have this place."""
-        return self._owners.get(of_slot(place, 1), [])
+        return self._owners.get(name_for_slot(place, 1), [])
 
     @cached_property
     def _removed_from_other_stacks(self) -> dict[str, tuple[DataRecord, RecordedMount]]:
         rows = sorted(self.view.all(DataLocation), key=lambda row: row.meta.version)
         removed = [row.removed for row in rows if row.removed is not None and row.stack != self.stack]
-        return {of_slot(mount.place, 1): (record, mount) for record in removed for mount in record.mounts}
+        return {name_for_slot(mount.place, 1): (record, mount) for record in removed for mount in record.mounts}
 
     def removed_from_other_stack(self, place: str) -> tuple[DataRecord, RecordedMount] | None:
         """Return the last record of this place that another stack has left, as after the rename of a stack."""
-        return self._removed_from_other_stacks.get(of_slot(place, 1))
+        return self._removed_from_other_stacks.get(name_for_slot(place, 1))
 
     def records_with(self, place: str) -> list[DataRecord]:
         """Return the records of the stack that have this place, or else that of a removed service of another one."""
@@ -208,15 +211,17 @@ class Plan:
     @cached_property
     def written_afterwards(self) -> set[str]:
         """The identities of all that the stack writes to after the deployment."""
-        names = {name for service in self.services for name in self.written_by(service.spec, service.replicas)}
+        names = {
+            name for service in self.services for name in self.identities_written_by(service.spec, service.replicas)
+        }
         for other in self.others:
             if records.stack_of(other.spec) == self.stack and (spec := self.spec_after(other)) is not None:
-                names |= self.written_by(spec, replicas_of(spec))
+                names |= self.identities_written_by(spec, replicas_of(spec))
         return names
 
     def is_given_up(self, mount: RecordedMount, replicas: int = 1) -> bool:
         """Return whether no service of the stack goes on writing to the data of one of these replicas."""
-        return not self.identities(mount.place, replicas) <= self.written_afterwards
+        return not self.identities_of(mount.place, replicas) <= self.written_afterwards
 
     @cached_property
     def _new_users(self) -> dict[str, list[tuple[Planned, str]]]:
@@ -224,20 +229,20 @@ class Plan:
         users: dict[str, list[tuple[Planned, str]]] = {}
         for service in self.services:
             for mount in service.mounts:
-                if (name := of_slot(mount.place, 1)) not in service.earlier_places:
+                if (name := name_for_slot(mount.place, 1)) not in service.earlier_places:
                     users.setdefault(name, []).append((service, mount.target))
         return users
 
     def is_handed_over(self, mount: RecordedMount) -> bool:
         """Return whether a service begins to mount this data at the same path, as when one service is split in two."""
-        return any(target == mount.target for _, target in self._new_users.get(of_slot(mount.place, 1), ()))
+        return any(target == mount.target for _, target in self._new_users.get(name_for_slot(mount.place, 1), ()))
 
     def is_taken_over(self, name: str, mount: RecordedMount) -> bool:
         """Return whether another service gets this data of the service `name`, with its image or at its path.
 
         Another program that mounts it elsewhere, such as a backup tool, does not continue that service.
         """
-        users = self._new_users.get(of_slot(mount.place, 1), ())
+        users = self._new_users.get(name_for_slot(mount.place, 1), ())
         return self.is_handed_over(mount) or any(self.has_same_image(name, user.spec) for user, _ in users)
 
     @cached_property
@@ -245,27 +250,27 @@ class Plan:
         """The identities of all that a job writes to now. A deployment waits for it only after the plan."""
         jobs = [service for service in self.others if service.spec.mode.is_job]
         running = [job for job in jobs if any(map(_is_unfinished, self.view.tasks_of_service(job.id)))]
-        return {name for job in running for name in self.written_by(job.spec, 1)}
+        return {name for job in running for name in self.identities_written_by(job.spec, 1)}
 
     # --- what the nodes have ----------------------------------------------------------------------------------------
 
-    def copies(self, place: str) -> list[SwarmVolume]:
+    def copies_of(self, place: str) -> list[SwarmVolume]:
         return self._copies.get(place, [])
 
     def has_data(self, place: str) -> bool:
-        return any(not row.empty for row in self.copies(place))
+        return any(not row.empty for row in self.copies_of(place))
 
     def identity(self, place: str) -> str:
         """The same for all names of a directory: a symbolic link, or a volume with the option `bind`."""
         for _ in range(2):  # a volume's device may be a link
-            place = min((row.path for row in self.copies(place) if row.path), default=place)
+            place = min((row.path for row in self.copies_of(place) if row.path), default=place)
         return place
 
-    def identities(self, place: str, replicas: int) -> set[str]:
-        return {self.identity(name) for name in {of_slot(place, slot) for slot in slots_of(replicas)}}
+    def identities_of(self, place: str, replicas: int) -> set[str]:
+        return {self.identity(name) for name in {name_for_slot(place, slot) for slot in slots_of(replicas)}}
 
-    def written_by(self, spec: ServiceSpec, replicas: int) -> set[str]:
-        return {name for place in written_places(spec) for name in self.identities(place.name, replicas)}
+    def identities_written_by(self, spec: ServiceSpec, replicas: int) -> set[str]:
+        return {name for place in written_places(spec) for name in self.identities_of(place.name, replicas)}
 
     # --- results ----------------------------------------------------------------------------------------------------
 
@@ -285,7 +290,7 @@ class Plan:
         """Return whether a flag allows a change of one of these places."""
         return self.request.allow_empty or not self._named_places.isdisjoint(places)
 
-    def risk(
+    def refuse_unless_allowed(
         self,
         group: Sequence[Planned],
         text: str,
@@ -294,8 +299,8 @@ class Plan:
         code: RefusalCode = RefusalCode.MISSING_DATA,
     ) -> None:
         """Refuses unless the user has named one of `places`. By default these are all that the services write to."""
-        places = places or [of_slot(place.name, 1) for service in group for place in written_places(service.spec)]
-        places = places or [of_slot(place.name, 1) for service in group for place in service.places]
+        places = places or [name_for_slot(place.name, 1) for service in group for place in written_places(service.spec)]
+        places = places or [name_for_slot(place.name, 1) for service in group for place in service.places]
         text = f"{', '.join(service.name for service in group)}: {text}"
         if self.is_named(places):
             self.result.warnings.append(f"{text} (ignored)")

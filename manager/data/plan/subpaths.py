@@ -6,21 +6,23 @@ import posixpath
 
 from api.types.datarecords import RecordedMount
 from manager.data import records
-from manager.data.places import of_slot, shown, slots_of
+from manager.data.places import describe_place, name_for_slot, slots_of
 from manager.data.plan import copies
 from manager.data.plan.predecessors import Predecessor
 from manager.data.plan.state import Plan, Planned
 
 
-def subdirectories(plan: Plan) -> set[str]:
+def subdirectories_to_survey(plan: Plan) -> set[str]:
     """Return those about which the nodes must be asked: the subpaths of the file and of the records."""
-    planned = {_subdirectory(mount) for service in plan.services for mount in service.mounts if mount.subpath}
-    earlier = {_subdirectory(mount) for name in plan.records for mount in _earlier_mounts(plan, name) if mount.subpath}
+    planned = {_subdirectory_of(mount) for service in plan.services for mount in service.mounts if mount.subpath}
+    earlier = {
+        _subdirectory_of(mount) for name in plan.records for mount in _earlier_mounts(plan, name) if mount.subpath
+    }
     return planned | earlier
 
 
-def _subdirectory(mount: RecordedMount) -> str:
-    return f"{of_slot(mount.place, 1)}/{mount.subpath}"
+def _subdirectory_of(mount: RecordedMount) -> str:
+    return f"{name_for_slot(mount.place, 1)}/{mount.subpath}"
 
 
 def _earlier_mounts(plan: Plan, name: str) -> list[RecordedMount]:
@@ -45,7 +47,7 @@ class Check:
     def __init__(self, plan: Plan, service: Planned) -> None:
         self._plan = plan
         self._service = service
-        self._mounted = {(of_slot(place.name, 1), place.subpath) for place in service.places}
+        self._mounted = {(name_for_slot(place.name, 1), place.subpath) for place in service.places}
         self._earlier: dict[str, dict[str, RecordedMount]] = {}
         """By service, and then by path."""
 
@@ -53,7 +55,7 @@ class Check:
         earlier = self._with_subpath(predecessor)
         if earlier.subpath is None or self._plan.request.is_restore or not records.is_same(earlier.place, mount.place):
             return
-        volume = of_slot(earlier.place, 1)
+        volume = name_for_slot(earlier.place, 1)
         # A further mount of the volume changes nothing, and neither does one that only moves to another path.
         if mount.target != earlier.target and (volume, earlier.subpath) in self._mounted:
             return
@@ -63,7 +65,9 @@ class Check:
         text = f"its data at {earlier.target} is {_describe(earlier)}, but it would mount {_describe(mount)}"
         if copies.silent_nodes(self._plan, volume):
             text += ", and the node with its data did not respond"
-        self._plan.risk([self._service], f"{text}. To keep the data, mount the volume {remedy}", places=[volume])
+        self._plan.refuse_unless_allowed(
+            [self._service], f"{text}. To keep the data, mount the volume {remedy}", places=[volume]
+        )
 
     def _with_subpath(self, predecessor: Predecessor) -> RecordedMount:
         name = predecessor.service
@@ -73,9 +77,9 @@ class Check:
 
     def _may_have_files(self, earlier: RecordedMount) -> bool:
         plan = self._plan
-        first = of_slot(earlier.place, 1)
+        first = name_for_slot(earlier.place, 1)
         # The nodes are asked only about the subpath of the first replica.
-        others = {of_slot(earlier.place, slot) for slot in slots_of(self._service.replicas)} - {first}
+        others = {name_for_slot(earlier.place, slot) for slot in slots_of(self._service.replicas)} - {first}
         if has_files(plan, first, earlier.subpath or "") or any(map(plan.has_data, others)):
             return True
         return bool(copies.silent_nodes(plan, first)) or plan.identity(first) in plan.written_by_jobs
@@ -88,5 +92,5 @@ def _has_same_layout(earlier: RecordedMount, mount: RecordedMount) -> bool:
 
 
 def _describe(mount: RecordedMount) -> str:
-    volume = shown(of_slot(mount.place, 1))
+    volume = describe_place(name_for_slot(mount.place, 1))
     return f"the subpath {mount.subpath} of {volume}" if mount.subpath else f"the whole {volume}"

@@ -33,9 +33,9 @@ async def main(root):
     record = lambda *places: ContainerRecord(
         id="c1", name="c", created_ns=0, image_id="", config=None, host_config=None, path="", secret_paths=list(places)
     )
-    async with handing.laid_out(record(), {}) as none:
+    async with handing.provide_mounts(record(), {}) as none:
         assert none == [] and not layout.secrets.exists()
-    async with handing.laid_out(record("/run/secrets/a", "/b"), {}) as found:
+    async with handing.provide_mounts(record("/run/secrets/a", "/b"), {}) as found:
         sources = [Path(mount.source) for mount in found]
         assert [mount.target for mount in found] == ["/run/secrets/a", "/b"]
         seen = [path.stat() for path in sources]

@@ -31,7 +31,7 @@ from daemon.site.volumes import SiteVolumes
 from manager import operations as ops
 from manager.site.report import site_problems
 from manager.store.transitions import Component
-from manager.volumes.backups import planned, repository_of
+from manager.volumes.backups import plan_backups, repository_of
 from tests.integration.volumes.copies import node_in, volume
 from tests.integration.volumes.test_backups import damage, location, lock, order, plain_restic, template
 from tests.unit.manager.alerts.test_alert_delivery import alerts, break_service, hook
@@ -382,7 +382,7 @@ async def test_volumes_are_backed_up_again_when_the_repository_is_replaced(sites
     def planned_with(known_id):
         status = BackupStatus(started_at=now, snapshot="1234", repository=str(location), repository_id=known_id)
         slots = {1: replace(service.slots[1], backup=status)}
-        return planned(view, replace(service, slots=slots), now, lambda: "run")[0].slots[1].backup
+        return plan_backups(view, replace(service, slots=slots), now, lambda: "run")[0].slots[1].backup
 
     assert (planned_with(repository_id).snapshot, planned_with(repository_id).started_at) == ("1234", now)
     lost = planned_with("of the lost repository")

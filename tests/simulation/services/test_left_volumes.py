@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from manager.problems.rules import of_service
+from manager.problems.rules import check_service
 from manager.volumes import leftbehind
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
@@ -18,7 +18,7 @@ LEFT = "web.1 moved from host-n1 to host-n2 without its local volumes"
 
 
 def problems(swarm, name):
-    found = of_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
+    found = check_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
     return [problem for problem in found if problem.key.startswith("volume-left") and problem.severity == "fault"]
 
 

@@ -369,8 +369,8 @@ def test_locations_are_checked_and_expire(swarm):
     locate(swarm, "n1", "unused")
     swarm.create(spec_of(STAY | AT_DATA, mount=LOCAL))
     view, now = swarm.store.view(), swarm.clock.now_ns()
-    assert locationrecords.expired(view, now) == []
-    assert [location.name for location in locationrecords.expired(view, now + locationrecords.UNUSED_NS + NS)] == [
+    assert locationrecords.find_expired(view, now) == []
+    assert [location.name for location in locationrecords.find_expired(view, now + locationrecords.UNUSED_NS + NS)] == [
         "unused"
     ]
 

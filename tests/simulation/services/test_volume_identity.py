@@ -209,7 +209,7 @@ def test_checks_follow_their_schedule_and_a_failure_is_a_problem(swarm):
     assert "The check of the backups of web.1 failed: full" in problems(swarm)
     swarm.hosts[home].connected = False
     swarm.update(with_label, "shoal.backup.keep", "last=1", wait_s=40 * 60)
-    assert [order.keep for order in swarm.volumes.orders(home).backups] == [{}]
+    assert [order.keep for order in swarm.volumes.orders_for(home).backups] == [{}]
 
 
 def test_the_secret_of_a_backup_is_in_use(swarm):

@@ -14,7 +14,7 @@ from api.types.objects import TaskState
 from api.types.secret import DependencySpec
 from api.types.swarm import Mount
 from manager.controlapi.secrets import DependencyMutations
-from manager.problems.rules import of_service
+from manager.problems.rules import check_service
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, NFS, with_constraint, with_image, with_label, with_replicas
 from tests.simulation.services.volumeworld import HEARTBEAT_S, Volume, VolumeWorld
@@ -35,7 +35,7 @@ def swarm():
 
 
 def problems(swarm, name="web"):
-    found = of_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
+    found = check_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
     return " | ".join(f"{problem.what}: {problem.why}" for problem in found)
 
 

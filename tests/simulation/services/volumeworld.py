@@ -135,7 +135,7 @@ class VolumeWorld(Scenario):
             for name, host in self.machines.items():
                 disk = self.disks[name]
                 if reachable := name in self.hosts and host.connected and bool(self._leader):
-                    disk.heard_at, disk.orders = self.loop.time(), self.volumes.orders(name) or disk.orders
+                    disk.heard_at, disk.orders = self.loop.time(), self.volumes.orders_for(name) or disk.orders
                 self._write(name)
                 for report in list(self._work(name)) if reachable else ():
                     try:

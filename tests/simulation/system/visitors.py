@@ -43,7 +43,7 @@ def routes(world, cluster):
 
     responses._fetch_status = status
     responses._accepts_connections = accepts
-    of_service = partial(responses.of_service, cluster)
+    of_service = partial(responses.probe_urls, cluster)
     return deploychecks.routes(cluster, no_listeners, of_service, partial(responses.closed_ports, cluster))
 
 

@@ -57,7 +57,9 @@ def test_an_address_at_which_nothing_could_answer_is_refused() -> None:
 
 def test_labels_of_a_node_stand_for_their_values() -> None:
     labels = {"shoal.publish.8080": "node.labels.public,eth1", "other": "node.labels.public"}
-    assert publishing.on_node(labels, {"public": "192.0.2.1"}) == labels | {"shoal.publish.8080": "192.0.2.1,eth1"}
-    assert publishing.on_node(labels, {})["shoal.publish.8080"] == "eth1"
+    assert publishing.labels_on_node(labels, {"public": "192.0.2.1"}) == labels | {
+        "shoal.publish.8080": "192.0.2.1,eth1"
+    }
+    assert publishing.labels_on_node(labels, {})["shoal.publish.8080"] == "eth1"
     found = publishing.resolve_addresses("2001:DB8::0005,eth1", {"eth1": ["192.0.2.1"]}.__getitem__)
     assert found == ("2001:db8::5", "192.0.2.1")

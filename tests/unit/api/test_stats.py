@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.wire.stats import of_version
+from api.wire.stats import adapt_to_version
 
 CPU: dict[str, Any] = {"cpu_usage": {"total_usage": 5}, "throttling_data": {}}
 DOCUMENT: dict[str, Any] = {
@@ -20,14 +20,14 @@ DOCUMENT: dict[str, Any] = {
 
 
 def test_stats_at_the_current_api_version() -> None:
-    assert of_version(DOCUMENT, (1, 25)) is DOCUMENT
+    assert adapt_to_version(DOCUMENT, (1, 25)) is DOCUMENT
 
 
 def test_stats_at_the_oldest_api_version() -> None:
-    old = of_version(DOCUMENT, (1, 24))
+    old = adapt_to_version(DOCUMENT, (1, 24))
     assert not {"preread", "num_procs", "storage_stats"} & old.keys()
     assert old["blkio_stats"] == {"io_service_bytes_recursive": [1]}
     assert (old["networks"], old["memory_stats"]) == ({}, {})
     assert old["cpu_stats"]["cpu_usage"] == {"percpu_usage": [], "total_usage": 5}
-    busy = of_version({**DOCUMENT, "memory_stats": {"usage": 7}}, (1, 24))
+    busy = adapt_to_version({**DOCUMENT, "memory_stats": {"usage": 7}}, (1, 24))
     assert busy["memory_stats"] == {"failcnt": 0, "usage": 7}

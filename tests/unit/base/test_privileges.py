@@ -11,10 +11,10 @@ import pytest
 
 SCRIPT = """
 import json, subprocess, sys
-from base.privileges import Capability, keep
+from base.privileges import Capability, keep_only_capabilities
 def sets(text):
     return {line[:6]: int(line.split()[1], 16) for line in text.splitlines() if line.startswith("Cap")}
-keep([Capability.KILL, Capability.SETFCAP], for_good=sys.argv[1] == "good")
+keep_only_capabilities([Capability.KILL, Capability.SETFCAP], for_good=sys.argv[1] == "good")
 child = subprocess.run(["cat", "/proc/self/status"], capture_output=True, text=True).stdout
 print(json.dumps([sets(open("/proc/self/status").read()), sets(child)]))
 """

@@ -13,7 +13,7 @@ from aiohttp import web
 from api import errors
 from api.types.access import ApiClient, ClientBody
 from ca.identity import IdentityStore
-from cli.host.backup import catch_up, read, restore, run_backup, run_restore, take
+from cli.host.backup import catch_up, read, restore, run_backup, run_restore, take_backup
 from cli.swarm.access.context import new_key
 from daemon.access.port import AccessPort
 from daemon.swarm.state import NodeState, read_state, write_state
@@ -47,7 +47,7 @@ async def test_a_live_manager_is_backed_up_and_restored_elsewhere(
         cluster = await host.control().get_cluster()
         for name in ("ann", "eve"):
             await host.manager.access.add(name, ClientBody(role="admin", request=new_key()[1], address="m1"))
-        made = take(root, target, SECRET)
+        made = take_backup(root, target, SECRET)
         assert target.stat().st_mode & 0o777 == 0o600
         assert cluster.join_tokens.worker.encode() not in target.read_bytes()
         await host.control().create_service(service_spec("later"))
@@ -101,7 +101,7 @@ async def test_what_cannot_be_trusted_is_refused(tmp_path: Path) -> None:
         (root / "m1").rename(root / "swarm")
         swarm.first.directory = root / "swarm"
         settled(swarm, root)
-        take(root, target, SECRET)
+        take_backup(root, target, SECRET)
         with pytest.raises(errors.InvalidArgument, match="key is wrong"):
             read(target, b"another key")
         whole = target.read_bytes()
@@ -120,7 +120,7 @@ async def test_what_cannot_be_trusted_is_refused(tmp_path: Path) -> None:
         keys = root / "swarm" / "certificates" / "swarm-raft.keys"
         keys.write_bytes(keys.read_bytes().replace(b'"number":1', b'"number":2'))
         with pytest.raises(errors.Internal, match="key"):
-            take(root, target, SECRET)
+            take_backup(root, target, SECRET)
         assert target.read_bytes() == whole
         assert sorted(path.name for path in tmp_path.iterdir()) == ["busy", "old", "x.backup"]
 

@@ -16,7 +16,7 @@ from base.clock import NS
 from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer, new_unlock_key
 from ca.tls import open_channel
-from cli.host.backup import restore, take
+from cli.host.backup import restore, take_backup
 from daemon.swarm import splitbrain
 from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
 from manager.cluster import logarchive, raftkeys
@@ -74,7 +74,7 @@ async def test_a_restore_is_refused_beside_a_leader_unless_forced(tmp_path: Path
     async with node.up() as membership:
         addr = free_addr()
         await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
-        take(node.root, backup, SECRET)
+        take_backup(node.root, backup, SECRET)
         with pytest.raises(Conflict, match=f"still has a leader, at {addr}.*--force"):
             await asyncio.to_thread(restore, root, backup, SECRET, free_addr())
         assert [path.name for path in root.iterdir()] == ["lock"]

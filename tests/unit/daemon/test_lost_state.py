@@ -91,7 +91,7 @@ async def main():
     setattr(*{
         "start": (node.SwarmMember, "commit"),
         "half": (node.IdentityStore, "save"),
-        "end": (node, "settle"),
+        "end": (node, "commit_membership"),
     }[sys.argv[2]], end)
     async with Node(Path(sys.argv[1])).up() as membership:
         addr = free_addr()

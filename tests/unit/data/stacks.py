@@ -113,7 +113,7 @@ class Swarm:
             self.put(replace(task, spec=spec.task_template, desired_state=TaskState.RUNNING, status=status))
 
     def remove(self, name):
-        row = records.after_removal(self.view, self.view.service_named(name))
+        row = records.record_after_removal(self.view, self.view.service_named(name))
         self._tables.rows["services"].delete(name)
         if row is not None:
             self.put(row)
@@ -149,7 +149,7 @@ class Swarm:
                 self.remove(service.id)
         for spec in specs_of(stack):
             self.run(spec, homes, admission.records.get(spec.name))
-            self.put(records.after_update(self.view, self.view.service_named(spec.name), has_run=True))
+            self.put(records.settle_after_update(self.view, self.view.service_named(spec.name), has_run=True))
         self.record_deployment(specs_of(stack))
         return admission.plan
 

@@ -275,9 +275,9 @@ def test_each_change_between_two_major_versions_needs_consent() -> None:
 def test_a_docker_rollback_to_the_earlier_major_version_is_a_change_of_data() -> None:
     swarm = upgraded()
     before = swarm.view.service_named("s_db")
-    after = records.admitted(swarm.view, before, replace(before, spec=specs_of(SEVENTEEN)[0]), "")
+    after = records.admit_service(swarm.view, before, replace(before, spec=specs_of(SEVENTEEN)[0]), "")
     assert [(old.place, new.place) for old, new in records.unaccepted_changes(after)] == [("new", "old")]
-    assert not list(records.unaccepted_changes(records.adopted(after)))
+    assert not list(records.unaccepted_changes(records.adopt_volumes(after)))
 
 
 def test_the_volume_of_a_failed_attempt_does_not_pass_for_a_prepared_one() -> None:
@@ -285,7 +285,7 @@ def test_the_volume_of_a_failed_attempt_does_not_pass_for_a_prepared_one() -> No
     swarm.deploy(SEVENTEEN)
     record = swarm.admit(stack_of(EIGHTEEN), OLD, allow_empty=True).records["s_db"]
     swarm.run(specs_of(SEVENTEEN)[0], ["w1"], record, previous_spec=specs_of(EIGHTEEN)[0])
-    swarm.put(records.after_update(swarm.view, swarm.view.service_named("s_db"), has_run=True))
+    swarm.put(records.settle_after_update(swarm.view, swarm.view.service_named("s_db"), has_run=True))
     assert texts(swarm.admit(stack_of(EIGHTEEN), OLD, NEW).plan)
     assert not texts(swarm.admit(stack_of(SEVENTEEN), OLD, NEW).plan)
 

@@ -69,9 +69,9 @@ def test_a_failover_takes_a_copy_of_the_data_or_one_of_an_earlier_release(conten
 def test_a_copy_that_is_reported_again_does_not_get_the_new_volumes(identities):
     swarm = site(standby=Standby(target="w2", node_id="w2", taken_at=5, volumes=["earlier"]))
     report = VolumeReport(id="set", done=True, taken_at=5, identities=identities)
-    assert origins.missing_in_standby(swarm.view, standby.reported(volume_set(swarm), report, str)) == ["data"]
+    assert origins.missing_in_standby(swarm.view, standby.apply_report(volume_set(swarm), report, str)) == ["data"]
     fresh = replace(report, taken_at=6, identities={"data": SECOND} if identities else {})
-    assert origins.missing_in_standby(swarm.view, standby.reported(volume_set(swarm), fresh, str)) == []
+    assert origins.missing_in_standby(swarm.view, standby.apply_report(volume_set(swarm), fresh, str)) == []
 
 
 def test_a_standby_that_lacks_a_volume_is_refreshed_at_once():
@@ -87,24 +87,24 @@ def test_a_standby_that_lacks_a_volume_is_refreshed_at_once():
 
 
 def after_transfer(before, kind, installed, **fields):
-    begun = transfers.changed(transfers.begun(before, kind, "w2", 9, "id"), **fields)
-    return transfers.finished(site().view, begun, {"data": installed}, 10)
+    begun = transfers.update_transfer(transfers.begin_transfer(before, kind, "w2", 9, "id"), **fields)
+    return transfers.finish_transfer(site().view, begun, {"data": installed}, 10)
 
 
 def test_a_restore_and_a_move_keep_the_origin_and_a_new_volume_has_another():
     installed = VolumeIdentity(created_ns=9)
     fields = {"restored": {"data": "data.restored"}, "origins": {"data": "1"}}
     restored = after_transfer(volume_set(site()), TransferKind.RESTORE, installed, **fields)
-    assert origins.of_set(restored) == {"data": "1"}
+    assert origins.origins_of_set(restored) == {"data": "1"}
     moved = after_transfer(restored, TransferKind.MOVE, replace(installed, generation=20))
-    assert origins.of_set(moved) == {"data": "1"}
+    assert origins.origins_of_set(moved) == {"data": "1"}
     view = site().view
     inventory = Inventory(
         volumes={"data": KnownVolume(identity=VolumeIdentity(created_ns=30))},
         removed={"data": [moved.identities["data"]]},
         seen={"set": identity.claim_order(view, moved).version},
     )
-    assert origins.of_set(identity.checked(view, moved, {"w2": inventory}, 31)) == {"data": "30"}
+    assert origins.origins_of_set(identity.verify_identities(view, moved, {"w2": inventory}, 31)) == {"data": "30"}
 
 
 @pytest.mark.parametrize("keeps_set", [True, False])
@@ -115,14 +115,16 @@ def test_a_restored_volume_keeps_its_origin_while_the_service_has_left_it(return
     mounts = [RecordedMount(target="/data", place="data2", left=["data"])]
     swarm.put(replace(service, data=replace(service.data, mounts=mounts)))
     swarm.put(replace(volume_set(swarm), volumes=["data", "data2"] if keeps_set else ["data"]))
-    for changed in membership.reconciled(swarm.view, [swarm.view.service_named("s_db")], 5, lambda: "new"):
+    for changed in membership.reconcile_sets(swarm.view, [swarm.view.service_named("s_db")], 5, lambda: "new"):
         swarm.put(changed)
     present = swarm.view.get(VolumeSet, "set" if keeps_set else "new")
     assert present.volumes == ["data2"]
     present = replace(present, volumes=["data"])
     seen = {present.id: identity.claim_order(swarm.view, present).version}
     inventory = Inventory(volumes={"data": KnownVolume(identity=returned)}, seen=seen)
-    assert origins.of_set(identity.checked(swarm.view, present, {"w1": inventory}, 31)) == {"data": origin}
+    assert origins.origins_of_set(identity.verify_identities(swarm.view, present, {"w1": inventory}, 31)) == {
+        "data": origin
+    }
 
 
 @pytest.mark.parametrize(
@@ -158,14 +160,14 @@ def test_a_snapshot_from_before_an_upgrade_does_not_pass_for_a_volume_that_was_c
         chosen(*snapshots)
     assert chosen(*snapshots, replace=False) == "yesterday"
     assert chosen(*snapshots, snapshot="legacy") == "legacy"
-    (piece,) = coverage.of_data(site().view, {"s_db": snapshots}, ["ours"])
+    (piece,) = coverage.assess_data(site().view, {"s_db": snapshots}, ["ours"])
     assert piece.source is None
 
 
 def test_a_snapshot_without_an_origin_counts_beside_older_ones_and_those_of_other_volumes():
     snapshots = [snapshot("older", "1", -3), snapshot("legacy", "", -2), snapshot("left", "3", -1, volume="data18")]
     assert chosen(*snapshots) == "legacy"
-    (piece,) = coverage.of_data(site().view, {"s_db": snapshots}, ["ours"])
+    (piece,) = coverage.assess_data(site().view, {"s_db": snapshots}, ["ours"])
     assert piece.source.snapshot.id == "legacy"
 
 
@@ -180,7 +182,7 @@ def test_other_snapshots_can_still_be_restored():
 def test_the_site_and_the_list_count_only_a_snapshot_of_the_present_data(origin, counts):
     status = BackupStatus(snapshot="id", taken_at=5, volumes=["data"], origins=snapshot("id", origin).origins)
     view = site(backup=status).view
-    (piece,) = coverage.as_recorded(view)
+    (piece,) = coverage.assess_from_store(view)
     (row,) = listing.list_volumes(view, {})
     assert (piece.source is not None) == counts
     assert bool(row.backup.snapshot) == counts
@@ -189,7 +191,7 @@ def test_the_site_and_the_list_count_only_a_snapshot_of_the_present_data(origin,
 @pytest.mark.parametrize("time", [-8, 8], ids=["clock behind", "clock ahead"])
 def test_the_restore_of_a_site_chooses_by_identity_whatever_the_clock_of_the_node_says(time):
     def source(*snapshots):
-        (piece,) = coverage.of_data(site().view, {"s_db": snapshots}, ["ours"])
+        (piece,) = coverage.assess_data(site().view, {"s_db": snapshots}, ["ours"])
         return piece.source and piece.source.snapshot.id
 
     assert source(snapshot("deleted", "1", time)) is None
@@ -209,7 +211,7 @@ def test_the_restore_of_a_site_names_a_newer_snapshot_of_other_data(time, expect
 def test_a_snapshot_of_another_directory_at_the_same_path_is_no_backup(path, counts):
     view = site("/srv/new", labels={"shoal.backup": "@daily", "shoal.backup.binds": "/data"}).view
     taken = snapshot("id", origin_of_directory(path), volume=bind_name("/data"))
-    (piece,) = coverage.of_data(view, {"s_db": [taken]}, ["ours"])
+    (piece,) = coverage.assess_data(view, {"s_db": [taken]}, ["ours"])
     assert (piece.source is not None) == counts
 
 

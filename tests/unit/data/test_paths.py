@@ -71,7 +71,7 @@ def test_correcting_a_mount_path_by_a_docker_command_is_a_fault():
     swarm = deployed({"/typo": "data", "/pg/data": "auto"})
     before = swarm.view.service_named("s_db")
     (spec,) = specs_of({"db": mounts({"/pg/data": "data"})})
-    after = records.admitted(swarm.view, before, replace(before, spec=spec), "")
+    after = records.admit_service(swarm.view, before, replace(before, spec=spec), "")
     assert [(old.place, new.place) for old, new in records.unaccepted_changes(after)] == [("auto", "data")]
 
 
@@ -264,11 +264,11 @@ def calls_for(count):
     try:
         for stack in stacks:
             if (before := swarm.view.service_named("s_db")) is not None:
-                after = records.admitted(swarm.view, before, replace(before, spec=specs_of(stack)[0]), "")
+                after = records.admit_service(swarm.view, before, replace(before, spec=specs_of(stack)[0]), "")
                 list(records.unaccepted_changes(after))
             swarm.deploy(stack, *copies, allow_empty=True)
         swarm.remove("s_db")
-        records.admitted(swarm.view, None, Service(id="db", spec=specs_of(stacks[0])[0]), "")
+        records.admit_service(swarm.view, None, Service(id="db", spec=specs_of(stacks[0])[0]), "")
     finally:
         sys.setprofile(None)
     return calls

@@ -245,7 +245,7 @@ def test_a_renamed_volume_is_refused() -> None:
 
 
 def anonymous(name: str, **keys: Any) -> dict[str, Any]:
-    """As `anonymous.keep` leaves it."""
+    """As `anonymous.name_volumes` leaves it."""
     service = mounting(name, **keys)
     service["volumes"][0] |= {"target": "/data", "volume": {"labels": {ANONYMOUS_LABEL: "/data"}}}
     return service

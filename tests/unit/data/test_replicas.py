@@ -186,7 +186,7 @@ def after_scaling_back(service, *, node="w2", created_at=2):
     swarm = running(service)
     stored = swarm.view.service_named("s_db")
     slots = {1: SlotStatus(home="w1", created_at=1), 2: SlotStatus(home=node, created_at=created_at)}
-    swarm.put(homes.recorded(replace(stored, slots=slots), swarm.view.tasks_of_service(stored.id), now=3))
+    swarm.put(homes.record_homes(replace(stored, slots=slots), swarm.view.tasks_of_service(stored.id), now=3))
     return swarm
 
 
@@ -197,9 +197,11 @@ def faults(swarm):
 def test_the_volume_of_an_added_replica_is_a_fault_until_it_is_gone():
     swarm = after_scaling_back(at("v"))
     assert faults(swarm) == ["Replica 2 of s_db has left data in volume v on w2"]
-    swarm.put(leftbehind.recorded(swarm.view, swarm.view.service_named("s_db"), {}))
+    swarm.put(leftbehind.record_left_volumes(swarm.view, swarm.view.service_named("s_db"), {}))
     assert faults(swarm), "its node may only be down"
-    swarm.put(leftbehind.recorded(swarm.view, swarm.view.service_named("s_db"), {"w2": Inventory(absent=["v"])}))
+    swarm.put(
+        leftbehind.record_left_volumes(swarm.view, swarm.view.service_named("s_db"), {"w2": Inventory(absent=["v"])})
+    )
     assert not faults(swarm)
 
 

@@ -12,7 +12,7 @@ from api.types.swarm import ContainerSpec, PinnedImage, RestartPolicy, TaskSpec
 from api.types.volumeidentity import Member
 from api.types.volumesets import VolumeSet
 from base.clock import NS, rfc3339nano
-from daemon.features.history.entries import of_changes
+from daemon.features.history.entries import entries_of_changes
 from daemon.features.history.merge import merge_entries
 from daemon.features.history.problems import ProblemTracker
 from manager.store.memory import Change
@@ -34,7 +34,7 @@ class OneNode:
 
 
 def entries(table, old, new, now=7):
-    return list(of_changes(OneNode(), [Change(1, table, (new or old).id, old, new)], now))
+    return list(entries_of_changes(OneNode(), [Change(1, table, (new or old).id, old, new)], now))
 
 
 def texts(table, old, new):

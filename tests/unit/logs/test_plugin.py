@@ -29,7 +29,7 @@ class Bench:
         self.socket, self.pipes, self.root = root / "logs.sock", root / "pipes", root / "plugin"
         self.finder = Finder([], [], self, appear_s=0)
 
-    def of_kind(self, kind: Kind) -> Sequence[str]:
+    def names_of_kind(self, kind: Kind) -> Sequence[str]:
         return []
 
     def driver_name(self, text: str) -> str:

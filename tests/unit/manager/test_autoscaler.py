@@ -16,7 +16,14 @@ from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, 
 from api.types.usage import TaskUsage
 from base.clock import NS
 from manager.autoscaler import decide as autoscaling
-from manager.autoscaler.decide import Sample, check_scale, keep_replica_count, look, next_step, parse_scale_policy
+from manager.autoscaler.decide import (
+    Sample,
+    check_scale,
+    keep_replica_count,
+    next_step,
+    parse_scale_policy,
+    take_sample,
+)
 from manager.controlapi import validate
 from manager.events import attributes_of
 from manager.spec import updatestatus
@@ -84,7 +91,7 @@ def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WIS
     usages = {task.id: TaskUsage(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
     found = parse_scale_policy({SCALE: wish})
     assert found is not None
-    return look(service, found, tasks, usages, 10_000 * NS, 0)
+    return take_sample(service, found, tasks, usages, 10_000 * NS, 0)
 
 
 def test_a_measurement_gives_the_number_of_tasks_that_the_load_needs() -> None:
@@ -121,7 +128,7 @@ def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset())
         service = scaled(now)
         tasks = [make.task(service, slot, updated=0) for slot in range(1, now + 1)]
         usages = {task.id: TaskUsage(nano_cpus=int(NS * min(1.0, work / now))) for task in tasks}
-        looks.append(look(service, wish, tasks, usages, 10_000 * NS, at))
+        looks.append(take_sample(service, wish, tasks, usages, 10_000 * NS, at))
         if (step := next_step(wish, now, looks)) is not None:
             now, looks = step[0], []
             counts.append((at, now))

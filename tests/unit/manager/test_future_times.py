@@ -15,7 +15,7 @@ from base.clock import NS
 from base.supervise import run_alongside
 from manager.cluster import clockwatch
 from manager.cron import runs
-from manager.cron.schedule import of_labels
+from manager.cron.schedule import schedule_or_none
 from manager.dispatcher.statuses import StatusWriter
 from manager.store.futuretimes import clamp_future_times
 from manager.store.proposer import MemoryProposer
@@ -113,7 +113,7 @@ def test_schedules_after_a_step_of_the_clock(store, times, minutes, started):
     service, found = Service(id="job", spec=spec, schedule=ScheduleStatus(handled_until=MIDNIGHT - NS)), []
     for minute in minutes:
         before = service
-        service = runs.advance_schedule(store.view(), before, of_labels(spec.labels), MIDNIGHT + minute * MINUTE)
+        service = runs.advance_schedule(store.view(), before, schedule_or_none(spec.labels), MIDNIGHT + minute * MINUTE)
         if service.spec != before.spec:
             found.append(minute)
     assert found == started

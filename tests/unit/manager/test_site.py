@@ -65,12 +65,14 @@ def database(home="a", **more):
 
 
 def test_a_backup_follows_a_deployment_when_it_has_ended_and_not_later_than_five_minutes():
-    changes = schedule.observed(Changes(), FRESH, "other", NOW)
+    changes = schedule.record_digest(Changes(), FRESH, "other", NOW)
     deploying = view_of(StackLock(id="shop", token="t", expires_at=NOW + DAY_NS))
     assert not schedule.is_due(view_of(), FRESH, changes, NOW + 5 * NS)
     assert schedule.is_due(view_of(), FRESH, changes, NOW + 10 * NS)
     assert not schedule.is_due(deploying, FRESH, changes, NOW + 200 * NS)
-    assert schedule.is_due(deploying, FRESH, schedule.observed(changes, FRESH, "third", NOW + 299 * NS), NOW + 300 * NS)
+    assert schedule.is_due(
+        deploying, FRESH, schedule.record_digest(changes, FRESH, "third", NOW + 299 * NS), NOW + 300 * NS
+    )
 
 
 @pytest.mark.parametrize(("now", "due"), [(NOW + DAY_NS - NS, False), (NOW + DAY_NS, True), (NOW - 2 * DAY_NS, True)])
@@ -80,16 +82,16 @@ def test_a_backup_is_daily_also_after_a_wrong_clock(now, due):
 
 def test_a_run_with_the_old_key_does_not_count_for_the_new_one():
     changed = replace(FRESH, settings=replace(SETTINGS, key=b"n" * 32), requested=1, ready_at=NOW)
-    after = schedule.ended(changed, FRESH, RunResult(snapshot="old", taken_at=NOW), NOW)
+    after = schedule.record_run_result(changed, FRESH, RunResult(snapshot="old", taken_at=NOW), NOW)
     assert not after.snapshot
     assert schedule.is_due(view_of(), after, Changes(), NOW)
 
 
 def test_a_check_that_is_requested_during_another_one_stays_due():
     result = RunResult(snapshot="new", taken_at=NOW, checked=True)
-    assert not schedule.is_check_due(schedule.ended(FRESH, FRESH, result, NOW), NOW)
+    assert not schedule.is_check_due(schedule.record_run_result(FRESH, FRESH, result, NOW), NOW)
     requested = replace(FRESH, requested=FRESH.requested + 1, checked_at=0)
-    assert schedule.is_check_due(schedule.ended(requested, FRESH, result, NOW), NOW)
+    assert schedule.is_check_due(schedule.record_run_result(requested, FRESH, result, NOW), NOW)
 
 
 def test_a_late_backup_is_a_fault():
@@ -121,8 +123,10 @@ def test_scheduled_runs_cause_no_backups_and_a_new_image_does():
     service = named("report", {"shoal.schedule": "* * * * *"})
     template = service.spec.task_template
     ran = replace(service, spec=replace(service.spec, task_template=replace(template, force_update=7)))
-    assert contents.digest(view_of(ran)) == contents.digest(view_of(service))
-    assert contents.digest(view_of(named("report", service.spec.labels, image="new"))) != contents.digest(view_of(ran))
+    assert contents.compute_digest(view_of(ran)) == contents.compute_digest(view_of(service))
+    assert contents.compute_digest(
+        view_of(named("report", service.spec.labels, image="new"))
+    ) != contents.compute_digest(view_of(ran))
 
 
 def test_the_site_and_the_volumes_take_turns_at_the_repository():
@@ -131,7 +135,7 @@ def test_the_site_and_the_volumes_take_turns_at_the_repository():
         service = replace(database(), slots={1: SlotStatus(home="a", backup=status)})
         site = replace(FRESH, ready_at=site_ready_at)
         view = view_of(make.node("a"), service, site)
-        ((_, order),) = backups.in_turns(view, [service], NOW)
+        ((_, order),) = backups.serialize_orders(view, [service], NOW)
         assert (order.repository.credentials, order.repository_id) == (SETTINGS.credentials, "r")
         return not order.wait, backups.is_turn_of_site(view, site)
 
@@ -145,7 +149,7 @@ def test_a_volume_backup_whose_node_is_gone_does_not_hold_up_the_site(home):
     service = replace(database(), slots={1: SlotStatus(home=home, backup=status)})
     site = replace(FRESH, ready_at=2)
     assert not backups.is_turn_of_site(view_of(service, site), site)
-    service, _ = backups.planned(view_of(service, site), backups.following_moves(service, lambda: "new"), NOW, str)
+    service, _ = backups.plan_backups(view_of(service, site), backups.following_moves(service, lambda: "new"), NOW, str)
     assert backups.is_turn_of_site(view_of(service, site), site)
     assert service.slots[1].backup.error
 
@@ -173,18 +177,18 @@ def test_readers_get_neither_the_location_nor_what_an_error_quotes():
 def test_the_key_chooses_among_the_sites_of_a_repository():
     old, other = SiteSnapshot("1", 1, "old", "key"), SiteSnapshot("2", 5, "other", "foreign")
     successor = SiteSnapshot("3", 3, "new", "key", ("old",))
-    assert snapshots.chosen([old, successor, other], "key") == successor
-    assert snapshots.chosen([old, successor, other], "key", "1") == old
+    assert snapshots.choose_snapshot([old, successor, other], "key") == successor
+    assert snapshots.choose_snapshot([old, successor, other], "key", "1") == old
     with pytest.raises(NotFound):
-        snapshots.chosen([], "key")
+        snapshots.choose_snapshot([], "key")
     with pytest.raises(InvalidArgument, match="another key"):
-        snapshots.chosen([old, other], "key", "2")
+        snapshots.choose_snapshot([old, other], "key", "2")
     with pytest.raises(InvalidArgument, match="newer backups with another key"):
-        snapshots.chosen([old, SiteSnapshot("4", 2, "old", "rotated")], "key")
+        snapshots.choose_snapshot([old, SiteSnapshot("4", 2, "old", "rotated")], "key")
     # The old swarm went on after a copy had taken over, or another swarm has the same key.
     for rival in (SiteSnapshot("5", 4, "old", "key"), SiteSnapshot("6", 4, "stranger", "key")):
         with pytest.raises(InvalidArgument, match="several swarms"):
-            snapshots.chosen([old, successor, rival, successor._replace(id="7", time=6)], "key")
+            snapshots.choose_snapshot([old, successor, rival, successor._replace(id="7", time=6)], "key")
 
 
 def test_a_volume_comes_from_this_site_also_if_another_has_a_newer_snapshot_of_that_name():
@@ -193,7 +197,7 @@ def test_a_volume_comes_from_this_site_also_if_another_has_a_newer_snapshot_of_t
 
     renamed = VolumeSet(id="s", members=[Member(service="pg", slot=1), DB], volumes=["data"], node_id="a")
     old = view_of(database(), renamed)
-    ((place, members),) = data.places(old).items()
+    ((place, members),) = data.list_places(old).items()
 
     def source(*found):
         chosen = data.source_of(old, place, members, {"db": found}, ["own", "ancestor"])
@@ -213,7 +217,7 @@ def test_a_surviving_volume_is_used_and_that_of_a_rehearsal_is_refused():
     old, survivor = view_of(database(), original), replace(original, node_id="x")
     new = view_of(Cluster(id="new"), make.node("x"), survivor)
     data.check_survivors(old, new)
-    assert [len(group) for group in objects.groups(old, new, Successors(old, new, {"a": "x"}), NOW)] == [1]
+    assert [len(group) for group in objects.iter_restore_groups(old, new, Successors(old, new, {"a": "x"}), NOW)] == [1]
     rehearsed = replace(survivor, identities={"data": VolumeIdentity(created_ns=2)})
     with pytest.raises(Conflict, match="from a rehearsal"):
         data.check_survivors(old, view_of(make.node("x"), rehearsed))
@@ -226,21 +230,21 @@ def test_constraints_and_labels_follow_the_nodes():
     labels = {"disk": "ssd", "shoal.ssh": "root@old", "public": "10.0.0.1"}
     old = view_of(at(make.node("a", labels=labels), "10.0.0.1"), make.node("m", role="manager"), database())
     new = view_of(make.node("x", role="manager"), at(make.node("y"), "10.1.0.1"))
-    assert successors.chosen(old, new, {}) == {"a": "y", "m": "x"}
-    assert successors.chosen(old, new, {"host-a": "host-x"})["a"] == "x"
+    assert successors.choose_successors(old, new, {}) == {"a": "y", "m": "x"}
+    assert successors.choose_successors(old, new, {"host-a": "host-x"})["a"] == "x"
     with pytest.raises(InvalidArgument, match="it has host-a, host-m"):
-        successors.chosen(old, new, {"w9": "host-x"})
+        successors.choose_successors(old, new, {"w9": "host-x"})
     pairs = Successors(old, new, {"a": "y", "m": "x"})
     assert pairs.labels() == {"y": {"disk": "ssd", "public": "10.1.0.1"}}
     texts = ["node.id==a", "node.hostname != HOST-M", "node.ip == 10.0.0.1", "node.labels.disk == ssd"]
-    assert pairs.constraints(texts) == ["node.id==y", "node.hostname!=host-x", "node.ip==10.1.0.1", texts[3]]
-    assert Successors(old, new, {"a": "x", "m": "x"}).constraints(["node.id!=a"]) == ["node.id!=a"]
+    assert pairs.rewrite_constraints(texts) == ["node.id==y", "node.hostname!=host-x", "node.ip==10.1.0.1", texts[3]]
+    assert Successors(old, new, {"a": "x", "m": "x"}).rewrite_constraints(["node.id!=a"]) == ["node.id!=a"]
 
 
 def test_a_service_that_no_node_suits_blocks_those_that_wait_for_it():
     old = view_of(named("db", constraints=["node.role==manager"]), named("web", {"shoal.after": "db"}), named("cache"))
     new = view_of(make.node("x"))
-    blocked, starting, _ = outlook.of_services(old, new, Successors(old, new, {}), {})
+    blocked, starting, _ = outlook.predict_restore(old, new, Successors(old, new, {}), {})
     assert blocked == {"db": "no node meets its constraints node.role==manager", "web": "it waits for db"}
     assert starting == ["cache"]
 
@@ -264,7 +268,11 @@ def test_a_restore_repeats_no_finished_job_and_promotes_no_canary():
     network = SwarmNetwork(id="n", spec=NetworkSpec(name="back"), vni=4100)
     old = view_of(*jobs, *(make.task(job, state=TaskState.COMPLETE) for job in jobs), web, network)
     new = view_of(Cluster(id="new"), make.node("x"))
-    found = {item.id: item for group in objects.groups(old, new, Successors(old, new, {}), NOW) for item in group}
+    found = {
+        item.id: item
+        for group in objects.iter_restore_groups(old, new, Successors(old, new, {}), NOW)
+        for item in group
+    }
     assert set(found) == {"n", "migrate", "web"}
     assert found["web"].spec.task_template.container_spec.image == "good"
     assert not found["n"].vni, "the new swarm's ingress network may have that ID"
@@ -279,11 +287,13 @@ def test_a_failed_job_is_left_out_and_a_crashed_server_is_not():
     services = *failed, retried, web
     old, new = view_of(*services, *tasks, make.task(retried, state=TaskState.COMPLETE)), view_of(make.node("x"))
     assert {service.id for service in contents.restored_services(old)} == {"api", "cache", "db", "web"}
-    notes = " ".join(objects.notes(old, new, Successors(old, new, {})))
+    notes = " ".join(objects.describe_differences(old, new, Successors(old, new, {})))
     assert "migrate had failed, and is not restored" in notes
     assert "api had failed, and runs again" in notes
-    assert "migrate, which had failed" in outlook.of_services(old, new, Successors(old, new, {}), {}).blocked["web"]
-    assert contents.digest(old) != contents.digest(view_of(*services)), "the end of a job causes a backup"
+    assert "migrate, which had failed" in outlook.predict_restore(old, new, Successors(old, new, {}), {}).blocked["web"]
+    assert contents.compute_digest(old) != contents.compute_digest(view_of(*services)), (
+        "the end of a job causes a backup"
+    )
 
 
 def test_a_backup_has_the_level_that_its_data_needs(monkeypatch):
@@ -305,38 +315,47 @@ def made(owner, time, term=None, *ancestors):
 
 def test_the_swarm_with_the_latest_term_is_the_site_whatever_the_clocks_say():
     listed = [made("b", 1, 1, "a"), made("a", 5, 0), made("stranger", 6, 9)]
-    assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("b", "")
+    assert (snapshots.find_replacing_swarm(listed, "a", []), snapshots.find_replacing_swarm(listed, "b", ["a"])) == (
+        "b",
+        "",
+    )
     assert snapshots.term_of(listed, "a", [], 0) == 0
     listed.append(made("a", 7, snapshots.next_term(listed, "a", [])))
-    assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("", "a")
-    assert snapshots.chosen([found for found in listed if found.owner != "stranger"], "key").id == "a7"
+    assert (snapshots.find_replacing_swarm(listed, "a", []), snapshots.find_replacing_swarm(listed, "b", ["a"])) == (
+        "",
+        "a",
+    )
+    assert snapshots.choose_snapshot([found for found in listed if found.owner != "stranger"], "key").id == "a7"
 
 
 def test_of_two_copies_of_one_swarm_the_later_take_over_counts():
     listed = [made("a", 1, 0), made("b", 2, 1, "a"), made("c", 3, 1, "a"), made("b", 4, 1, "a")]
-    assert [snapshots.replacement(listed, swarm, ["a"]) for swarm in "abc"] == ["c", "c", ""]
+    assert [snapshots.find_replacing_swarm(listed, swarm, ["a"]) for swarm in "abc"] == ["c", "c", ""]
 
 
 def test_a_copy_that_took_over_under_0_4_0_stops_the_site_only_if_it_still_makes_backups():
     listed = [made("a", 1), made("drill", 2, None, "a"), made("a", 3 * DAY_NS)]
-    assert snapshots.replacement(listed, "a", []) == ""
-    assert snapshots.replacement([*listed, made("drill", 3 * DAY_NS + 1, None, "a")], "a", []) == "drill"
+    assert snapshots.find_replacing_swarm(listed, "a", []) == ""
+    assert snapshots.find_replacing_swarm([*listed, made("drill", 3 * DAY_NS + 1, None, "a")], "a", []) == "drill"
 
 
 @pytest.mark.parametrize("newest", [made("a", 4), made("a", 50 * DAY_NS, 0)], ids=["of 0.4.0", "in the future"])
 def test_a_newer_snapshot_with_a_lower_term_does_not_lose_the_site(newest):
     listed = [made("a", 1, 0), made("b", 2, 1, "a"), made("a", 3, 2), newest]
-    assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("", "a")
-    assert snapshots.chosen(listed, "key") == newest
+    assert (snapshots.find_replacing_swarm(listed, "a", []), snapshots.find_replacing_swarm(listed, "b", ["a"])) == (
+        "",
+        "a",
+    )
+    assert snapshots.choose_snapshot(listed, "key") == newest
 
 
 @pytest.mark.parametrize("own", [[], [made("b", 2, 1, "a")]], ids=["before its snapshot", "after it"])
 def test_a_swarm_that_lost_power_during_its_take_over_yields_to_a_later_one(own):
     listed = [made("a", 1, 0), *own]
-    assert snapshots.replacement(listed, "b", ["a"], claimed=1) == ""
+    assert snapshots.find_replacing_swarm(listed, "b", ["a"], claimed=1) == ""
     listed.append(made("c", 3, snapshots.next_term(listed, "c", ["a"]), "a"))
-    assert snapshots.replacement(listed, "b", ["a"], claimed=1) == "c"
-    assert snapshots.replacement(listed, "b", ["a"], claimed=snapshots.next_term(listed, "b", ["a"])) == ""
+    assert snapshots.find_replacing_swarm(listed, "b", ["a"], claimed=1) == "c"
+    assert snapshots.find_replacing_swarm(listed, "b", ["a"], claimed=snapshots.next_term(listed, "b", ["a"])) == ""
 
 
 def test_the_checks_read_each_share_in_turn_and_repeat_one_that_has_failed():
@@ -344,14 +363,16 @@ def test_the_checks_read_each_share_in_turn_and_repeat_one_that_has_failed():
     for error in ("", "damaged", "", "", "", ""):
         number, shares = schedule.share_to_check(backup, packs=10)
         read.append(number)
-        backup = schedule.ended(backup, backup, RunResult(checked=True, shares=shares, check_error=error), NOW)
+        backup = schedule.record_run_result(
+            backup, backup, RunResult(checked=True, shares=shares, check_error=error), NOW
+        )
     assert read == [1, 2, 2, 3, 4, 1]
 
 
 def test_a_large_repository_is_read_in_small_shares_within_the_same_four_weeks():
     _, shares = schedule.share_to_check(FRESH, packs=65536)
     assert shares == 65536 // schedule.SHARE_PACKS
-    after = schedule.ended(FRESH, FRESH, RunResult(checked=True, shares=shares), NOW)
+    after = schedule.record_run_result(FRESH, FRESH, RunResult(checked=True, shares=shares), NOW)
     assert [schedule.is_check_due(after, NOW + 28 * DAY_NS // shares + more) for more in (-1, 0)] == [False, True]
     assert schedule.share_to_check(replace(FRESH, damaged=True), packs=65536) == (1, 4)
 
@@ -360,8 +381,10 @@ def test_no_share_is_read_after_a_restore_and_an_outage_does_not_repeat_a_whole_
     assert not schedule.reads_share(SiteBackup(settings=SETTINGS))
     assert schedule.reads_share(FRESH)
     asked, failed = replace(FRESH, check_all=True), RunResult(checked=True, shares=1, check_error="failed")
-    assert schedule.share_to_check(schedule.ended(asked, asked, failed, NOW), packs=10) == (1, 4)
-    assert schedule.share_to_check(schedule.ended(asked, asked, failed._replace(damaged=True), NOW), packs=10) == (1, 1)
+    assert schedule.share_to_check(schedule.record_run_result(asked, asked, failed, NOW), packs=10) == (1, 4)
+    assert schedule.share_to_check(
+        schedule.record_run_result(asked, asked, failed._replace(damaged=True), NOW), packs=10
+    ) == (1, 1)
 
 
 @pytest.mark.parametrize(
@@ -430,14 +453,16 @@ def test_a_forgotten_swarm_keeps_its_last_snapshot_of_all_that_was_not_restored_
         snapshot("new-1", "db.1", "data"),
         snapshot("new-2", "files.1", "files"),
     ]
-    assert snapshots.irreplaceable(listed, "old", "new", {"old-restored": ["data"], "old-not-backed-up": ["mail"]}) == {
+    assert snapshots.find_irreplaceable(
+        listed, "old", "new", {"old-restored": ["data"], "old-not-backed-up": ["mail"]}
+    ) == {
         "old-replaced": ["data of db.1"],
         "old-scaled-away": ["data of db.2"],
         "old-started-empty": ["files of files.1"],
         "old-not-backed-up": ["mail of mail.1"],
     }
     emptied = replace(snapshot("new-3", "db.1", "data"), files=0)
-    assert "old-restored" in snapshots.irreplaceable([*listed, emptied], "old", "new", {"old-restored": ["data"]})
+    assert "old-restored" in snapshots.find_irreplaceable([*listed, emptied], "old", "new", {"old-restored": ["data"]})
 
 
 @pytest.mark.parametrize("removed_at", [0, 1], ids=["running", "at scale 0"])
@@ -448,7 +473,7 @@ def test_a_volume_whose_snapshot_is_lost_is_listed_and_backed_up_at_once(removed
     def after_losing(snapshot):
         after = backups.without_snapshots(service, {snapshot})
         view = view_of(FRESH, make.node("a"), after)
-        return report(view).unprotected, backups.planned(view, after, NOW, lambda: "run")[0].slots[1].backup.run_id
+        return report(view).unprotected, backups.plan_backups(view, after, NOW, lambda: "run")[0].slots[1].backup.run_id
 
     assert after_losing("earlier") == ([], "")
     assert after_losing("s") == (["db"], "run")
@@ -459,5 +484,5 @@ def test_a_take_over_makes_up_no_run_of_the_other_swarm(taken_over_s, runs_now):
     service = named("report", {"shoal.schedule": "* * * * *"}, restart=RestartPolicy(condition="none"))
     service = replace(service, schedule=ScheduleStatus(handled_until=NOW - 600 * NS))
     view = view_of(replace(FRESH, taken_over_at=NOW + taken_over_s * NS), service)
-    after = runs.advance_schedule(view, service, cron.of_labels(service.spec.labels), NOW + 52 * NS)
+    after = runs.advance_schedule(view, service, cron.schedule_or_none(service.spec.labels), NOW + 52 * NS)
     assert (after.schedule.run is not None) is runs_now

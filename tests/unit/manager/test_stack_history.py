@@ -28,7 +28,7 @@ from api.types.stacks import (
 from api.types.swarm import PinnedImage, ServiceSpec
 from base.clock import NS
 from manager.images import pins, placement
-from manager.problems.rules import of_service
+from manager.problems.rules import check_service
 from manager.stacks import history, locks, outcome
 from manager.stacks.api import StackApi
 from manager.store.store import Batch
@@ -260,7 +260,7 @@ async def test_a_deployment_without_a_change_ends_the_report_of_a_failed_update(
 
     def problems() -> list[str]:
         service = store.view().service_named("shop_web")
-        return [problem.what for problem in of_service(store.view(), service, store.clock.now_ns())]
+        return [problem.what for problem in check_service(store.view(), service, store.clock.now_ns())]
 
     await deploy(swarm, 1)
     await store.update(Component.CONTROL_API, fail)

@@ -215,7 +215,7 @@ async def test_a_relay_hands_over_before_its_reboot():
     await swarm.report(*addresses)
     before = swarm.node("m1")
     await fill(swarm.store, leaving := absences.record_announced_absence(before, 300, 10**18))
-    assert plans.as_seen(before) != plans.as_seen(leaving)
+    assert plans.peer_relevant_state(before) != plans.peer_relevant_state(leaving)
     assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
     await fill(swarm.store, absences.record_announced_absence(swarm.node("m1"), 0, 10**18))
     assert swarm.routes("n1")["n2"] == "m2"
@@ -235,7 +235,7 @@ async def test_the_relay_is_a_manager_whose_link_works_and_that_nodes_behind_nat
         before = swarm.node(name)
         assert swarm.routes("n1")["n2"] == "m1"
         await swarm.report(name, **fields)
-        assert plans.as_seen(swarm.node(name)) != plans.as_seen(before)
+        assert plans.peer_relevant_state(swarm.node(name)) != plans.peer_relevant_state(before)
         assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
         await swarm.report(name)
 

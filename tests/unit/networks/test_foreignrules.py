@@ -10,12 +10,12 @@ from worker.engine.networks.firewall.foreignrules import (
     FOREIGN_CHAINS,
     Chain,
     ForeignChain,
-    as_nft,
     build_rules,
     decide,
     find_foreign_bridges,
     find_uplink_bridges,
-    ways_out,
+    parse_gateway_links,
+    to_nft_commands,
 )
 from worker.engine.networks.kernel.rtnl import LinkSeen
 from worker.engine.networks.model import NetworkRecord
@@ -36,7 +36,7 @@ def commands(
     place: ForeignChain, theirs: Chain, refusing: tuple[str, ...], own: str, now: Chain, rules: list[str]
 ) -> str:
     step = decide(place, theirs, refusing, own, now, rules)
-    return as_nft(place, step) if step is not None else ""
+    return to_nft_commands(place, step) if step is not None else ""
 
 
 def last(theirs: Chain, refusing: tuple[str, ...] = (), now: Chain = IN_ORDER) -> str:
@@ -120,7 +120,7 @@ def test_links_with_a_gateway_behind_them() -> None:
     four = "Iface\tDestination\tGateway\neth0\t00000000\t010A0A0A\nwg0\t000A0A0A\t00000000\n"
     six = f"{'0' * 32} 00 {'0' * 32} 00 fe80{'0' * 27}1 00000400 00000001 00000000 00000003 eth1\n"
     six += f"{'0' * 32} 00 {'0' * 32} 00 {'0' * 32} ffffffff 00000001 00000000 00200200 lo\n"
-    assert ways_out(four, six) == {"eth0", "eth1"}
+    assert parse_gateway_links(four, six) == {"eth0", "eth1"}
 
 
 def test_legacy_iptables_is_read_and_written_in_its_own_syntax() -> None:
@@ -136,7 +136,7 @@ def test_legacy_iptables_is_read_and_written_in_its_own_syntax() -> None:
     assert [text for text, _ in now.rules] == RULES
     step = decide(IPTABLES, theirs, (), OWN, now, RULES[:1])
     assert step is not None
-    assert legacy.as_restored(IPTABLES, step).splitlines() == [
+    assert legacy.to_restore_input(IPTABLES, step).splitlines() == [
         "*filter",
         ":SHOAL-1 - [0:0]",
         '-A SHOAL-1 -o "shoal0" -j ACCEPT',
@@ -147,4 +147,4 @@ def test_legacy_iptables_is_read_and_written_in_its_own_syntax() -> None:
     ]
     gone = decide(IPTABLES, theirs, (), OWN, now, [])
     assert gone is not None
-    assert legacy.as_restored(IPTABLES, gone).splitlines()[-2:] == ["-X SHOAL-1", "COMMIT"]
+    assert legacy.to_restore_input(IPTABLES, gone).splitlines()[-2:] == ["-X SHOAL-1", "COMMIT"]

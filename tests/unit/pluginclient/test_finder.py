@@ -18,7 +18,7 @@ class Two:
     def __init__(self) -> None:
         self.waited: list[str] = []
 
-    def of_kind(self, kind: Kind) -> Sequence[str]:
+    def names_of_kind(self, kind: Kind) -> Sequence[str]:
         return ["acme/vols:latest"] if kind is VOLUME else []
 
     def driver_name(self, text: str) -> str:

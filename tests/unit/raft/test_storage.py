@@ -181,15 +181,15 @@ def test_a_log_that_was_put_back_to_an_older_state_is_detected(tmp_path: Path) -
     filled(path).close()
     older = path.read_bytes()
     storage = SqliteStorage(path)
-    assert not storage.went_back
+    assert not storage.was_rolled_back
     storage.save(HardState(term=1, vote=7, commit=3), None, (entry(6),))  # neither term nor commit tells of it
     storage.close()
     newer = path.read_bytes()
     storage = put_back(path, older)
-    assert storage.went_back
+    assert storage.was_rolled_back
     storage.close()
     storage = put_back(path, newer)
-    assert not storage.went_back
+    assert not storage.was_rolled_back
     storage.close()
 
 
@@ -202,7 +202,7 @@ def test_a_log_without_its_last_transactions_is_detected(tmp_path: Path) -> None
         shutil.copy(tmp_path / f"raft.db{suffix}", tmp_path / f"copy.db{suffix}")
     storage.close()
     storage = SqliteStorage(tmp_path / "copy.db")
-    assert storage.went_back
+    assert storage.was_rolled_back
     storage.close()
 
 
@@ -211,12 +211,12 @@ def test_a_release_without_the_mark_may_go_on_with_the_log_and_give_it_back(tmp_
     filled(path).close()
     older_release(path, HardState(term=2, vote=7, commit=4))
     storage = SqliteStorage(path)
-    assert not storage.went_back
+    assert not storage.was_rolled_back
     storage.save(HardState(term=2, vote=7, commit=5), None, (entry(6, 2),))
     storage.close()
     older_release(path, HardState(term=1, vote=7, commit=3))
     storage = SqliteStorage(path)
-    assert storage.went_back, "its term has been higher"
+    assert storage.was_rolled_back, "its term has been higher"
     storage.close()
 
 
@@ -240,7 +240,7 @@ def test_a_lost_or_damaged_high_water_mark_does_not_prevent_a_start(tmp_path: Pa
         if damage is not None:
             mark.write_bytes(damage)
         storage = SqliteStorage(path)
-        assert not storage.went_back
+        assert not storage.was_rolled_back
         storage.save(HardState(term=1, vote=7, commit=3), None, ())
         storage.close()
         assert len(mark.read_bytes()) == len(whole)
@@ -255,5 +255,5 @@ def test_a_log_of_a_member_that_this_node_was_before_is_detected(tmp_path: Path)
     storage.create(8, Stored())
     storage.close()
     storage = put_back(path, older)
-    assert storage.went_back
+    assert storage.was_rolled_back
     storage.close()

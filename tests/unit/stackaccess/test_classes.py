@@ -254,7 +254,7 @@ async def test_every_route_is_refused_for_another_stack_or_shows_what_readers_se
     """tests/unit/api/test_access_tables.py checks that these three tables have all routes."""
     every = sorted([*READERS, *ADMINS, *AUDITED], key=lambda route: (route.count("{"), -len(route)))
     assert routes.RULES.keys() <= set(every)
-    views = (routes.as_reader, routes._BY_SPEC, routes._BY_SERVICE, routes._compose_containers)
+    views = (routes.respond_as_reader, routes._BY_SPEC, routes._BY_SERVICE, routes._compose_containers)
     assert {route for route, rule in routes.RULES.items() if rule in views} <= READERS.keys()
     without_object = {"GET /_ping", "GET /swarm/listeners", "POST /swarm/missing-images", "POST /swarm/plan"}
     without_object |= {"POST /grpc", "POST /session", *(route for route in every if "/distribution/" in route)}

@@ -487,7 +487,10 @@ async def test_a_stacks_history_does_not_displace_that_of_others(tmp_path, monke
             await deploy(client, stack, size)
         await world.manager.execute(ops.RevokeClient(name="ci"))
         await deploy(world.admin, "blog", 1)
-        assert [len(history.of_stack(world.manager.store.view(), stack)) for stack in ("blog", "shop")] == [5, 2]
+        assert [len(history.revisions_of_stack(world.manager.store.view(), stack)) for stack in ("blog", "shop")] == [
+            5,
+            2,
+        ]
 
 
 async def test_a_host_name_stays_claimed_for_a_rollback(tmp_path):

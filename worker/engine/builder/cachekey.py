@@ -42,7 +42,7 @@ class Files(msgspec.Struct, frozen=True):
     known: bool = True
 
     @property
-    def in_caches(self) -> bool:
+    def is_cacheable(self) -> bool:
         """Whether a cache could have them: BuildKit exports no step without an input, such as a WORKDIR on scratch."""
         return not self.keys or any(key.inputs for key in self.keys)
 

@@ -71,12 +71,12 @@ class CacheProbe:
                 raise _Unforeseen
             self._depth += 1
             try:
-                self._stages[stage.index] = await self._look(stage, reporter)
+                self._stages[stage.index] = await self._predict_layers(stage, reporter)
             finally:
                 self._depth -= 1
         return self._stages[stage.index]
 
-    async def _look(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
+    async def _predict_layers(self, stage: Stage, reporter: Reporter) -> LayerBuilder:
         job = self._job
         state = State(default_settings(), job.arguments.for_stage(), escape=job.plan.escape, last_wins=True)
         layers = LayerBuilder(job, state, reporter, _skip_stage, cached=False)

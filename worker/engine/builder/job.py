@@ -140,7 +140,7 @@ class Job(msgspec.Struct):
         return bool(self.caches) and not exported and not self.request.accounted
 
     @property
-    def keyed(self) -> bool:
+    def uses_cache_keys(self) -> bool:
         """Whether keys of steps are of use."""
         return bool(self.caches) or self.noted is not None
 

@@ -297,7 +297,7 @@ class _Sources:
                 client.warn(f"no cache from {name}: {error.message}")
         for directory, digest in request.client_caches.items():
             try:
-                if not await self._take(
+                if not await self._import_cache(
                     CacheImporter(self._tools.registries).from_backend(client.caches(directory), digest)
                 ):
                     raise InvalidArgument("not a build cache")
@@ -323,7 +323,9 @@ class _Sources:
     async def _pull(self, name: str, client: Client) -> None:
         registries = self._tools.registries
         login = await client.login(references.parse(name).tagged().domain)
-        if not await self._take(CacheImporter(registries).from_registry(name, login, ignore_progress, self._stack)):
+        if not await self._import_cache(
+            CacheImporter(registries).from_registry(name, login, ignore_progress, self._stack)
+        ):
             await self._use(await self._tools.pull(name, login, ignore_progress))
 
     async def _use(self, image: str) -> None:
@@ -332,7 +334,7 @@ class _Sources:
         steps = steps_within(await self._tools.store.config_bytes(image))
         self.steps += [steps] if steps is not None else []
 
-    async def _take(self, reading: Awaitable[BuildCache | None]) -> bool:
+    async def _import_cache(self, reading: Awaitable[BuildCache | None]) -> bool:
         """Take the steps of a cache; False if it is none. Raises the errors of `reading`."""
         before = set(self._tools.store.index.images)
         cache = await reading

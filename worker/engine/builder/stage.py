@@ -197,7 +197,7 @@ class StageBuild:
         return platform.usual if platform is not None and not self._job.classic else platform
 
     def _from_scratch(self) -> list[Instruction]:
-        self._layers.files = Files(known=self._job.keyed)
+        self._layers.files = Files(known=self._job.uses_cache_keys)
         self._reporter.note(" ---> \n")
         self.state.stand_on(self.state.config if self._job.classic else {**self.state.config, "WorkingDir": "/"})
         return []

@@ -80,14 +80,14 @@ class Build:
         self._owner.set_result(owner)
 
     @property
-    def too_late(self) -> bool:
+    def is_over(self) -> bool:
         """The build is over, and nothing will come."""
         return self.over and not self._owner.done()
 
     async def owner(self) -> Owner:
         """The client, once the build has begun. Raises NotFound when no call begins the build."""
         try:
-            if self.too_late:
+            if self.is_over:
                 raise TimeoutError
             return await asyncio.wait_for(asyncio.shield(self._owner), ARRIVAL_S)
         except TimeoutError:
@@ -115,7 +115,7 @@ class Build:
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Build until the caller leaves or the whole build ends. Raises Failed and error kinds."""
         try:
-            task = self._work.spawn(_as_value(work), name="solve")
+            task = self._work.spawn(_result_or_error(work), name="solve")
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         except RuntimeError:
@@ -148,7 +148,7 @@ class Build:
         await self.progress.close()
 
 
-async def _as_value(work: Coroutine[Any, Any, T]) -> T | Exception:
+async def _result_or_error(work: Coroutine[Any, Any, T]) -> T | Exception:
     try:
         return await work
     except (ShoalError, Failed) as error:

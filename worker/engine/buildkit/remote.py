@@ -49,7 +49,7 @@ async def fetch(address: str, session: Session, work: Path, disk: Pool) -> tuple
         return await disk.run(git.resolve_subdirectory, files, source.directory), commit
     elif is_web_address(address):
         await download(address, spool, disk)
-        await disk.run(_take, spool, files, address)
+        await disk.run(_unpack_context, spool, files, address)
     else:
         raise InvalidArgument(f"failed to get a build context from {address}")
     return files, ""
@@ -88,7 +88,7 @@ async def _stream_upload(session: Session, path: str) -> AsyncIterator[bytes]:
             yield b"".join(message.data for message in messages)
 
 
-def _take(spool: Path, files: Path, address: str) -> None:
+def _unpack_context(spool: Path, files: Path, address: str) -> None:
     """An archive, or else a Dockerfile."""
     if unpack_download(spool, files):
         return

@@ -124,7 +124,7 @@ class Service:
             if request.frontend:
                 built = await self._build(build, owner, _read(request, owner), request)
             else:
-                built = _given_back(build, await build.wait_for_return())
+                built = _images_chosen_by_client(build, await build.wait_for_return())
             response = await self._export(build, owner, built, caches)
             self.history.record_response(request.ref, response)
             return ControlSolved(response=response)
@@ -189,7 +189,7 @@ class Service:
                 yield news
             return
         with self._builds.part_of(request.ref) as build:
-            if build.too_late:
+            if build.is_over:
                 return
             await build.owner()
             with build.progress.register_watcher():
@@ -329,7 +329,7 @@ def _refuse_graph(definition: Definition | None) -> None:
         raise NotSupported("graphs of steps (LLB) are not offered: only Dockerfiles are built")
 
 
-def _given_back(build: Build, returned: ReturnRequest) -> Built | None:
+def _images_chosen_by_client(build: Build, returned: ReturnRequest) -> Built | None:
     """The images that the client chose; None for none. Raises Failed with the client's error."""
     if returned.error is not None and (returned.error.code or returned.error.message):
         raise Failed(returned.error)

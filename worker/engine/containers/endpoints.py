@@ -25,7 +25,8 @@ def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, E
     """The real endpoints while the container runs, the requested endpoints (without addresses) otherwise."""
     if sandbox is not None:
         return {
-            name: _as_shown(record.endpoints.get(name), endpoint, name) for name, endpoint in sandbox.endpoints.items()
+            name: _settings_for_inspect(record.endpoints.get(name), endpoint, name)
+            for name, endpoint in sandbox.endpoints.items()
         }
     mode = record.host_config.network_mode
     if record.config.network_disabled or mode.startswith("container:"):
@@ -37,7 +38,9 @@ def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, E
     return {name: requested.get(name, EndpointSettings()), **requested}
 
 
-def _as_shown(settings: EndpointSettings | None, endpoint: EndpointSettings, network: str) -> EndpointSettings:
+def _settings_for_inspect(
+    settings: EndpointSettings | None, endpoint: EndpointSettings, network: str
+) -> EndpointSettings:
     """On `host` and `none` a container's endpoint settings have no effect, and are shown as they were given."""
     if settings is None or network not in ("host", "none"):
         return endpoint

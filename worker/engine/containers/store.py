@@ -17,7 +17,7 @@ import msgspec
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from api.types.container import HostConfig
 from base.ids import with_prefix
-from worker.engine.containers.config.links import on_default_bridge, parse_link
+from worker.engine.containers.config.links import is_on_default_bridge, parse_link
 from worker.engine.containers.config.names import random_name
 from worker.engine.containers.model import TABLE, ContainerRecord, stand_in
 from worker.engine.containers.newdata import NewData
@@ -196,7 +196,7 @@ class ContainerStore:
         parent, _, alias = ref.removeprefix("/").partition("/")
         holder = self._find_by_id_or_name(parent) if alias else None
         host = holder.record.host_config if holder is not None else HostConfig()
-        links = map(parse_link, (host.links or ()) if on_default_bridge(host) else ())
+        links = map(parse_link, (host.links or ()) if is_on_default_bridge(host) else ())
         return next((self._find_by_id_or_name(name) for name, known in links if known == alias), None)
 
     def find(self, ref: str) -> Container | None:

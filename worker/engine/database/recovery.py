@@ -43,8 +43,8 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True):
     unreadable: Sequence[str] = ()
     """Unreadable mirror copies."""
     whole: bool = False
-    """No record is missing, or an operator has accepted the loss (`settle`). Until then the engine removes nothing only
-    for lack of a record."""
+    """No record is missing, or an operator has accepted the loss (`accept_loss`). Until then the engine removes nothing
+    only for lack of a record."""
 
 
 def open_or_rebuild(
@@ -76,7 +76,7 @@ def last_recovery(copies: Mirror) -> Recovery | None:
     return copies.mirror_file(_MIRROR_FILE).read(Recovery)
 
 
-def settle(copies: Mirror, recovery: Recovery) -> Recovery:
+def accept_loss(copies: Mirror, recovery: Recovery) -> Recovery:
     """An operator accepts the loss of records. Raises OSError."""
     settled = msgspec.structs.replace(recovery, whole=True)
     copies.mirror_file(_MIRROR_FILE).write(msgspec.json.encode(settled))

@@ -52,11 +52,11 @@ class Spool:
             log.error("late changes of records can't be read path=%s reason=%s", self._path, error)
             return
         if file.sequence == sequence:
-            self._take(file.waiting)
+            self._add_waiting(file.waiting)
 
     def keep(self, changes: Iterable[Change], sequence: int, *, fleeting: bool) -> None:
         """Add changes; a later change of the same record replaces an earlier change."""
-        self._take(Waiting(change, fleeting) for change in changes)
+        self._add_waiting(Waiting(change, fleeting) for change in changes)
         if self._path is None:
             return
         new = self._path.with_suffix(".new")
@@ -67,7 +67,7 @@ class Spool:
         except OSError as error:
             log.warning("late changes of records are in memory only path=%s reason=%s", self._path, error)
 
-    def _take(self, waiting: Iterable[Waiting]) -> None:
+    def _add_waiting(self, waiting: Iterable[Waiting]) -> None:
         for entry in waiting:
             table, key, _ = entry.change
             self._waiting[table, key] = entry

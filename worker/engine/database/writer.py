@@ -15,7 +15,7 @@ from base import diskerrors, faultpoint
 from worker.engine.database import file as database
 from worker.engine.database.mirror import Copy, Mirror
 from worker.engine.database.mirrorsync import MirrorSync
-from worker.engine.database.recovery import Recovery, last_recovery, open_or_rebuild, settle
+from worker.engine.database.recovery import Recovery, accept_loss, last_recovery, open_or_rebuild
 from worker.engine.database.spool import Spool
 
 log = logging.getLogger(__name__)
@@ -77,7 +77,7 @@ class Writer:
         """An operator accepts the loss of records. Raises Internal."""
         if self.recovery is not None:
             try:
-                self.recovery = settle(self._copies, self.recovery)
+                self.recovery = accept_loss(self._copies, self.recovery)
             except OSError as error:
                 raise Internal(f"{self._path}: {error}") from error
 

@@ -136,7 +136,7 @@ class _Extraction:
             os.close(self._parent)
         self._parent, self._parent_path = -1, None
 
-    def _enter(self, path: str) -> int:
+    def _open_or_create_directory(self, path: str) -> int:
         """Descriptor of the directory `path` below the root, made (0755) if missing."""
         if path != self._parent_path:
             fd = self._open_or_make(path)
@@ -180,7 +180,7 @@ class _Extraction:
             return
         if self._options.whiteouts and any(part.startswith(_WHITEOUT_META) for part in path.split("/")):
             return  # AUFS's own bookkeeping, not content
-        parent = self._enter(above)
+        parent = self._open_or_create_directory(above)
         if member.kind == tarstream.FILE:
             with contextlib.suppress(FileExistsError):  # as a rule nothing is in the way: not to look saves time
                 self._write_file(parent, name, member, reader)
@@ -272,7 +272,7 @@ class _Extraction:
             link_in_root(self._root, self._destination_of(target), parent, name)
 
     def _apply_whiteout(self, above: str, name: str) -> None:
-        parent = self._enter(above)
+        parent = self._open_or_create_directory(above)
         if name == _OPAQUE:
             os.setxattr(parent, overlayxattrs.OPAQUE, b"y")
             return

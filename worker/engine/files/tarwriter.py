@@ -82,10 +82,10 @@ class TarWriter:
         if inside:
             yield from self._write_tree(start, name and name.rstrip("/") + "/")
         if end:
-            self._put(_END)
+            self._append_bytes(_END)
         yield self._take_buffer()
 
-    def _put(self, data: bytes) -> None:
+    def _append_bytes(self, data: bytes) -> None:
         self._parts.append(data)
         self._held += len(data)
 
@@ -106,7 +106,7 @@ class TarWriter:
         """Write the members of a directory, and descend into the directories among them."""
         mark = self._kind.mark(directory.fd, f"{prefix}{directory.path}/" if directory.depth else prefix)
         if mark is not None:
-            self._put(encode_header(mark))
+            self._append_bytes(encode_header(mark))
         for entry in sorted(directory.entries()):
             name = prefix + directory.path_of(entry.name)
             if (yield from self._write_member(directory.fd, entry.name, name, is_file=entry.is_file)):
@@ -153,7 +153,7 @@ class TarWriter:
         described = self._kind.describe(item, info, f"/proc/self/fd/{directory}/{base}")
         if described is None or stat.S_ISSOCK(info.st_mode):  # tar has no sockets
             return False
-        self._put(encode_header(described))
+        self._append_bytes(encode_header(described))
         return stat.S_ISDIR(info.st_mode)
 
     def _write_file(self, fd: int, name: str, info: os.stat_result) -> Iterator[bytes]:
@@ -167,7 +167,7 @@ class TarWriter:
         described = self._kind.describe(item, info, fd)
         if described is None:
             return
-        self._put(encode_header(described))
+        self._append_bytes(encode_header(described))
         if item.type != tarfile.LNKTYPE:
             if info.st_nlink > 1:
                 self._links[identity] = name
@@ -180,11 +180,11 @@ class TarWriter:
         while rest:
             data = os.read(fd, min(CHUNK_BYTES, rest)) or bytes(min(CHUNK_BYTES, rest))
             rest -= len(data)
-            self._put(data)
+            self._append_bytes(data)
             if self._held >= CHUNK_BYTES:
                 yield self._take_buffer()
         if size % _BLOCK:
-            self._put(bytes(-size % _BLOCK))
+            self._append_bytes(bytes(-size % _BLOCK))
 
 
 class _Plain:

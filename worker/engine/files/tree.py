@@ -133,13 +133,13 @@ class _Copier:
             if not source.pending:
                 with contextlib.suppress(*self._gone):
                     self._finish_directory(source.fd, target.fd)
-                self._leave()
+                self._leave_directory()
                 continue
             name = source.pending.popleft().name
             with contextlib.suppress(*self._gone):
                 self._copy_entry(source.fd, target.fd, name, source.join(name))
 
-    def _enter(self, target: int, name: str) -> None:
+    def _enter_directory(self, target: int, name: str) -> None:
         directory = self._reading.enter(name)
         if directory is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
@@ -147,7 +147,7 @@ class _Copier:
         self._writing.enter(name)
         plan_all(directory)
 
-    def _leave(self) -> None:
+    def _leave_directory(self) -> None:
         """A position goes up further than one level if directories above it have vanished."""
         self._reading.leave()
         while len(self._writing.levels) > len(self._reading.levels):
@@ -163,7 +163,7 @@ class _Copier:
     def _copy_entry(self, source: int, target: int, name: str, path: str) -> None:
         info = os.stat(name, dir_fd=source, follow_symlinks=False)
         if stat.S_ISDIR(info.st_mode):
-            self._enter(target, name)
+            self._enter_directory(target, name)
             return
         seen = self._links.get((info.st_dev, info.st_ino)) if info.st_nlink > 1 else None
         if seen is not None:

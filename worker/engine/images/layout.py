@@ -16,7 +16,7 @@ import msgspec
 from api.types.build import Attestation
 from worker.engine.images.manifest import OCI_CONFIG, OCI_INDEX, OCI_MANIFEST
 from worker.engine.images.model import LayerRecord
-from worker.engine.images.originalindex import Origin, attestations_again, entry_again, index_again
+from worker.engine.images.originalindex import Origin, rebuild_attestations, rebuild_entry, rebuild_index
 from worker.engine.images.platforms import parse_platform
 from worker.engine.images.reference import Reference, digest_of
 from worker.engine.images.save import SavedImage, layer_content, small_file, tar_header, whole_archive
@@ -100,12 +100,12 @@ def _write_platforms(
         descriptor = yield from _write_blobs(image, written)
         digest, where = descriptor["digest"], parse_platform(platform)
         came = several.origin.images.get(image.id) if several.origin is not None else None
-        manifests.append(entry_again(came, digest, descriptor["size"], where))
-        for more in attestations_again(came, digest, names, where, several.attestations.get(image.id, ())):
+        manifests.append(rebuild_entry(came, digest, descriptor["size"], where))
+        for more in rebuild_attestations(came, digest, names, where, several.attestations.get(image.id, ())):
             for raw in (*more.blobs.values(), more.manifest):
                 yield from _write_document(OCI_MANIFEST, raw, written)
             attached.append(more.entry)
-    raw, kind = index_again(several.origin, [*manifests, *attached])
+    raw, kind = rebuild_index(several.origin, [*manifests, *attached])
     return (yield from _write_document(kind, raw, written))
 
 

@@ -225,7 +225,7 @@ class Index:
         if self.is_cycle(record.id, record.parent):  # release 0.4.0 could store one
             record = msgspec.structs.replace(record, parent="")
         if record.id in self.images:
-            self._leave(self.images[record.id])
+            self._remove_from_counts(self.images[record.id])
         self.images[record.id] = record
         self.configs[record.id] = config
         self._children.setdefault(record.parent, {})[record.id] = None
@@ -238,9 +238,9 @@ class Index:
 
     def drop_image(self, image_id: str) -> None:
         del self.configs[image_id]
-        self._leave(self.images.pop(image_id))
+        self._remove_from_counts(self.images.pop(image_id))
 
-    def _leave(self, record: ImageRecord) -> None:
+    def _remove_from_counts(self, record: ImageRecord) -> None:
         """Take an image out of all counts."""
         del self._children[record.parent][record.id]
         if not self._children[record.parent]:

@@ -97,21 +97,21 @@ def read_origin(documents: Sequence[str], read: Callable[[str], bytes]) -> Origi
     return Origin(raw, index.mediaType or OCI_INDEX, entries, images)
 
 
-def entry_again(came: OriginalManifest | None, digest: str, size: int, platform: Platform) -> Mapping[str, Any]:
+def rebuild_entry(came: OriginalManifest | None, digest: str, size: int, platform: Platform) -> Mapping[str, Any]:
     """An index's entry for an image whose manifest has this digest: the original entry, if it names this manifest."""
     return (
         came.entry if came is not None and came.entry["digest"] == digest else make_index_entry(digest, size, platform)
     )
 
 
-def index_again(origin: Origin | None, entries: Sequence[Mapping[str, Any]]) -> tuple[bytes, str]:
+def rebuild_index(origin: Origin | None, entries: Sequence[Mapping[str, Any]]) -> tuple[bytes, str]:
     """An index of these entries, and its media type: the original index, if its entries are the same."""
     if origin is not None and {entry["digest"] for entry in entries} == {entry["digest"] for entry in origin.entries}:
         return origin.raw, origin.kind
     return index_of(entries), OCI_INDEX
 
 
-def attestations_again(
+def rebuild_attestations(
     came: OriginalManifest | None,
     digest: str,
     names: Sequence[Reference],

@@ -25,7 +25,7 @@ from worker.engine.images.layout import MultiManifest, described_manifest, write
 from worker.engine.images.loading import Loader
 from worker.engine.images.manifestsummary import Manifests
 from worker.engine.images.model import Index, platform_of
-from worker.engine.images.originalindex import attestations_again
+from worker.engine.images.originalindex import rebuild_attestations
 from worker.engine.images.platformmatch import image_for, name_with_platforms
 from worker.engine.images.platforms import wanted_platform
 from worker.engine.images.progress import Message, Report, run_with_progress
@@ -99,7 +99,7 @@ class ImageService:
             layers = [index.layers[chain] for chain in index.images[image].chains]
             size = len(await self.store.config_bytes(image))
             digest = (came.entry if came is not None else described_manifest(image, size, layers))["digest"]
-            if attached := attestations_again(came, digest, [reference], where, target.attestations.get(image, ())):
+            if attached := rebuild_attestations(came, digest, [reference], where, target.attestations.get(image, ())):
                 return [statement for manifest in attached for statement in list_statements(manifest)]
         return []
 

@@ -52,7 +52,7 @@ class JsonFileLog:
             parts.append(part)
         self._rest[stream] = rest
         if parts:
-            self._put(stream, parts)
+            self._write_entries(stream, parts)
 
     def position(self) -> dict[str, Any]:
         """The log's present end, as a border between earlier and later output: the present file's inode and size, and
@@ -64,13 +64,13 @@ class JsonFileLog:
         """Write the rest without a newline, and close."""
         for stream, rest in self._rest.items():
             if rest:
-                self._put(stream, [rest])
+                self._write_entries(stream, [rest])
         self._rest = {1: b"", 2: b""}
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
-    def _put(self, stream: int, parts: list[bytes]) -> None:
+    def _write_entries(self, stream: int, parts: list[bytes]) -> None:
         end = f',"stream":"{_STREAMS[stream]}","time":"{_format_now()}"}}\n'
         entries: list[str] = []
         length = 0

@@ -49,7 +49,7 @@ def new_record(body: NetworkCreate, network_id: str, now_ns: int) -> NetworkReco
     )
 
 
-def taken_over(body: NetworkCreate, networks: Iterable[NetworkRecord]) -> NetworkCreate:
+def apply_config_from(body: NetworkCreate, networks: Iterable[NetworkRecord]) -> NetworkCreate:
     """The request, completed with the settings that it refers to. Raises NotFound, Forbidden."""
     name = body.config_from.network if body.config_from is not None else ""
     if not name:

@@ -179,7 +179,7 @@ class NetworkController:
 
     def _rule_inputs(self) -> tuple[Sequence[NetworkRecord], Sequence[PublishedPort]]:
         """The networks and ports for the host's rules."""
-        return self._catalog.bridges(), [port for port in self._published_ports() if port.by_rule]
+        return self._catalog.bridges(), [port for port in self._published_ports() if port.is_forwarded_by_rule]
 
     def _published_ports(self) -> list[PublishedPort]:
         return [port for box in self._sandbox_store.all() for port in box.published]
@@ -262,7 +262,7 @@ class NetworkController:
 
     async def host_listeners(self) -> list[Listener]:
         """Those of other programs on the host."""
-        return await asyncio.to_thread(listeners.of_other_programs)
+        return await asyncio.to_thread(listeners.listeners_of_other_programs)
 
     @property
     def lag(self) -> int:

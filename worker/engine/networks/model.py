@@ -220,7 +220,7 @@ class PublishedPort(Record, kw_only=True, frozen=True):
         return not self.host_port
 
     @property
-    def by_rule(self) -> bool:
+    def is_forwarded_by_rule(self) -> bool:
         """A rule of the kernel leads to the container: both addresses are of a kind. See `carrying` for the others."""
         return (":" in self.host_ip) == (":" in self.container_ip)
 

@@ -203,7 +203,9 @@ class Predefined:
             subnet=str(subnet),
             gateway=str(gateway),
             ip_range=config.fixed_cidr,
-            auxiliary=_way_out("default-gateway", model.AUXILIARY_GATEWAY, config.default_gateway, checked),
+            auxiliary=_external_gateway_address(
+                "default-gateway", model.AUXILIARY_GATEWAY, config.default_gateway, checked
+            ),
             ipv6=pool6 is not None,
             pool6=pool6,
             bridge=link,
@@ -235,7 +237,9 @@ class Predefined:
         pool = subnets.choose_ipv6_pool(ipam, others, network_id, config.pools, enabled=True)
         assert pool is not None
         subnet = make_subnet6(pool.subnet, pool.gateway)
-        way_out = _way_out("default-gateway-v6", model.AUXILIARY_GATEWAY6, config.default_gateway_v6, subnet)
+        way_out = _external_gateway_address(
+            "default-gateway-v6", model.AUXILIARY_GATEWAY6, config.default_gateway_v6, subnet
+        )
         return replace(pool, auxiliary=way_out)
 
     async def _save(self, record: NetworkRecord) -> None:
@@ -243,7 +247,9 @@ class Predefined:
         self._deps.catalog.add(record)
 
 
-def _way_out(flag: str, key: str, gateway: str, subnet: Subnet[IPv4Address] | Subnet[IPv6Address]) -> dict[str, str]:
+def _external_gateway_address(
+    flag: str, key: str, gateway: str, subnet: Subnet[IPv4Address] | Subnet[IPv6Address]
+) -> dict[str, str]:
     """The auxiliary address of a default bridge whose containers use another host as their gateway. Raises
     InvalidArgument."""
     if not gateway:

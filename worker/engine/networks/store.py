@@ -94,7 +94,7 @@ class NetworkStore:
         """The options of a new network, with those of its configuration network. Nothing if that is missing: `plan`
         says so."""
         try:
-            return dict(configonly.taken_over(body, self.networks.values()).options or {})
+            return dict(configonly.apply_config_from(body, self.networks.values()).options or {})
         except ShoalError:
             return {}
 
@@ -116,7 +116,7 @@ class NetworkStore:
         if body.config_only:
             return configonly.new_record(body, network_id, now_ns)
         _check_driver(body, driver)
-        body = configonly.taken_over(body, self.networks.values())
+        body = configonly.apply_config_from(body, self.networks.values())
         if driver in ("host", "null"):
             raise Forbidden(f'only one instance of "{driver}" network is allowed')
         if body.scope not in ("", "local", None):
@@ -176,7 +176,7 @@ class NetworkStore:
             configonly.check(body)
         if body.driver != model.OVERLAY:
             _check_driver(body, body.driver or "bridge")
-        configonly.taken_over(body, self.networks.values())
+        configonly.apply_config_from(body, self.networks.values())
 
     def check_name(self, body: NetworkCreate) -> None:
         """Raises Forbidden, Conflict, InvalidArgument."""

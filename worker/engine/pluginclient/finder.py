@@ -53,7 +53,7 @@ class Spec(Api):
 class Managed(Protocol):
     """Plugins run by this engine."""
 
-    def of_kind(self, kind: Kind) -> Sequence[str]:
+    def names_of_kind(self, kind: Kind) -> Sequence[str]:
         """The names of enabled plugins of a kind."""
         ...
 
@@ -90,7 +90,7 @@ class Finder:
 
     def managed_names(self, kind: Kind = VOLUME) -> Sequence[str]:
         """The enabled plugins run by this engine."""
-        return self._managed.of_kind(kind) if self._managed is not None else ()
+        return self._managed.names_of_kind(kind) if self._managed is not None else ()
 
     def driver_name(self, name: str) -> str:
         """The driver's full name, for a name with parts left out."""

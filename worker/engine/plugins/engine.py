@@ -40,7 +40,7 @@ from worker.engine.plugins.model import TABLE, PluginRecord, stand_in
 from worker.engine.plugins.plan import SHORT, PluginPaths
 from worker.engine.plugins.privileges import required_privileges
 from worker.engine.plugins.runner import Runner
-from worker.engine.plugins.views import shown_first, to_api_plugin
+from worker.engine.plugins.views import to_api_plugin, to_v1_24_plugin
 from worker.engine.registry.config import RegistryConfig
 
 log = logging.getLogger(__name__)
@@ -170,12 +170,12 @@ class Plugins:
 
     def list_first(self) -> Sequence[FirstPlugin]:
         """All plugins, in the shape of 1.24."""
-        return [shown_first(self._plugins[name], self._configs[name]) for name in sorted(self._plugins)]
+        return [to_v1_24_plugin(self._plugins[name], self._configs[name]) for name in sorted(self._plugins)]
 
     def inspect_first(self, name: str) -> FirstPlugin:
         """In the shape of 1.24. Raises NotFound."""
         record = self._get(name)
-        return shown_first(record, self._configs[record.full_name])
+        return to_v1_24_plugin(record, self._configs[record.full_name])
 
     def _get(self, text: str) -> PluginRecord:
         plugin = self._find_by_name(text)
@@ -421,7 +421,7 @@ class Plugins:
 
     # --- for users of plugins (pluginclient.finder.Managed) -----------------------------------------------------------
 
-    def of_kind(self, kind: Kind) -> Sequence[str]:
+    def names_of_kind(self, kind: Kind) -> Sequence[str]:
         """The full names of enabled plugins."""
         return sorted(name for name in self._instances if kind.interface in self._configs[name].interface.types)
 

@@ -92,7 +92,7 @@ class Instance:
             await asyncio.shield(self._clear())
             raise
         faultpoint.reach("plugin.running")
-        self._keep()
+        self._start_supervision()
 
     async def adopt(self) -> None:
         """Take up the process from before the daemon's restart, or start a new process. A failed start is repeated in
@@ -107,7 +107,7 @@ class Instance:
             log.warning("restarting plugin plugin=%s error=%s", self._record.full_name, error)
         if self._process is None:
             await self._start_again()
-        self._keep()
+        self._start_supervision()
 
     async def end(self) -> None:
         """Stop the plugin and free its resources."""
@@ -183,7 +183,7 @@ class Instance:
 
     # --- run after run ----------------------------------------------------------------------------------------------
 
-    def _keep(self) -> None:
+    def _start_supervision(self) -> None:
         self._keeper = self._owner.supervise(
             self._run_on, name=f"keep {self._record.id[:12]}", on_failure=OnFailure.RESTART
         )

@@ -76,7 +76,7 @@ def _interface_view(config: PluginConfig) -> PluginInterface:
     return PluginInterface(types=config.interface.types, socket=config.interface.socket, protocol_scheme=scheme)
 
 
-def shown_first(record: PluginRecord, config: PluginConfig) -> FirstPlugin:
+def to_v1_24_plugin(record: PluginRecord, config: PluginConfig) -> FirstPlugin:
     """In the shape of 1.24 (section 3.6)."""
     overrides = record.overrides
     return FirstPlugin(

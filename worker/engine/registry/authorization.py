@@ -81,7 +81,7 @@ class Authorization:
         if realm.scheme not in ("http", "https") or (self._encrypted and realm.scheme == "http"):
             raise Unauthorized(f"registry names a token service that is not safe: {realm}")
         try:
-            async with self._ask(session, tls, realm, fields.get("service", ""), scopes) as response:
+            async with self._request_token(session, tls, realm, fields.get("service", ""), scopes) as response:
                 if response.status >= 400:
                     error = await error_of(response)
                     raise Unauthorized(f"unauthorized: {error.message}") if response.status in (401, 403) else error
@@ -98,7 +98,7 @@ class Authorization:
         self.identity_token = refresh if isinstance(refresh, str) else ""
         return token
 
-    def _ask(
+    def _request_token(
         self, session: aiohttp.ClientSession, tls: ssl.SSLContext | bool, realm: URL, service: str, scopes: Scopes
     ) -> aiohttp.client._RequestContextManager:
         """The request to the token service, by identity token or by password."""

@@ -52,7 +52,7 @@ async def inspect_distribution(
                 if not platforms and (head := await repository.head_manifest(reference.digest or reference.tag)).digest:
                     descriptor = ContentDescriptor(media_type=head.media_type, digest=head.digest, size=head.size)
                     return Distribution(descriptor=descriptor, platforms=[])
-                return await _ask(repository, reference)
+                return await _inspect_repository(repository, reference)
         except ShoalError as error:
             # The response of a registry says more than a later failed connection.
             if refused is None or type(error) is not Upstream:
@@ -71,7 +71,7 @@ def error_for(error: ShoalError) -> ShoalError:
     return _KINDS.get(status, Upstream)(error.message)
 
 
-async def _ask(repository: Repository, reference: Reference) -> Distribution:
+async def _inspect_repository(repository: Repository, reference: Reference) -> Distribution:
     raw, media_type, digest = await repository.manifest(reference.digest or reference.tag)
     manifest = parse_manifest(raw, media_type)
     return Distribution(

@@ -40,10 +40,12 @@ class DocumentCache:
                 self._documents.move_to_end(key)
                 return self._documents[key]
             document = await fetch()
-            self._put(location + digest_of(document[0]), document)  # a tag may have moved since its digest was read
+            self._store_document(
+                location + digest_of(document[0]), document
+            )  # a tag may have moved since its digest was read
             return document
 
-    def _put(self, key: str, document: Document) -> None:
+    def _store_document(self, key: str, document: Document) -> None:
         if key in self._documents or len(document[0]) > self._bytes_max // 16:
             return
         self._documents[key] = document

@@ -25,7 +25,7 @@ from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import Index, LayerRecord, ReferenceRecord, no_such_image_error
-from worker.engine.images.originalindex import OriginalManifest, attestations_again, entry_again, index_again
+from worker.engine.images.originalindex import OriginalManifest, rebuild_attestations, rebuild_entry, rebuild_index
 from worker.engine.images.platformmatch import image_for
 from worker.engine.images.platforms import choose_for_host, parse_platform
 from worker.engine.images.progress import Message, Report, make_throttled_reporter, state_message
@@ -187,10 +187,10 @@ class Pusher:
                 repository, pins, image, came, reference, report, announced=heard, oci=True
             )
             digest = await repository.put_manifest(digest_of(raw), raw, kind)
-            manifests.append(entry_again(came, digest, len(raw), platform))
-            for more in attestations_again(came, digest, references, platform, behind.attestations.get(image, ())):
+            manifests.append(rebuild_entry(came, digest, len(raw), platform))
+            for more in rebuild_attestations(came, digest, references, platform, behind.attestations.get(image, ())):
                 attached.append(await self._attach(repository, more))
-        return index_again(behind.origin, [*manifests, *attached])
+        return rebuild_index(behind.origin, [*manifests, *attached])
 
     async def _attach(self, repository: ContentStore, more: Attached) -> Mapping[str, Any]:
         """Push the manifest of an image's statements; returns its entry in the index."""

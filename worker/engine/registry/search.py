@@ -82,7 +82,7 @@ async def search(
     domain = host if slash and ("." in host or ":" in host or host == "localhost") else DEFAULT_DOMAIN
     if domain != DEFAULT_DOMAIN:
         parse(f"{domain}/x")  # an impossible host is the client's mistake
-    results = await _ask(domain, rest if domain != DEFAULT_DOMAIN else term, limit, auth, config)
+    results = await _search_registry(domain, rest if domain != DEFAULT_DOMAIN else term, limit, auth, config)
     return [
         SearchResult(
             name=one.name,
@@ -98,7 +98,9 @@ async def search(
     ][:limit]
 
 
-async def _ask(domain: str, term: str, limit: int, auth: AuthConfig | None, config: RegistryConfig) -> Sequence[_Found]:
+async def _search_registry(
+    domain: str, term: str, limit: int, auth: AuthConfig | None, config: RegistryConfig
+) -> Sequence[_Found]:
     refused: ShoalError = Upstream(f"no registry at {domain}")
     candidates = [Endpoint(_INDEX, certificates=config.certificates / DEFAULT_DOMAIN)]
     if domain != DEFAULT_DOMAIN:

@@ -103,7 +103,7 @@ class ActionsCache:
     async def _find(self, key: str, prefix: str = "") -> _Entry | None:
         """The entry with this key, or else the newest one whose key begins with `prefix`."""
         request = {"key": key, "restore_keys": [prefix] if prefix else [], "version": VERSION}
-        entry = await self._ask("GetCacheEntryDownloadURL", request, _Entry)
+        entry = await self._call_service("GetCacheEntryDownloadURL", request, _Entry)
         fits = entry.key == key or (prefix and entry.key.startswith(prefix))
         return entry if entry.ok and fits else None
 
@@ -140,16 +140,16 @@ class ActionsCache:
 
     async def _save(self, key: str, size: int, content: Content) -> None:
         request = {"key": key, "version": VERSION}
-        reserved = await self._ask("CreateCacheEntry", request, _Reserved)
+        reserved = await self._call_service("CreateCacheEntry", request, _Reserved)
         if not reserved.ok:
             raise Upstream("the cache service refused a new entry")
         address = address_of(reserved.address)
-        await self._put(address, size, content)
-        finished = await self._ask("FinalizeCacheEntryUpload", {**request, "size_bytes": size}, _Finished)
+        await self._upload_entry(address, size, content)
+        finished = await self._call_service("FinalizeCacheEntryUpload", {**request, "size_bytes": size}, _Finished)
         if not finished.ok:
             raise Upstream("the cache service did not commit an uploaded entry")
 
-    async def _put(self, address: URL, size: int, content: Content) -> None:
+    async def _upload_entry(self, address: URL, size: int, content: Content) -> None:
         """Upload the content of an entry: at once, or as a list of blocks."""
         if size <= _AT_ONCE_BYTES_MAX:
             headers = {**_AZURE, "x-ms-blob-type": "BlockBlob", "Content-Length": str(size)}
@@ -170,7 +170,7 @@ class ActionsCache:
 
     # --- requests ---
 
-    async def _ask(self, method: str, message: Mapping[str, Any], kind: type[T]) -> T:
+    async def _call_service(self, method: str, message: Mapping[str, Any], kind: type[T]) -> T:
         """Call a method of the service. Raises RegistryError, Upstream."""
         address = URL(f"{self._service.address}{_SERVICE}/{method}", encoded=True)
         headers = {"Authorization": f"Bearer {self._service.token}", "Content-Type": "application/json"}

@@ -40,7 +40,7 @@ class CgroupWarmup:
             return
         self._running = True
         try:
-            await self._pool.run(self._keep, self._file)
+            await self._pool.run(self._keep_warm, self._file)
         except OSError as error:
             # The kernel or a surrounding container refuses: processes are created as before, a little later.
             log.info("cgroup warm-up is unavailable file=%s error=%s", self._file, error)
@@ -48,7 +48,7 @@ class CgroupWarmup:
         finally:
             self._running = False
 
-    def _keep(self, file: Path) -> None:
+    def _keep_warm(self, file: Path) -> None:
         own = str(os.getpid()).encode()
         with open(file, "wb", buffering=0) as procs:
             while True:

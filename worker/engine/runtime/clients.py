@@ -113,7 +113,7 @@ class Peers:
             self._changed()
 
     @property
-    def lagging(self) -> bool:
+    def is_lagging(self) -> bool:
         """Output waits for a connection."""
         return any(connection.lag for connection in self._open.values())
 

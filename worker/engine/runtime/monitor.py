@@ -154,7 +154,7 @@ class Monitor:
             self._run_iteration()
         if self._exit is not None:
             self._report_exit()
-        self._leave()
+        self._clean_up_and_exit()
 
     def _path(self, name: str) -> str:
         return f"{self._directory}/{name}"
@@ -174,7 +174,7 @@ class Monitor:
             return RETRY_SECONDS
         if self._fence is not None:
             return fence.POLL_SECONDS
-        return 0.5 if self._peers.lagging else -1.0
+        return 0.5 if self._peers.is_lagging else -1.0
 
     # --- creating and starting -----------------------------------------------------------------------------------
 
@@ -351,7 +351,7 @@ class Monitor:
         for connection in self._peers:
             self._peers.send(connection, frames.EXIT, content.encode())
 
-    def _leave(self) -> None:
+    def _clean_up_and_exit(self) -> None:
         """Remove the container's remains while the attachers take the last bytes, then go."""
         cleaned: list[int] = []
         state = self._plan["state"]

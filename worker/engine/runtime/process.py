@@ -286,12 +286,12 @@ class MonitorStream(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         assert self._transport is not None
-        self._take(data)
+        self._handle_frames(data)
         if self._held > READ_AHEAD:
             self._transport.pause_reading()
         self._arrived.set()
 
-    def _take(self, data: bytes) -> None:
+    def _handle_frames(self, data: bytes) -> None:
         for kind, payload in self._parser.feed(data):
             if kind in (frames.STDOUT, frames.STDERR):
                 self._output.append((kind, payload))
@@ -317,7 +317,7 @@ class MonitorStream(asyncio.Protocol):
         output of a short command may still lie in the socket."""
         with contextlib.suppress(OSError):
             while data := self._peer.recv(frames.MAX_PAYLOAD):
-                self._take(data)
+                self._handle_frames(data)
 
     def pause_writing(self) -> None:
         self._writable.clear()

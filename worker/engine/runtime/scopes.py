@@ -116,7 +116,7 @@ async def enter(scope: Scope, pid: int) -> None:
             while True:
                 try:
                     async with dbus.connect(_PRIVATE_SOCKET, direct=True) as systemd:
-                        if await _enter(systemd, scope, pid):
+                        if await _enter_scope(systemd, scope, pid):
                             return
                     failure = "the unit does not become active"
                 except ConnectionError as error:  # daemon-reexec closes all connections
@@ -129,7 +129,7 @@ async def enter(scope: Scope, pid: int) -> None:
     raise Internal(f"systemd cannot start {scope.name} in {scope.slice}: {failure}")
 
 
-async def _enter(systemd: dbus.Connection, scope: Scope, pid: int) -> bool:
+async def _enter_scope(systemd: dbus.Connection, scope: Scope, pid: int) -> bool:
     """False if an earlier scope of this name is just ending."""
     try:
         await systemd.call(

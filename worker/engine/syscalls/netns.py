@@ -58,7 +58,7 @@ def _bind(source: bytes, path: Path) -> None:
     _check(libc.mount(source, os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None), str(path))
 
 
-def keep(pid: int, path: Path) -> None:
+def keep_namespace(pid: int, path: Path) -> None:
     """Put the namespace of a running process under `path` (made if missing): the mount was lost, the process not."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(mode=0o444)
@@ -114,7 +114,7 @@ def call(path: Path, work: Callable[[], T]) -> T:
     the errors of `work`."""
 
     def body() -> T:
-        _enter(path)
+        _enter_namespace(path)
         return work()
 
     return run_in_new_thread("netns", body)
@@ -126,7 +126,7 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
     def body() -> None:
         for path, work in visits:
             try:
-                _enter(path)
+                _enter_namespace(path)
             except OSError:
                 continue
             work()
@@ -134,7 +134,7 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
     run_in_new_thread("netns", body)
 
 
-def _enter(path: Path) -> None:
+def _enter_namespace(path: Path) -> None:
     with open_descriptor(path) as descriptor:
         _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
 

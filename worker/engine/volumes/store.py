@@ -387,11 +387,11 @@ class VolumeStore:
         """`local`, enabled managed plugins, and plugins on sockets with a response so far (`GET /info`)."""
         return [LOCAL, *sorted({*self._active, *self._plugins.managed_names()})]
 
-    def drivers_there(self) -> list[str]:
+    def available_drivers(self) -> list[str]:
         """`local` and all present plugins, asked already or not: tasks may count on these."""
         return [LOCAL, *self._plugins.names()]
 
-    def of_driver(self, driver: str) -> list[str]:
+    def volumes_of_driver(self, driver: str) -> list[str]:
         """The volumes of a driver."""
         return [record.name for record in self._volumes.values() if record.driver == driver]
 

@@ -20,7 +20,7 @@ from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.plan import replacement
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.planner import Planner
-from cli.swarm.deploy.plan.revert import before_deployment
+from cli.swarm.deploy.plan.revert import specs_before_deployment
 from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.swarm import services_of
 
@@ -117,7 +117,7 @@ class Recovery:
         what it calls may be gone. Returns the names of the removed ones."""
         replaced = set()
         for name in failed.priorities:
-            successors = replacement.on_routes_of(failed.current[name].spec, failed.stack)
+            successors = replacement.services_on_routes_of(failed.current[name].spec, failed.stack)
             if failed.steady.issuperset(service.spec.name for service in successors):
                 replaced.add(name)
         try:
@@ -177,7 +177,7 @@ class Recovery:
         return report
 
     def _specs_of(self, before: StackHistory, restored: Collection[str]) -> list[ServiceSpec]:
-        specs, ended = before_deployment(before, history_of(self._client, self._name).present)
+        specs, ended = specs_before_deployment(before, history_of(self._client, self._name).present)
         for name in ended:
             if name in restored:
                 output.note(f"{name}: returns to its promoted version, without the canary that was waiting")

@@ -141,11 +141,11 @@ class Rollout:
 
     def run(self, timeout_s: float, *, detach: bool, atomic: bool = False) -> None:
         """With `detach` it does not wait for new tasks, and only the label `shoal.after` orders their starts. `atomic`:
-        a failure will be followed by a restoration. Raises as `_follow`."""
+        a failure will be followed by a restoration. Raises as `_wait_for_services`."""
         self._timeout_s = timeout_s
         try:
             if not detach:
-                self._follow(timeout_s, atomic=atomic)
+                self._wait_for_services(timeout_s, atomic=atomic)
             for service in list(self._waiting):
                 unsent = {other.spec.name for other in self._waiting}
                 if unsent.isdisjoint(service.after) and not self._earlier_writer(service):
@@ -171,7 +171,7 @@ class Rollout:
         giver = unfinished_giver(self._client, self._changes.stack.name, givers)
         return giver or removed_writer(self._client, self._data_for(service))
 
-    def _follow(self, timeout_s: float, *, atomic: bool) -> None:
+    def _wait_for_services(self, timeout_s: float, *, atomic: bool) -> None:
         """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
         poll = Poll(timeout_s)
         while True:
@@ -424,9 +424,9 @@ class Rollout:
         (report,) = self._client.get("/swarm/status", list[ServiceReport], service=identifier)
         return report, tasks_of(self._client, identifier)
 
-    def _judge(self, name: str, watch: _Watch) -> Progress:
+    def _judge_service(self, name: str, watch: _Watch) -> Progress:
         report, all_tasks = self._read(watch.id)
-        tasks = _of_iteration(all_tasks, watch.iteration)
+        tasks = _tasks_of_iteration(all_tasks, watch.iteration)
         excused = find_excused_slots(watch.baseline, report, tasks) if watch.is_awaited else {}
         watch.warning = describe_missing(name, report, excused) if excused or not watch.is_awaited else ""
         watch.extra_watch_s = max(watch.extra_watch_s, extra_watch_s(report))
@@ -460,7 +460,7 @@ class Rollout:
         self._display.show(line, name, done=watch.finished and watch.progress.phase is Phase.DONE)
 
     def _observe_unchanged(self, name: str, watch: _Watch) -> None:
-        progress = self._judge(name, watch)
+        progress = self._judge_service(name, watch)
         if progress.phase is Phase.DONE:
             self._changes.ready.add(name)
             self._changes.steady.add(name)
@@ -471,7 +471,7 @@ class Rollout:
         watch.progress = Progress(Phase.DONE if watch.finished else Phase.WORKING, progress.text)
 
     def _observe_awaited(self, name: str, watch: _Watch) -> None:
-        before, progress, now = watch.progress, self._judge(name, watch), time.monotonic()
+        before, progress, now = watch.progress, self._judge_service(name, watch), time.monotonic()
         stuck = progress.phase is Phase.UNSCHEDULABLE
         if progress.fresh != before.fresh or stuck != (before.phase is Phase.UNSCHEDULABLE):
             watch.since = now
@@ -549,12 +549,12 @@ def _is_stuck(view: ServiceView, report: ServiceReport, tasks: list[TaskView]) -
     """Whether the swarm has given up on the service, so that deploying the same spec should try again."""
     paused = to_deployed(view).update_state in ("paused", "rollback_paused")
     phase = judge(
-        report, _of_iteration(tasks, _job_iteration_of(view)), view.spec["TaskTemplate"], (), sent=False
+        report, _tasks_of_iteration(tasks, _job_iteration_of(view)), view.spec["TaskTemplate"], (), sent=False
     ).phase
     return phase is Phase.FAILED or (paused and phase is not Phase.DONE)
 
 
-def _of_iteration(tasks: list[TaskView], iteration: Iteration | None) -> list[TaskView]:
+def _tasks_of_iteration(tasks: list[TaskView], iteration: Iteration | None) -> list[TaskView]:
     return [task for task in tasks if (task.job_iteration or None) == iteration]
 
 

@@ -94,7 +94,7 @@ class SiteCheck:
             for address in pending:
                 passes[address.name] = passes[address.name] + 1 if address.works else 0
             for address in broken:
-                self._judge(address, broken, poll)
+                self._judge_address(address, broken, poll)
             unsure = [address for address in pending if passes[address.name] < PASSES]
             if not unsure:
                 return
@@ -119,7 +119,7 @@ class SiteCheck:
     def _find_pending(self, addresses: Mapping[str, Address], names: Collection[str]) -> list[Address]:
         return [address for name, address in addresses.items() if name in names and not address.is_off_on_purpose]
 
-    def _judge(self, address: Address, broken: list[Address], poll: Poll) -> None:
+    def _judge_address(self, address: Address, broken: list[Address], poll: Poll) -> None:
         """Raises SiteBroken if the address has had its time."""
         if not poll.expired and poll.elapsed_s < verdict.patience_s(address, self._suspects.values()):
             return
@@ -201,7 +201,7 @@ class SiteCheck:
             )
 
     def _try_ports(self, service: Deployed) -> Iterator[Address]:
-        if not service.spec.on_mesh:
+        if not service.spec.is_on_mesh:
             return
         # The endpoint has the numbers that the swarm has chosen.
         view = self._client.get(service_path(service.id), ServiceView)

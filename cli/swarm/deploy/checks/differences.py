@@ -13,7 +13,7 @@ from ipaddress import IPv4Network
 from typing import Final
 
 from api.rules import httplabels, publishing
-from api.rules.httplabels import on_ingress
+from api.rules.httplabels import is_on_ingress
 from api.rules.specparts import constraints_of
 from api.types.labels import MESH, VOLUMES
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, PortConfig, ServiceSpec
@@ -87,9 +87,15 @@ def find_warnings(
     with_subnet = {network.name for network in stack.networks if network.ipam and network.ipam.config}
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
-        known = {*_of_spec(before.spec, nodes, image_checks), *_of_names(before.spec, specs)} if before else set()
+        known = (
+            {*_warn_about_spec(before.spec, nodes, image_checks), *_warn_about_names(before.spec, specs)}
+            if before
+            else set()
+        )
         warnings = [
-            text for text in (*_of_spec(spec, nodes, image_checks), *_of_names(spec, specs)) if text not in known
+            text
+            for text in (*_warn_about_spec(spec, nodes, image_checks), *_warn_about_names(spec, specs))
+            if text not in known
         ]
         targets = {attachment.target for attachment in spec.task_template.networks}
         if copied := sorted(set(service.copied_files) - (_file_paths_of(before.spec) if before is not None else set())):
@@ -99,7 +105,7 @@ def find_warnings(
         is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
         if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
             warnings.append(DOCKER_RANGE)
-        if targets and targets <= internal and on_ingress(spec) and not (before and on_ingress(before.spec)):
+        if targets and targets <= internal and is_on_ingress(spec) and not (before and is_on_ingress(before.spec)):
             warnings.append(NOT_INTERNAL)
         is_new = has_new_reader or before is None or not _is_proxied(before.spec)
         # The proxy may also belong to another stack.
@@ -115,8 +121,8 @@ def notes_on_placement(stack: Stack, current: Mapping[str, Deployed]) -> Iterato
         return
     for service in stack.services:
         before = current.get(service.spec.name)
-        known = _of_ports(before.spec) if before is not None else []
-        texts = [text for text in _of_ports(service.spec) if text not in known]
+        known = _warn_about_ports(before.spec) if before is not None else []
+        texts = [text for text in _warn_about_ports(service.spec) if text not in known]
         node_ids = [node.id for node in possible_nodes(service, stack.nodes)] if texts else []
         if CLIENT_ADDRESS in texts and node_ids != [stack.this_node]:
             yield f"{service.spec.name}: {CLIENT_ADDRESS}"
@@ -124,14 +130,14 @@ def notes_on_placement(stack: Stack, current: Mapping[str, Deployed]) -> Iterato
             yield f"{service.spec.name}: {MAIL_ADDRESS}"
 
 
-def _of_ports(spec: ServiceSpec) -> list[str]:
+def _warn_about_ports(spec: ServiceSpec) -> list[str]:
     """The warnings that apply unless the service's node is known."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     public = [port for port in ports if not _is_on_loopback(spec, port)]
     texts = []
     if MESH not in spec.labels and any(not port.on_host and port.published_port in _CLIENT_PORTS for port in public):
         texts.append(CLIENT_ADDRESS)
-    if not spec.mode.on_each_node and any(port.published_port in _MAIL_PORTS for port in public):
+    if not spec.mode.is_on_each_node and any(port.published_port in _MAIL_PORTS for port in public):
         texts.append(MAIL_ADDRESS)
     return texts
 
@@ -152,7 +158,7 @@ def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
             )
 
 
-def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthCheck]) -> Iterator[str]:
+def _warn_about_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthCheck]) -> Iterator[str]:
     check = _health_check(spec, image_checks)
     if check is not None and not check.start_period and check.interval > LATE_CHECK_S * NS:
         yield (
@@ -168,11 +174,11 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
         yield UDP_OVER_IPV4
     if nodes < 2:
         return
-    if _reads_socket(spec) and not spec.mode.on_each_node:
+    if _reads_socket(spec) and not spec.mode.is_on_each_node:
         yield SOCKET
     if any(not port.on_host and _is_on_loopback(spec, port) for port in ports):
         yield LOOPBACK
-    is_anywhere = not spec.mode.on_each_node and not constraints_of(spec)
+    is_anywhere = not spec.mode.is_on_each_node and not constraints_of(spec)
     if uses_host_network(spec) and is_anywhere and VOLUMES not in spec.labels:
         yield ANY_NODE
     names_gateway = any("host-gateway" in entry for entry in spec.task_template.container_spec.hosts)
@@ -180,7 +186,7 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
         yield OWN_NODE
 
 
-def _of_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str]:
+def _warn_about_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str]:
     """About settings that name another service of the file."""
     container = spec.task_template.container_spec
     test = " ".join(container.healthcheck.test) if container.healthcheck and not spec.mode.is_job else ""

@@ -111,7 +111,7 @@ def _list_passed_on(entries: Any) -> list[str]:
 def record(sources: Sources, last: Iterable[SetVariable], selected: Collection[str]) -> list[SetVariable]:
     """Returns the variables whose loss would change something. `selected`: the keys of the deployed services."""
     needed = set()
-    for reference in _of_selected(sources, selected):
+    for reference in _references_of_selected(sources, selected):
         value = sources.values.get(reference.name)
         if value and value != reference.default:
             needed.add(reference.name)
@@ -140,7 +140,7 @@ def compare(sources: Sources, last: Iterable[SetVariable], selected: Collection[
     """A variable that has vanished with its whole file is a mistake. One that has vanished alone is a switch that the
     user has turned off, if the Compose file allows for that."""
     references: dict[str, list[Reference]] = {}
-    for reference in _of_selected(sources, selected):
+    for reference in _references_of_selected(sources, selected):
         references.setdefault(reference.name, []).append(reference)
     comparison = Comparison()
     for variable in last:
@@ -167,7 +167,7 @@ def _has_lost_env_file(sources: Sources, variable: SetVariable) -> bool:
     return is_lost and sources.environments[variable.service].get(variable.name) is None
 
 
-def _of_selected(sources: Sources, selected: Collection[str]) -> list[Reference]:
+def _references_of_selected(sources: Sources, selected: Collection[str]) -> list[Reference]:
     return [reference for reference in sources.references if not reference.service or reference.service in selected]
 
 

@@ -68,7 +68,7 @@ def request_plan(client: Client, stack: str, request: DataRequest) -> DataPlan:
     return call_with_retries(lambda: client.post(f"{stack_path(stack)}/data-plan", DataPlan, request))
 
 
-def ask(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
+def fetch_plan(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
     """Raises NotSupported if the stack has data, and the manager runs a release that cannot decide about it."""
     try:
         return request_plan(client, stack.name, request)

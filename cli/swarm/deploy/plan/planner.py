@@ -126,10 +126,10 @@ class Planner:
             allow_empty=self._args.allow_empty_volumes,
             allow_empty_volumes=self._args.empty_volumes,
         )
-        data = dataplan.ask(self._client, stack, self.data_request)
+        data = dataplan.fetch_plan(self._client, stack, self.data_request)
         if self._args.return_to_data:
             self.data_request = dataplan.with_returns(self.data_request, data, self._args.return_to_data)
-            data = dataplan.ask(self._client, stack, self.data_request)
+            data = dataplan.fetch_plan(self._client, stack, self.data_request)
         self.data_request.allow_empty_volumes = [*self.data_request.allow_empty_volumes, *data.harmless]
         dataplan.apply_placements(data, stack)
         self.locations = data.locations
@@ -155,7 +155,7 @@ class Planner:
         for name in removed:
             spec = current[name].spec
             is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, stack, current)
-            is_replaced = bool(replacement.on_routes_of(spec, stack))
+            is_replaced = bool(replacement.services_on_routes_of(spec, stack))
             # With --detach, nobody is left to remove it later.
             if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._args.detach:
                 first.add(name)

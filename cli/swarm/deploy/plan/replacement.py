@@ -37,7 +37,7 @@ def find_successions(
         on_same_port = [service for service in stack.services if _published_ports(old) & _published_ports(service.spec)]
         stopping_first = [service for service in created if _stops_first(service.spec)]
         reserving = [service for service in created if _has_reservations(service.spec)]
-        on_same_route = on_routes_of(old, stack)
+        on_same_route = services_on_routes_of(old, stack)
         if on_same_port:
             successions[name] = Succession("they publish the same port", on_same_port)
         elif _stops_first(old) and stopping_first:
@@ -52,12 +52,12 @@ def find_successions(
 
 def keeps_serving(old: ServiceSpec, stack: Stack) -> bool:
     """Whether its clients gain from a late removal. Any other service goes first: the rollout may need its room."""
-    if on_routes_of(old, stack):
+    if services_on_routes_of(old, stack):
         return True
     return not _has_reservations(old) and (bool(_published_ports(old)) or not _stops_first(old))
 
 
-def on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:
+def services_on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:
     return [service for service in stack.services if shares_route(old, service.spec)]
 
 

@@ -82,7 +82,9 @@ def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
     return True
 
 
-def before_deployment(before: StackHistory, present: Sequence[ServiceSpec]) -> tuple[list[ServiceSpec], list[str]]:
+def specs_before_deployment(
+    before: StackHistory, present: Sequence[ServiceSpec]
+) -> tuple[list[ServiceSpec], list[str]]:
     """The specs that undo a failed deployment, and the services whose waiting canary does not return. A restored spec
     gets all tasks, so a canary that the deployment has replaced gives way to the promoted version."""
     versions = {spec.name: _task_version(spec) for spec in present}

@@ -39,7 +39,7 @@ class _Container(Api, kw_only=True):
     mounts: list[MountPoint]
 
 
-def keep(
+def name_volumes(
     lookups: ImageLookups, service: StackService, current: Deployed | None, last: ServiceSpec | None
 ) -> Iterator[str]:
     """Changes the service's spec, whose image must be pinned. Yields notes for the user. `last`: its newest spec in
@@ -57,7 +57,7 @@ def keep(
     )
     in_use = _find_volumes_in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
-    single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
+    single = not spec.mode.is_on_each_node and replicas_of(spec, current) <= 1
     if current is None or _may_differ(current.spec, spec):
         try:
             paths = set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))
@@ -76,7 +76,7 @@ def keep(
     }
     paths = {path for path in paths - declared.keys() - copied if holds_data(path)}
     if before is None and (paths or anonymous):
-        service.risks += _left_in_compose(lookups, spec, paths | anonymous)
+        service.risks += _warn_about_compose_volumes(lookups, spec, paths | anonymous)
     sources = {}
     for path in sorted(paths | anonymous):
         if path in named:
@@ -96,7 +96,7 @@ def keep(
         service.spec = with_data(service)
 
 
-def _left_in_compose(lookups: ImageLookups, spec: ServiceSpec, paths: set[str]) -> Iterator[str]:
+def _warn_about_compose_volumes(lookups: ImageLookups, spec: ServiceSpec, paths: set[str]) -> Iterator[str]:
     """Only Compose's container says which anonymous volume belongs to the service."""
     stack = spec.labels[STACK]
     filters = json.dumps({"label": [f"{_COMPOSE}.project={stack}"]})

@@ -103,12 +103,12 @@ def name_anonymous_volumes(
     current: Deployed | None,
     last: Callable[[], Mapping[str, ServiceSpec]],
 ) -> list[str]:
-    """`anonymous.keep`, unless that would take its failover or its update order from a running service. Changes the
-    service's spec, and returns notes. `last`: by name, the newest specs in the stack's history."""
+    """`anonymous.name_volumes`, unless that would take its failover or its update order from a running service. Changes
+    the service's spec, and returns notes. `last`: by name, the newest specs in the stack's history."""
     if current is None:
-        return list(anonymous.keep(lookups, service, current, last().get(service.spec.name)))
+        return list(anonymous.name_volumes(lookups, service, current, last().get(service.spec.name)))
     trial = copy.deepcopy(service)
-    notes = list(anonymous.keep(lookups, trial, current, None))
+    notes = list(anonymous.name_volumes(lookups, trial, current, None))
     # A failed look-up adds no mount, like an image without volumes. It must be reported whichever spec is chosen below.
     service.risks = trial.risks
     unread = [note for note in notes if anonymous.UNREAD in note]
@@ -158,7 +158,7 @@ def selinux_options(service: StackService, current: Deployed | None) -> None:
 def _had_failover(service: StackService, before: ServiceSpec) -> bool:
     """Whether `shoal deploy` has left it free to move, and the file asks for nothing else."""
     # `docker stack deploy` adds no rollback rules. A stack that comes from there is treated as a new one.
-    if before.rollback_config is None or service.has_volume_policy or service.spec.mode.on_each_node:
+    if before.rollback_config is None or service.has_volume_policy or service.spec.mode.is_on_each_node:
         return False
     if VOLUMES in before.labels and EARLIER_PLACEMENT not in before.labels:
         return False

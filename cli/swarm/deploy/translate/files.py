@@ -30,7 +30,7 @@ class Files:
         self._document = document
         self.used: dict[tuple[Kind, str], File] = {}
 
-    def of_service(self, service: Section) -> tuple[list[SecretReference], list[ConfigReference]]:
+    def references_of_service(self, service: Section) -> tuple[list[SecretReference], list[ConfigReference]]:
         secrets = [
             SecretReference(
                 secret_name=self._resolve_name("secret", secret), file=_translate_target(secret, "/run/secrets/")
@@ -52,14 +52,14 @@ class Files:
                 labels[secretenv.PREFIX + target.removeprefix(AS_VARIABLE)] = self._resolve_name("secret", reference)
         return labels
 
-    def of_path(self, kind: Kind, path: str, copy: Copy) -> str:
+    def name_of_path(self, kind: Kind, path: str, copy: Copy) -> str:
         """The name of a secret or config with the content of a project's file or directory."""
         if (kind, path) not in self.used:
             name = f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
             self.used[kind, path] = self._make_versioned_file(kind, name, copy.data, {}, "", copy.version)
         return self.used[kind, path].spec.name
 
-    def of_key(self, kind: Kind, key: str) -> str:
+    def name_of_key(self, kind: Kind, key: str) -> str:
         """The name of a secret or config that the file declares."""
         if (kind, key) not in self.used:
             self.used[kind, key] = self._load_file(kind, key, self._document.section_of(f"{kind}s", key))
@@ -69,7 +69,7 @@ class Files:
         key = reference.text("source")
         if key not in self._declared[kind]:
             raise reference.invalid_key_error("source", f"the file declares no {kind} {key}")
-        return self.of_key(kind, key)
+        return self.name_of_key(kind, key)
 
     def _load_file(self, kind: Kind, key: str, declared: Section) -> File:
         name = declared.text("name", key)

@@ -147,11 +147,11 @@ class Mounts:
         self.copied.append(target)
         if copy.mode & 0o004:
             self.configs.append(
-                ConfigReference(config_name=self._files.of_path("config", mount.source, copy), file=target)
+                ConfigReference(config_name=self._files.name_of_path("config", mount.source, copy), file=target)
             )
         else:
             self.secrets.append(
-                SecretReference(secret_name=self._files.of_path("secret", mount.source, copy), file=target)
+                SecretReference(secret_name=self._files.name_of_path("secret", mount.source, copy), file=target)
             )
 
     def _add_tmpfs(self, entry: Section, mount: Mount) -> None:

@@ -23,7 +23,7 @@ def resolve_labels(stack: str, labels: Mapping[str, str], document: Section, fil
             continue
         kind: Kind = "secret" if reference.kind == "secret" else "config"
         if key := _find_key(reference.name, document.get(f"{kind}s", {})):
-            resolved[reference.label] = reference.value_with(files.of_key(kind, key))
+            resolved[reference.label] = reference.value_with(files.name_of_key(kind, key))
     return resolved
 
 
@@ -34,7 +34,7 @@ def _find_key(name: str, declared: Mapping[str, Any]) -> str:
     return next((key for key, keys in declared.items() if (keys or {}).get("name") == name), "")
 
 
-def of_other_stack(stack: str, reference: Reference, config: Mapping[str, Any]) -> tuple[str, str]:
+def find_other_stack(stack: str, reference: Reference, config: Mapping[str, Any]) -> tuple[str, str]:
     """For a name such as `shop_admins` in a file that has its own `admins`, but is deployed as `staging`: the other
     stack and the key. Both are empty for any other name."""
     declared = config.get(f"{reference.kind}s", {})

@@ -18,9 +18,9 @@ from api.types.volumelocations import (
 from manager.data.locations import location_of
 from manager.data.places import is_path, replicas_of, written_places
 from manager.data.plan import copies
-from manager.data.plan.copies import allowed, directories, volumes
+from manager.data.plan.copies import find_allowed_nodes, host_directories_of, local_volumes_of
 from manager.data.plan.state import Plan, Planned
-from manager.data.replicas import share_a_node
+from manager.data.replicas import has_shared_node
 from manager.labels.definitions import stays_with_data
 from manager.labels.volumelabels import has_move_policy
 
@@ -42,16 +42,20 @@ class Choices:
 
     def shared_volume(self, service: Planned) -> str:
         """One that another service of the file mounts too."""
-        return min((name for name in volumes(service) if self._users.get(name, set()) - {service.name}), default="")
+        return min(
+            (name for name in local_volumes_of(service) if self._users.get(name, set()) - {service.name}), default=""
+        )
 
-    def homes(self, service: Planned) -> set[str]:
+    def home_nodes_of(self, service: Planned) -> set[str]:
         """The nodes that its tasks cannot leave."""
         return set(service.homes) if stays_with_data(service.spec.labels) else set()
 
-    def eligible(self, group: Sequence[Planned]) -> set[str]:
+    def eligible_nodes(self, group: Sequence[Planned]) -> set[str]:
         """By the constraints, and by the locations so far."""
         located = (self.locations[service.name] for service in group if service.name in self.locations)
-        return allowed(self.plan, group).intersection(*({location.node_id} for location in located if location.node_id))
+        return find_allowed_nodes(self.plan, group).intersection(
+            *({location.node_id} for location in located if location.node_id)
+        )
 
     def present_location(self, service: Planned) -> Location | None:
         """From an earlier deployment, if the constraints allow its node. Up to 0.3.1 that was a constraint."""
@@ -62,7 +66,7 @@ class Choices:
         location = Location(name="", node_id=nodes[0]) if nodes else None
         if (stored := location_of(self.plan.view, service.before.spec.labels)) is not None:
             location = copies.as_location(stored)
-        return location if location is not None and location.node_id in self.eligible([service]) else None
+        return location if location is not None and location.node_id in self.eligible_nodes([service]) else None
 
     def best_node(self, nodes: Collection[str]) -> str:
         """One that takes tasks, if there is any."""
@@ -92,26 +96,34 @@ class Choices:
             return
         spec, present, shared_volume = service.spec, self.present_location(service), self.shared_volume(service)
         # With `move`, the user says that other nodes have the directories too.
-        paths = [*service.given.project_paths, *([] if has_move_policy(spec.labels) else directories(service))]
-        name = next(filter(None, [*paths, shared_volume, *volumes(service), *directories(service), spec.name]))
+        paths = [*service.given.project_paths, *([] if has_move_policy(spec.labels) else host_directories_of(service))]
+        name = next(
+            filter(None, [*paths, shared_volume, *local_volumes_of(service), *host_directories_of(service), spec.name])
+        )
         is_shared = bool(service.given.project_paths or shared_volume or not written_places(spec))
         is_shared = is_shared or spec.mode.is_job or SCHEDULE in spec.labels or self._replicas_are_together(service)
         if present is not None and is_path(present.name) and not has_move_policy(spec.labels):
             names = {location_name(place.name, owner) for place in service.places for owner in ("", spec.name)}
             if present.name in names:
                 name, is_shared = present.name, present.shared or bool(shared_volume)
-        elif directories(service) and not constraints_of(spec):
+        elif host_directories_of(service) and not constraints_of(spec):
             is_shared = True
         owner = present.service if present is not None and present.name == name else ""
         self.locations[spec.name] = Location(name=name, service=owner, node_id=node, shared=is_shared)
 
     def _replicas_are_together(self, service: Planned) -> bool:
         """Whether all of them belong on one node. A later `docker service scale` does not show that."""
-        if self.homes(service) and not directories(service) and all(SLOT in place.name for place in service.places):
+        if (
+            self.home_nodes_of(service)
+            and not host_directories_of(service)
+            and all(SLOT in place.name for place in service.places)
+        ):
             return False  # each replica has found its own volume, and new ones can run anywhere
-        if share_a_node(service.homes):
+        if has_shared_node(service.homes):
             return True
-        return replicas_of(service.spec) > 1 and not self.plan.request.is_rollback and len(self.homes(service)) < 2
+        return (
+            replicas_of(service.spec) > 1 and not self.plan.request.is_rollback and len(self.home_nodes_of(service)) < 2
+        )
 
 
 def mounts_in(spec: ServiceSpec) -> list[Mount]:

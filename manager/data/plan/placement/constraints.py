@@ -9,7 +9,7 @@ from api.types.dataplan import RefusalCode
 from api.types.labels import VOLUMES
 from manager.data.locations import location_of
 from manager.data.plan import copies
-from manager.data.plan.copies import allowed, directories, volumes
+from manager.data.plan.copies import find_allowed_nodes, host_directories_of, local_volumes_of
 from manager.data.plan.placement.choices import Choices
 from manager.data.plan.state import Planned
 from manager.labels.definitions import PREFER
@@ -29,7 +29,7 @@ def keep_node(choices: Choices, service: Planned) -> None:
     stored = location_of(choices.plan.view, earlier.labels)
     if stored is not None and (stored.shared or earlier.labels.get(VOLUMES) != PREFER):
         choices.locations[service.name] = copies.as_location(stored)
-    if service.before is None or (has_move_policy(earlier.labels) and not directories(service)):
+    if service.before is None or (has_move_policy(earlier.labels) and not host_directories_of(service)):
         return
     if _excluded_homes(choices, service):
         service.spec = with_constraints(earlier, constraints_of(service.before.spec))
@@ -43,7 +43,7 @@ def keep_node(choices: Choices, service: Planned) -> None:
 def check(choices: Choices, service: Planned) -> None:
     """A task whose constraints exclude its node is stopped. With `stay`, its successor waits for that node, unless
     the location names another one."""
-    plan, excluded, nodes = choices.plan, _excluded_homes(choices, service), allowed(choices.plan, [service])
+    plan, excluded, nodes = choices.plan, _excluded_homes(choices, service), find_allowed_nodes(choices.plan, [service])
     if not excluded:
         return
     if not nodes:
@@ -55,19 +55,19 @@ def check(choices: Choices, service: Planned) -> None:
         prepared = nodes.intersection(*(copies.has_directories_of(plan, service, home, nodes) for home in excluded))
         if nodes != prepared:
             text = f"would move to {plan.node_names(nodes - prepared)} without the files in its directories on {old}"
-            plan.risk([service], text, _COPY_TOO, places=copies.find_own_directories(service))
+            plan.refuse_unless_allowed([service], text, _COPY_TOO, places=copies.find_own_directories(service))
         return
     # A location names one node, so it cannot tell each of several replicas where to go. A volume of the same name
     # on another node is not known to be a copy, and a rollback would find the files that the service has left.
     has_one_node, prepared = len(set(service.homes)) == 1, set()
-    if has_one_node and not volumes(service):
+    if has_one_node and not local_volumes_of(service):
         prepared = copies.has_directories_of(plan, service, service.homes[0], nodes)
     if prepared and not plan.request.is_rollback:
         target = plan.node_names([choices.best_node(prepared)])
         plan.warn(service, f"changes to node {target}. What it has written on {old} stays there")
     else:
         text = f"its data is on {old}, which the placement constraints exclude"
-        plan.risk([service], text, *_ways_to_another_node(choices, service, has_one_node=has_one_node))
+        plan.refuse_unless_allowed([service], text, *_advise_moving(choices, service, has_one_node=has_one_node))
     located = choices.locations.get(service.name)
     if has_one_node and (located is None or located.node_id not in (prepared or nodes)):
         choices.locations.pop(service.name, None)
@@ -78,14 +78,14 @@ def check(choices: Choices, service: Planned) -> None:
 
 def _excluded_homes(choices: Choices, service: Planned) -> set[str]:
     """Those on which a replica would wait. A service that is also scaled down may not need all of them."""
-    nodes = allowed(choices.plan, [service])
+    nodes = find_allowed_nodes(choices.plan, [service])
     usable = [home for home in service.homes if home in nodes]
-    return set() if len(usable) >= max(service.replicas, 1) else choices.homes(service) - nodes
+    return set() if len(usable) >= max(service.replicas, 1) else choices.home_nodes_of(service) - nodes
 
 
-def _ways_to_another_node(choices: Choices, service: Planned, *, has_one_node: bool) -> list[str]:
+def _advise_moving(choices: Choices, service: Planned, *, has_one_node: bool) -> list[str]:
     if choices.plan.request.is_rollback:
         return [_FROM_FILE]
-    if volumes(service):
-        return [_MOVE, _COPY_TOO] if directories(service) else [_MOVE]
+    if local_volumes_of(service):
+        return [_MOVE, _COPY_TOO] if host_directories_of(service) else [_MOVE]
     return [_COPY if has_one_node else _RECREATE]

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from api.rules.specparts import constraints_of
 from api.types.labels import VOLUMES
 from api.types.objects import Node
-from manager.data.places import is_path, of_slot, shown, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot, slots_of
 from manager.data.plan import copies
-from manager.data.plan.copies import directories, volumes
+from manager.data.plan.copies import host_directories_of, local_volumes_of
 from manager.data.plan.placement.choices import REACH, Choices
 from manager.data.plan.state import Planned
 from manager.labels.definitions import PREFER, STAY, stays_with_data, volume_policy
@@ -29,8 +29,10 @@ def find_groups(choices: Choices) -> list[list[Planned]]:
     """Services that share a volume are in one."""
     groups: list[tuple[set[str], list[Planned]]] = []
     for service in choices.plan.services:
-        names = set(volumes(service))
-        if not service.spec.mode.on_each_node and (names or service.given.project_paths or directories(service)):
+        names = set(local_volumes_of(service))
+        if not service.spec.mode.is_on_each_node and (
+            names or service.given.project_paths or host_directories_of(service)
+        ):
             joined = [group for group in groups if not names.isdisjoint(group[0])]
             groups = [group for group in groups if names.isdisjoint(group[0])]
             members = [*(member for _, group in joined for member in group), service]
@@ -53,12 +55,14 @@ def assign_group(choices: Choices, group: list[Planned]) -> None:
         _has_its_data(choices, service, needs) and (not together or constraints_of(service.spec)) for service in group
     ):
         for service in group:
-            _stay(choices, service, together=together)
+            _keep_with_data(choices, service, together=together)
         return
     doubtful = _doubtful_places(choices, group, needs)
-    needs = {shown(name): nodes for name, nodes in needs.items()}
+    needs = {describe_place(name): nodes for name, nodes in needs.items()}
     needs |= {
-        f"the present data of {service.name}": choices.homes(service) for service in group if choices.homes(service)
+        f"the present data of {service.name}": choices.home_nodes_of(service)
+        for service in group
+        if choices.home_nodes_of(service)
     }
     if has_project:
         needs["the project's directory"] = _project_nodes(choices, group)
@@ -66,7 +70,7 @@ def assign_group(choices: Choices, group: list[Planned]) -> None:
     if not node:
         return
     for service in group:
-        if choices.eligible([service]) != {node} or (together and not constraints_of(service.spec)):
+        if choices.eligible_nodes([service]) != {node} or (together and not constraints_of(service.spec)):
             if choices.present_location(service) is None:
                 reason = next(iter(needs), "the data that it shares" if together else "its directory")
                 plan.result.lines.append(f"run {service.name} on {plan.node_names([node])}, for {reason}")
@@ -78,7 +82,7 @@ def assign_group(choices: Choices, group: list[Planned]) -> None:
 def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
     """The nodes that have each existing volume of the group, and each directory that a service gets."""
     plan = choices.plan
-    names = sorted({name for service in group for name in volumes(service)})
+    names = sorted({name for service in group for name in local_volumes_of(service)})
     needs = {name: copies.nodes_with_volume(plan, name, group) for name in names}
     for service in group:
         for name in _read_only_volumes(service):
@@ -87,17 +91,17 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
         # With `prefer`, the user says that its directories are shared storage.
         if not stays_with_data(service.spec.labels):
             continue
-        for path in directories(service):
+        for path in host_directories_of(service):
             if not copies.has_run_with(service, path):
                 nodes = copies.nodes_with_files(plan, path)
-                needs[path] = nodes & choices.homes(service) or nodes
+                needs[path] = nodes & choices.home_nodes_of(service) or nodes
     unknown = [name for name, nodes in needs.items() if not nodes]
     if unknown and plan.survey.silent:
         for service in group:
             service.record = replace(service.record, is_unconfirmed=service.before is None)
         if named := [name for name in unknown if copies.is_only_in_history(plan, name)]:
-            text = f"{shown(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
-            plan.risk(group, text, "Start that node, or remove it with docker node rm", places=named)
+            text = f"{describe_place(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
+            plan.refuse_unless_allowed(group, text, "Start that node, or remove it with docker node rm", places=named)
         elif paths := [name for name in unknown if is_path(name)]:
             # When that node returns, it reports its volumes, but not its directories.
             silent = plan.node_names(plan.survey.silent)
@@ -110,24 +114,28 @@ def _read_only_volumes(service: Planned) -> set[str]:
     places = (
         [] if volume_policy(service.spec.labels) else [name for name in service.read_only_data if not is_path(name)]
     )
-    return {of_slot(name, slot) for name in places for slot in slots_of(service.replicas)}
+    return {name_for_slot(name, slot) for name in places for slot in slots_of(service.replicas)}
 
 
 def _has_its_data(choices: Choices, service: Planned, needs: Mapping[str, set[str]]) -> bool:
     """Whether it has run, and gets nothing that has data elsewhere."""
     homes = set(service.homes)
-    if not homes or (_written_project_paths(choices, service) and not homes & choices.eligible([service])):
+    if not homes or (_written_project_paths(choices, service) and not homes & choices.eligible_nodes([service])):
         return False
     if _read_only_volumes(service) and choices.present_location(service) is None:
         return False  # it needs a location in place of the label
-    gained = [name for name in (*volumes(service), *directories(service)) if not copies.has_run_with(service, name)]
+    gained = [
+        name
+        for name in (*local_volumes_of(service), *host_directories_of(service))
+        if not copies.has_run_with(service, name)
+    ]
     return all(is_path(name) and needs[name] <= homes for name in gained if name in needs)
 
 
-def _stay(choices: Choices, service: Planned, *, together: bool) -> None:
+def _keep_with_data(choices: Choices, service: Planned, *, together: bool) -> None:
     present, policy = choices.present_location(service), service.spec.labels.get(VOLUMES, STAY)
     if present is None:
-        if together and len(choices.eligible([service])) > 1:
+        if together and len(choices.eligible_nodes([service])) > 1:
             choices.plan.warn(
                 service, "each node has its own copy of its data; check that its placement fits", is_standing=True
             )
@@ -139,8 +147,8 @@ def _stay(choices: Choices, service: Planned, *, together: bool) -> None:
 def _waits_for_lost_data(choices: Choices, group: Sequence[Planned]) -> bool:
     """Whether the group stays with a node that has left the swarm, because no other node has its volume."""
     plan = choices.plan
-    for name in sorted({name for service in group for name in volumes(service)}):
-        rows = plan.copies(name)
+    for name in sorted({name for service in group for name in local_volumes_of(service)}):
+        rows = plan.copies_of(name)
         lost = [row for row in rows if plan.view.get(Node, row.node_id) is None and row.current]
         if lost and len(lost) == len(rows) and any(stays_with_data(service.spec.labels) for service in group):
             for service in group:
@@ -150,24 +158,26 @@ def _waits_for_lost_data(choices: Choices, group: Sequence[Planned]) -> bool:
                 choices.locate(service, lost[0].node_id)
             return True
     for service in group:
-        paths = directories(service) if service.spec.labels.get(VOLUMES) != PREFER else []
+        paths = host_directories_of(service) if service.spec.labels.get(VOLUMES) != PREFER else []
         for path in (*paths, *_written_project_paths(choices, service)):
             recorded = copies.recorded_nodes(plan, path)
-            if recorded and not plan.copies(path) and not any(plan.view.get(Node, node) for node in recorded):
+            if recorded and not plan.copies_of(path) and not any(plan.view.get(Node, node) for node in recorded):
                 text = f"the directory {path} was on a node that has left the swarm"
-                plan.risk([service], text, "Copy the directory to the same path on another node", places=[path])
+                plan.refuse_unless_allowed(
+                    [service], text, "Copy the directory to the same path on another node", places=[path]
+                )
     return False
 
 
 def _doubtful_places(choices: Choices, group: Sequence[Planned], needs: Mapping[str, set[str]]) -> list[str]:
     """Return those that a flag must name if no node has all data: the ambiguous or unreachable ones, if any."""
-    eligible = choices.eligible(group)
+    eligible = choices.eligible_nodes(group)
     return [name for name, nodes in needs.items() if len(nodes & eligible) != 1] or list(needs)
 
 
 def _choose(choices: Choices, group: Sequence[Planned], needs: Mapping[str, set[str]], doubtful: Sequence[str]) -> str:
     """The one node that has all the data; empty if there is none, or if the service needs none."""
-    plan, eligible, (first, *others) = choices.plan, choices.eligible(group), group
+    plan, eligible, (first, *others) = choices.plan, choices.eligible_nodes(group), group
     with_data = {node for nodes in needs.values() for node in (nodes & eligible or nodes)}
     if len(with_data) == 1 and with_data <= eligible:
         return with_data.pop()
@@ -179,43 +189,48 @@ def _choose(choices: Choices, group: Sequence[Planned], needs: Mapping[str, set[
         has_move_policy(service.spec.labels) and service.before is None for service in group
     ):
         remedies.append(_MOVE_LATER)
-    if any(map(directories, group)):
+    if any(map(host_directories_of, group)):
         remedies.append(_SHARED_STORAGE)
     where = ", ".join(f"{what} is on {plan.node_names(nodes)}" for what, nodes in needs.items())
     if not with_data <= eligible:
         where += ", which the placement constraints exclude"
-    plan.risk(group, where, *remedies, places=doubtful)
+    plan.refuse_unless_allowed(group, where, *remedies, places=doubtful)
     return choices.best_node(eligible) if others or first.given.project_paths else ""
 
 
 def _has_a_copy_per_replica(choices: Choices, service: Planned, nodes: set[str], needs: Collection[str]) -> bool:
     plan, spec = choices.plan, service.spec
     needs_one_copy = service.replicas <= 1 and (VOLUMES in spec.labels or bool(service.given.project_paths))
-    if nodes == choices.eligible([service]) and not needs_one_copy:
+    if nodes == choices.eligible_nodes([service]) and not needs_one_copy:
         return True
-    if not stays_with_data(spec.labels) or not set(needs) <= set(map(shown, volumes(service))):
+    if not stays_with_data(spec.labels) or not set(needs) <= set(map(describe_place, local_volumes_of(service))):
         return False
     # The scheduler starts each replica on the copy that its slot had in a removed service.
-    rows = [row for name in volumes(service) for row in plan.copies(name) if row.node_id in nodes]
+    rows = [row for name in local_volumes_of(service) for row in plan.copies_of(name) if row.node_id in nodes]
     slots = {(slot, row.node_id) for row in rows for slot in copies.inherited_slots(plan, row, service)}
     return {node for _, node in slots} == nodes and len(dict(slots)) == len(slots)
 
 
 def _first_node(choices: Choices, group: Sequence[Planned], *, together: bool) -> str:
     """For new data; empty if any node will do. A directory goes where `docker compose up` would have put it."""
-    eligible, first = choices.eligible(group), group[0]
+    eligible, first = choices.eligible_nodes(group), group[0]
     present = {location.node_id for service in group if (location := choices.present_location(service)) is not None}
     if together:
         return choices.best_node(present & eligible or eligible)
-    if len(group) > 1 or not directories(first) or first.spec.labels.get(VOLUMES, STAY) != STAY or len(eligible) < 2:
+    if (
+        len(group) > 1
+        or not host_directories_of(first)
+        or first.spec.labels.get(VOLUMES, STAY) != STAY
+        or len(eligible) < 2
+    ):
         return ""  # the scheduler keeps services together that move a shared volume
-    used = {node for path in directories(first) for node in copies.recorded_nodes(choices.plan, path)}
+    used = {node for path in host_directories_of(first) for node in copies.recorded_nodes(choices.plan, path)}
     nodes = used & eligible or {choices.default_node()} & eligible
     if len(nodes) == 1 and first.replicas <= 1 and choices.is_active(min(nodes)):
         return min(nodes)
     choices.plan.warn(
         first,
-        f"each node has its own {directories(first)[0]}, and a task stays on its first node",
+        f"each node has its own {host_directories_of(first)[0]}, and a task stays on its first node",
         is_standing=True,
     )
     return ""
@@ -228,10 +243,10 @@ def _written_project_paths(choices: Choices, service: Planned) -> list[str]:
 def _project_nodes(choices: Choices, group: Sequence[Planned]) -> set[str]:
     """The project's files are on this node. But if services write to them, the deployment may come from another
     manager than the one that has the data."""
-    plan, eligible = choices.plan, choices.eligible(group)
+    plan, eligible = choices.plan, choices.eligible_nodes(group)
     paths = [path for service in group for path in _written_project_paths(choices, service)]
     used = {node for path in paths for node in copies.recorded_nodes(plan, path)}
-    filled = {row.node_id for path in paths for row in plan.copies(path)}
+    filled = {row.node_id for path in paths for row in plan.copies_of(path)}
     nodes = used & eligible or filled & eligible or filled or {choices.this_node}
     return {choices.this_node} if choices.this_node in nodes & eligible else nodes
 
@@ -239,10 +254,10 @@ def _project_nodes(choices: Choices, group: Sequence[Planned]) -> set[str]:
 def _check_other_project(choices: Choices, service: Planned, node: str) -> None:
     plan, name = choices.plan, choices.plan.node_names([node])
     for path in service.given.project_paths:
-        filled = {row.node_id for row in plan.copies(path)}
+        filled = {row.node_id for row in plan.copies_of(path)}
         if choices.this_node in filled and node not in filled and not copies.has_run_with(service, path):
             text = f"its data is on {name}, which has no files in {path}. Deploy from {name}"
-            plan.risk([service], text, places=[path])
+            plan.refuse_unless_allowed([service], text, places=[path])
             return
     plan.warn(
         service,

@@ -31,11 +31,11 @@ from api.types.volumelocations import (
 )
 from manager.data.places import replicas_of
 from manager.data.plan import replicas
-from manager.data.plan.copies import allowed, directories
+from manager.data.plan.copies import find_allowed_nodes, host_directories_of
 from manager.data.plan.placement import constraints, groups, services
 from manager.data.plan.placement.choices import Choices, mounts_in
 from manager.data.plan.state import Plan, Planned
-from manager.data.replicas import allows_sharing, share_a_node
+from manager.data.replicas import allows_sharing, has_shared_node
 from manager.labels.volumelabels import has_move_policy, is_protected
 
 
@@ -54,16 +54,18 @@ def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
         for service in group:
             constraints.check(choices, service)
     for service in plan.services:
-        for path in directories(service, read_only=True):
+        for path in host_directories_of(service, read_only=True):
             services.assign_reader(choices, service, path)
         services.locate_replicas(choices, service)
         services.locate_bind_mounts(choices, service)
         replicas.check(plan, service, choices.locations.get(service.name))
-        plan.result.placements[service.name] = _placement(choices, service)
-    return {service.name: choices.homes(service) or choices.eligible([service]) for service in plan.services}
+        plan.result.placements[service.name] = _build_placement(choices, service)
+    return {
+        service.name: choices.home_nodes_of(service) or choices.eligible_nodes([service]) for service in plan.services
+    }
 
 
-def _placement(choices: Choices, service: Planned) -> DataPlacement:
+def _build_placement(choices: Choices, service: Planned) -> DataPlacement:
     plan, spec, location = choices.plan, service.spec, choices.locations.get(service.name)
     placement = DataPlacement(constraints=list(constraints_of(spec)))
     if _keeps_sharing_label(choices, service):
@@ -92,13 +94,13 @@ def _keeps_sharing_label(choices: Choices, service: Planned) -> bool:
     spec = service.spec
     if service.before is None or not allows_sharing(service.before.spec) or SHARE_LABEL in spec.labels:
         return False
-    if choices.plan.request.is_rollback or replicas_of(spec) < 2 or not share_a_node(service.homes):
+    if choices.plan.request.is_rollback or replicas_of(spec) < 2 or not has_shared_node(service.homes):
         return False
     if not is_protected(spec.labels) or is_exclusive(spec.labels) or not volumes_of_all_replicas(mounts_in(spec)):
         return False
     location = choices.locations.get(service.name)
     is_together = location is not None and location.shared and not has_move_policy(spec.labels)
-    return is_together or len(allowed(choices.plan, [service])) == 1
+    return is_together or len(find_allowed_nodes(choices.plan, [service])) == 1
 
 
 def _keeps_constraint(service: Planned, node: str) -> bool:

@@ -11,9 +11,9 @@ from api.types.volumelocations import (
     location_id,
     location_name,
 )
-from manager.data.places import is_path, shown
+from manager.data.places import describe_place, is_path
 from manager.data.plan import copies, replicas
-from manager.data.plan.copies import allowed, directories, volumes
+from manager.data.plan.copies import find_allowed_nodes, host_directories_of, local_volumes_of
 from manager.data.plan.placement.choices import REACH, Choices, mounts_in
 from manager.data.plan.state import Planned
 from manager.labels.definitions import STAY, is_replicated, stays_with_data, volume_policy
@@ -22,11 +22,13 @@ from manager.labels.volumelabels import has_move_policy, is_protected
 
 def assign_reader(choices: Choices, service: Planned, path: str) -> None:
     """A node without the path would mount an empty directory."""
-    plan, eligible = choices.plan, choices.homes(service) or choices.eligible([service])
-    writers = [other for other in plan.services if path in directories(other) and stays_with_data(other.spec.labels)]
+    plan, eligible = choices.plan, choices.home_nodes_of(service) or choices.eligible_nodes([service])
+    writers = [
+        other for other in plan.services if path in host_directories_of(other) and stays_with_data(other.spec.labels)
+    ]
     writers = [other for other in writers if not has_move_policy(other.spec.labels)]
-    nodes = copies.nodes_with_files(plan, path).union(*map(choices.homes, writers))
-    nodes = nodes or {node for writer in writers for node in choices.eligible([writer])}
+    nodes = copies.nodes_with_files(plan, path).union(*map(choices.home_nodes_of, writers))
+    nodes = nodes or {node for writer in writers for node in choices.eligible_nodes([writer])}
     is_own_data = path in service.read_only_data and not volume_policy(service.spec.labels)
     # A silent node may have the files too, but not those that this service has written.
     if plan.survey.silent and not is_own_data:
@@ -36,24 +38,26 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
         return
     where = f"the directory {path} is on {plan.node_names(nodes)}"
     has_read_it = service.before is not None and any(mount.source == path for mount in mounts_in(service.before.spec))
-    if len(nodes & eligible) == 1 and not service.spec.mode.on_each_node:
+    if len(nodes & eligible) == 1 and not service.spec.mode.is_on_each_node:
         if choices.present_location(service) is None:
-            plan.result.lines.append(f"run {service.name} on {plan.node_names(nodes & eligible)}, for {shown(path)}")
+            plan.result.lines.append(
+                f"run {service.name} on {plan.node_names(nodes & eligible)}, for {describe_place(path)}"
+            )
         choices.locations[service.name] = Location(name=path, node_id=min(nodes & eligible), shared=True)
     elif nodes & eligible or (has_read_it and not is_own_data):
         plan.warn(service, f"{where}, and is empty on other nodes", is_standing=True)
     else:
-        plan.risk([service], f"{where}, where the service cannot run", REACH, places=[path])
+        plan.refuse_unless_allowed([service], f"{where}, where the service cannot run", REACH, places=[path])
 
 
 def locate_replicas(choices: Choices, service: Planned) -> None:
     """Under Compose, all replicas share a named volume. Those of a protected service do so only with consent."""
     spec = service.spec
     has_common_volume = bool(volumes_of_all_replicas(mounts_in(spec))) and not is_replicated(spec.labels)
-    if not has_common_volume or spec.mode.on_each_node or service.replicas < 2 or not is_protected(spec.labels):
+    if not has_common_volume or spec.mode.is_on_each_node or service.replicas < 2 or not is_protected(spec.labels):
         return
     location = choices.locations.get(spec.name)
-    nodes = allowed(choices.plan, [service])
+    nodes = find_allowed_nodes(choices.plan, [service])
     if len(nodes) == 1:
         choices.locate(service, *nodes)
     elif location is not None and not is_path(location.name) and not choices.shared_volume(service):
@@ -68,8 +72,8 @@ def locate_bind_mounts(choices: Choices, service: Planned) -> None:
     plan, spec, present = choices.plan, service.spec, choices.present_location(service)
     if service.name in choices.locations or spec.mode.replicated is None or spec.labels.get(VOLUMES, STAY) != STAY:
         return
-    nodes, homes = allowed(plan, [service]), choices.homes(service)
-    if paths := directories(service):
+    nodes, homes = find_allowed_nodes(plan, [service]), choices.home_nodes_of(service)
+    if paths := host_directories_of(service):
         # Without a location, it would start on an empty directory once its node has left the swarm.
         if VOLUMES not in spec.labels or len(homes) > 1 or not nodes or (service.replicas > 1 and len(nodes) > 1):
             return
@@ -90,6 +94,6 @@ def locate_bind_mounts(choices: Choices, service: Planned) -> None:
         choices.locations[spec.name] = present
     elif service.before is None and service.replicas == 1 and not plan.request.is_rollback:
         node = choices.default_node()
-        if len(nodes) > 1 and choices.is_active(node) and not any(map(plan.copies, volumes(service))):
+        if len(nodes) > 1 and choices.is_active(node) and not any(map(plan.copies_of, local_volumes_of(service))):
             plan.result.lines.append(f"run {spec.name} on {plan.node_names([node])}, for its bind mount {binds[0]}")
             choices.locations[spec.name] = Location(name=name, service=spec.name, node_id=node)

@@ -15,7 +15,7 @@ import pytest
 
 from api.errors import Conflict, NotFound
 from cli.host.dockerimport import apply
-from cli.host.dockerimport.apply import HALF_MADE, Importer, hold_import_lock, look
+from cli.host.dockerimport.apply import HALF_MADE, Importer, hold_import_lock, list_existing
 from cli.host.dockerimport.dataroot import DataRoot
 from cli.host.dockerimport.plan import plan_import
 from cli.host.dockerimport.report import Reporter
@@ -111,7 +111,7 @@ def source(tmp_path: Path, engine: Engine) -> DataRoot:
 def carried(
     engine: Any, source: DataRoot, tell: Reporter | None = None, interfaces: Collection[str] = ("lo",)
 ) -> Importer:
-    found, there = source.read(), look(engine)
+    found, there = source.read(), list_existing(engine)
     carrier = Importer(engine, found, there, source.layers, tell or Reporter(io.StringIO(), 0), lambda: interfaces)
     carrier.carry(plan_import(found, there, KINDS))
     return carrier

@@ -186,7 +186,7 @@ class Site:
             service = Service(id=spec.name, spec=spec, data=record and replace(record, image=records.image_of(spec)))
         else:
             before = replace(before, data=record or before.data)
-            service = records.admitted(view, before, replace(before, spec=spec), "")
+            service = records.admit_service(view, before, replace(before, spec=spec), "")
         self._stop(spec.name)
         self.time += 1
         slots = {key: replace(slot, removed_at=slot.removed_at or self.time) for key, slot in service.slots.items()}
@@ -198,7 +198,7 @@ class Site:
                 slots[number] = replace(slot, home=node, removed_at=0)
                 self._start(Replica(file, key, number, node), spec)
         self.swarm.put(replace(service, slots=slots))
-        self.swarm.put(records.after_update(view, view.service_named(spec.name), has_run=True))
+        self.swarm.put(records.settle_after_update(view, view.service_named(spec.name), has_run=True))
 
     def _start(self, replica, spec):
         if replica.node in self.silent:

@@ -59,7 +59,7 @@ def test_a_running_replica_keeps_its_container_id_as_host_name():
     service = service_of(at("data"), slots={1: SlotStatus(home="n1")})
     service, old = replace(service, data=records.record_of(service)), having_run(service)
     assert next_task(service, old).hostname == "0123456789ab"
-    assert next_task(hostnames.recorded(service, [old])).hostname == "0123456789ab"
+    assert next_task(hostnames.record_hostname(service, [old])).hostname == "0123456789ab"
 
 
 def test_other_tasks_resolve_the_kept_host_name():

@@ -16,7 +16,7 @@ from api.types.volumesets import VolumeSet
 from base.clock import NS
 from ca.certificates import create_root
 from manager.dispatcher import absences
-from manager.problems.rules import Observations, is_sound, judge, of_service, with_reason
+from manager.problems.rules import Observations, check_service, is_sound, judge, with_reason
 from manager.startup.order import find_wait
 from manager.store.memory import Memory
 from manager.store.view import View
@@ -53,7 +53,7 @@ def again(of: Service, failures: int, *, since_s: float, state: TaskState = Task
 
 def problem_texts(*items: Task, service: Service | None = None) -> list[str]:
     of = service or make.service()
-    return [problem.what.removesuffix(", and is down") for problem in of_service(view(of, *items), of, NOW)]
+    return [problem.what.removesuffix(", and is down") for problem in check_service(view(of, *items), of, NOW)]
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_a_task_that_no_node_takes_is_reported_at_once_with_its_hint() -> None:
     web = make.service(task=make.template(constraints=["node.labels.zone==a"]))
     reason = "no suitable node (scheduling constraints not satisfied on 1 node)"
     task = changed(make.task(web, state=TaskState.PENDING, on="", created=NOW_S), err=reason)
-    (found,) = of_service(view(web, task), web, NOW)
+    (found,) = check_service(view(web, task), web, NOW)
     assert (found.about, found.what, found.why) == ("tasks", "web is missing 1 task, and is down", reason)
     assert "docker node update --label-add zone=a NODE" in found.hint
 
@@ -136,7 +136,7 @@ def test_a_paused_update_says_how_far_it_came() -> None:
     status = UpdateStatus(state="paused", message="update paused due to failure")
     web = make.service(2, version=2, update_status=status)
     tasks = [make.task(web, slot) for slot in (1, 2)]
-    (found,) = of_service(view(web, *tasks), web, NOW)
+    (found,) = check_service(view(web, *tasks), web, NOW)
     assert (found.about, found.what, found.why) == ("updates", "web: update paused at 2 of 2 tasks", status.message)
     assert not is_sound(view(web, *tasks), web)
     assert (
@@ -212,7 +212,7 @@ DATABASE = make.service(task=make.template(driver="local"))
 @pytest.mark.parametrize("nodes", [("n1", "n2"), ("n1", "n2", "n2")])
 def test_a_task_that_left_its_local_volume_behind_is_a_problem(nodes: tuple[str, ...]) -> None:
     state = view(DATABASE, make.node("n1"), make.node("n2"), *slot_history(DATABASE, *nodes))
-    (found,) = of_service(state, DATABASE, NOW)
+    (found,) = check_service(state, DATABASE, NOW)
     assert found.what == "web.1 moved from host-n1 to host-n2 without its local volumes"
     assert "shoal.volumes=stay web" in found.hint
     assert not is_sound(state, DATABASE)
@@ -220,7 +220,7 @@ def test_a_task_that_left_its_local_volume_behind_is_a_problem(nodes: tuple[str,
 
 def test_a_task_that_has_moved_twice_names_both_nodes_with_its_data() -> None:
     nodes = [make.node(name) for name in ("n1", "n2", "n3")]
-    (found,) = of_service(view(DATABASE, *nodes, *slot_history(DATABASE, "n1", "n2", "n3")), DATABASE, NOW)
+    (found,) = check_service(view(DATABASE, *nodes, *slot_history(DATABASE, "n1", "n2", "n3")), DATABASE, NOW)
     assert found.why.endswith("stayed on host-n1, and later data on host-n2")
     assert "run the task on host-n1 or host-n2 again" in found.hint
 
@@ -240,7 +240,7 @@ def test_the_label_ends_the_report_and_a_move_in_spite_of_it_is_reported_for_an_
 
 def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
     service = make.service(task=make.template(driver="local"), update=UpdateConfig(order="start-first"))
-    (found,) = of_service(view(service), service, NOW)
+    (found,) = check_service(view(service), service, NOW)
     assert found.about == "volumes"
     assert "--update-order stop-first" in found.hint
     assert not is_sound(view(service), service)
@@ -270,7 +270,7 @@ def test_no_hint_moves_tasks_off_a_node_with_local_volumes(state: NodeState, adv
 def test_no_hint_sends_a_waiting_task_away_from_its_local_volume(reason: str, advice: str, driver: str) -> None:
     service = make.service(task=make.template(driver=driver, constraints=["node.hostname==w1"]))
     task = changed(make.task(service, state=TaskState.PENDING, on=""), err=f"no suitable node ({reason} on 1 node)")
-    (found,) = of_service(view(service, task), service, NOW)
+    (found,) = check_service(view(service, task), service, NOW)
     assert (advice in found.hint) == (not driver)
 
 
@@ -283,5 +283,5 @@ def test_a_wait_for_a_service_that_does_not_exist_is_reported_early(exists: bool
     others = [db] if exists else []
     wait = find_wait(view(web, *others), task, NOW)
     task = changed(task, err=wait.reason, hold=wait.hold)
-    found = [problem.why for problem in of_service(view(web, task, *others), web, NOW)]
+    found = [problem.why for problem in check_service(view(web, task, *others), web, NOW)]
     assert ["db, which does not exist" in why for why in found] == ([] if exists else [True])

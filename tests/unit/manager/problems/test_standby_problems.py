@@ -12,7 +12,7 @@ from api.types.volumesets import Member, Phase, Standby, Transfer, TransferKind,
 from base.clock import NS
 from cli.swarm import volumetext
 from daemon.features.volumes.listing import transfer_view
-from manager.data.volumesets import placement
+from manager.data.volumesets import find_placement
 from tests.unit.manager import make
 from tests.unit.manager.problems.test_incidents import listed, with_labels
 from tests.unit.manager.problems.test_problems import DATABASE, NOW, slot_history, view
@@ -72,5 +72,5 @@ def test_a_failover_warns_of_further_writes_unless_the_task_is_known_to_end(stat
 def test_only_a_move_is_a_planned_wait(kind, hold):
     transfer = Transfer(id="t", kind=kind, target="n1", phase=Phase.STOPPING, started_at=NOW, generation=1)
     task = replace(make.task(SERVICE, on="", state=TaskState.PENDING), labels=SERVICE.spec.labels)
-    found = placement(view(SERVICE, replace(volume_set(COPY), transfer=transfer)), task)
+    found = find_placement(view(SERVICE, replace(volume_set(COPY), transfer=transfer)), task)
     assert (found.hold, found.reason) == (hold, f"waiting for the {kind.value} of its volume data")

@@ -69,7 +69,7 @@ def parse_opening(word: str, escape: str = "\\") -> Heredoc | None:
     return Heredoc(name, name == written, bool(match[1])) if name and not quote else None
 
 
-def take(wanted: Heredoc, following: Iterator[str]) -> Heredoc | None:
+def read_content(wanted: Heredoc, following: Iterator[str]) -> Heredoc | None:
     """The heredoc with its content; None if its last line is missing."""
     lines: list[str] = []
     for line in following:

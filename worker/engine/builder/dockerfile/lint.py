@@ -117,7 +117,7 @@ def lint(dockerfile: Dockerfile, stages: Sequence[Stage]) -> list[Finding]:
         if step.gap:
             findings.append(Finding("NoEmptyContinuation", "Empty continuation line", step.last))
     for stage in stages:
-        findings += _of_stage(stage)
+        findings += _check_stage(stage)
     return sorted(findings, key=lambda finding: finding.line)
 
 
@@ -219,7 +219,7 @@ def _check_stage_starts(starts: Sequence[Instruction]) -> Iterator[Finding]:
     """What is wrong with the beginnings of stages."""
     before: set[str] = set()
     for start in starts:
-        yield from _of_platform(start)
+        yield from _check_platform(start)
         if len(start.args) == 1:
             continue
         keyword, name = start.args[1:]
@@ -238,12 +238,12 @@ def _check_stage_starts(starts: Sequence[Instruction]) -> Iterator[Finding]:
         before.add(name.lower())
 
 
-def _of_stage(stage: Stage) -> Iterator[Finding]:
+def _check_stage(stage: Stage) -> Iterator[Finding]:
     last = {step.name: step for step in stage.steps}
     for step in stage.steps:
         if not step.line:
             continue
-        yield from _of_step(step)
+        yield from _check_step(step)
         if step.name in ("CMD", "ENTRYPOINT", "HEALTHCHECK") and last[step.name] is not step:
             why = "should not be used in the same stage because only the last one will be used"
             yield Finding("MultipleInstructionsDisallowed", f"Multiple {step.name} instructions {why}", step.line)
@@ -263,7 +263,7 @@ def _check_description(step: Instruction) -> Iterator[Finding]:
         yield Finding("InvalidDefinitionDescription", text, step.line)
 
 
-def _of_platform(start: Instruction) -> Iterator[Finding]:
+def _check_platform(start: Instruction) -> Iterator[Finding]:
     """A fixed platform keeps a stage from being built for another one, unless the stage's name says so."""
     wanted, stage = start.flags.get("platform", ""), "".join(start.args[2:])
     if wanted in ("$TARGETPLATFORM", "${TARGETPLATFORM}"):
@@ -274,7 +274,7 @@ def _of_platform(start: Instruction) -> Iterator[Finding]:
         yield Finding("FromPlatformFlagConstDisallowed", text, start.line)
 
 
-def _of_step(step: Instruction) -> Iterator[Finding]:
+def _check_step(step: Instruction) -> Iterator[Finding]:
     if step.name in ("ENV", "LABEL") and "=" not in words_of(step.text)[1]:
         text = f'"{step.name} key=value" should be used instead of legacy "{step.name} key value" format'
         yield Finding("LegacyKeyValueFormat", text, step.line)

@@ -15,7 +15,7 @@ import msgspec
 from api.errors import InvalidArgument
 from worker.engine.builder.dockerfile.budget import INSTRUCTIONS_MAX, WORDS_MAX, Budget, check_count
 from worker.engine.builder.dockerfile.flags import BadFlag, Flags
-from worker.engine.builder.dockerfile.heredocs import Heredoc, has_blank, join_marks, parse_opening, take
+from worker.engine.builder.dockerfile.heredocs import Heredoc, has_blank, join_marks, parse_opening, read_content
 from worker.engine.builder.dockerfile.typos import find_nearest
 from worker.engine.builder.dockerfile.words import word_spans, words_of
 
@@ -181,7 +181,7 @@ class _Lines:
                 continue
             if has_blank(word) and self._last_index.get(wanted.name, -1) < at:
                 continue  # no line ends it, so it is something else, such as the shift in `$((1 << 4))`
-            document = take(wanted, rest)
+            document = read_content(wanted, rest)
             if document is None:
                 raise BadLine("unterminated heredoc", start, len(self._lines))
             documents.append(document)

@@ -99,7 +99,7 @@ class _Scanner:
     def _syntax_error(self, why: str) -> InvalidArgument:
         return InvalidArgument(f"failed to process {go_quote(self._text)}: {why}")
 
-    def _take(self, pattern: re.Pattern[str]) -> str:
+    def _read_matching(self, pattern: re.Pattern[str]) -> str:
         """Read as far as a pattern matches."""
         match = pattern.match(self._text, self._at)
         assert match is not None, "the pattern matches an empty text"
@@ -128,7 +128,7 @@ class _Scanner:
                 if self._peek():
                     yield (char if raw else "") + self._next_char(), True
             else:
-                yield self._next_char() + self._take(_PLAIN), False
+                yield self._next_char() + self._read_matching(_PLAIN), False
         if stop:
             raise self._syntax_error(f"unexpected end of statement while looking for matching {stop}")
 
@@ -154,15 +154,15 @@ class _Scanner:
             self._at += 1
             if char == self._escape and self._peek() in ('"', "$", self._escape):
                 char = self._next_char()
-            result.append(char + self._take(_PLAIN))
+            result.append(char + self._read_matching(_PLAIN))
         raise self._syntax_error("unexpected end of statement while looking for matching double-quote")
 
     def _read_name(self) -> str:
         first = self._peek()
         if first.isalpha() or first == "_":
-            return self._take(_WORD_CHARACTERS)
+            return self._read_matching(_WORD_CHARACTERS)
         if first.isdigit():
-            return self._take(_DIGITS)
+            return self._read_matching(_DIGITS)
         return self._next_char() if first and first in _SPECIAL else ""
 
     def _expand_variable(self) -> str:

@@ -102,7 +102,7 @@ class LayerBuilder:
 
     def take(self, image: str, files: Files) -> None:
         """Go on from an image that `find_cached_image` has found."""
-        self._take(image)
+        self._continue_from(image)
         self._stand_for(files)
 
     def _stand_for(self, files: Files) -> None:
@@ -119,7 +119,7 @@ class LayerBuilder:
     ) -> AsyncIterator[bool]:
         step_images = self.job.made
         if not self._cached and step_images is None:
-            self.made |= files is not None and files.in_caches
+            self.made |= files is not None and files.is_cacheable
             yield False
             return
         platform = self.platform or HOST
@@ -127,12 +127,12 @@ class LayerBuilder:
         key = hashlib.sha256(about).hexdigest()
         async with self.job.tools.steps.of(key):
             if step_images is not None and key in step_images:
-                self._take(step_images[key])
+                self._continue_from(step_images[key])
                 yield True
                 return
             done = self._cached and await self._try_cache(command, container_config, files)
             if not done:
-                self.made |= files is not None and files.in_caches
+                self.made |= files is not None and files.is_cacheable
                 self.reporter.on_cache_miss()
             yield done
             if step_images is not None:
@@ -146,21 +146,21 @@ class LayerBuilder:
         )
         named_only = job.classic and bool(job.request.cache_from)
         if cached_image is None or (named_only and not is_below(index, cached_image, self._sources)):
-            cached_image = await self._taken_over(command, container_config)
+            cached_image = await self._find_in_cache_images(command, container_config)
         if cached_image is None and files is not None:
             cached_image = await self._import_from_cache(files, command, container_config)
         if cached_image is None:
             return False
-        self._take(cached_image)
+        self._continue_from(cached_image)
         return True
 
-    def _take(self, cached_image: str) -> None:
+    def _continue_from(self, cached_image: str) -> None:
         """Go on from the image of the same step, made before."""
         self.reporter.mark_cached()
         self.stand_on(cached_image)
         self.state.config["Image"] = cached_image
 
-    async def _taken_over(self, command: list[str], container_config: Config) -> str | None:
+    async def _find_in_cache_images(self, command: list[str], container_config: Config) -> str | None:
         """The image of this step, made from one of the user's cache images; None if none of them contains the step."""
         tools = self.job.tools
         created_by = " ".join(command)
@@ -310,7 +310,7 @@ class LayerBuilder:
 
     def files_of(self, image: str, platform: Platform | None) -> Files:
         """The keys of an image's files."""
-        if not self.job.keyed:
+        if not self.job.uses_cache_keys:
             return UNKNOWN
         index = self.job.tools.store.index
         digests = [

@@ -205,7 +205,7 @@ class RunMounts:
             if mount.required:
                 raise InvalidArgument(f"unset ssh forward key {mount.id}: {error.message}") from error
             return
-        await self._job.tools.disk.run(_give, socket, mount.mode, *self._host_ids(mount.uid, mount.gid))
+        await self._job.tools.disk.run(_set_owner_and_mode, socket, mount.mode, *self._host_ids(mount.uid, mount.gid))
         done.mounts.append(_make_bind_mount(socket, mount.target, writable=True))
         if not any(entry.startswith("SSH_AUTH_SOCK=") for entry in done.env):
             done.env.append(f"SSH_AUTH_SOCK={mount.target}")
@@ -255,10 +255,10 @@ def _fill(mount: MountRequest, start: Path | None, directory: Path) -> None:
         with directory_fd(start) as source, directory_fd(directory) as target:
             copy_tree(source, target)
     if start is None or (mount.uid, mount.gid, mount.mode) != (0, 0, 0o755):
-        _give(directory, mount.mode, mount.uid, mount.gid)
+        _set_owner_and_mode(directory, mount.mode, mount.uid, mount.gid)
 
 
-def _give(path: Path, mode: int, uid: int, gid: int) -> None:
+def _set_owner_and_mode(path: Path, mode: int, uid: int, gid: int) -> None:
     os.chown(path, uid, gid)
     path.chmod(mode)
 
@@ -267,7 +267,7 @@ def _write(directory: Path, data: bytes, mode: int, uid: int, gid: int) -> Path:
     path = directory / str(len(Root(directory).names()))
     path.touch(0o600)
     path.write_bytes(data)
-    _give(path, mode, uid, gid)
+    _set_owner_and_mode(path, mode, uid, gid)
     return path
 
 

@@ -77,7 +77,7 @@ class Receiver:
             elif packet.type == STAT and not self._listing_complete:
                 if packet.stat is None:
                     self._listing_complete = True
-                    self._leave(0)
+                    self._leave_directories(0)
                     _remove_left(self._above[0])
                 elif self._take_entry(packet.stat):
                     self._wanted[self._entries] = packet.stat
@@ -103,7 +103,7 @@ class Receiver:
         *parents, name = _split_path(entry.path)
         if parents != [above.name for above in self._above[1 : len(parents) + 1]]:
             raise InvalidArgument(f"{entry.path!r} came before its directory")
-        self._leave(len(parents))
+        self._leave_directories(len(parents))
         parent, kind = self._above[-1], modes.kind_of(entry.mode)
         stays = False
         if name in parent.left:
@@ -113,7 +113,7 @@ class Receiver:
                 remove_at(parent.made, name)
         try:
             if kind == modes.DIRECTORY:
-                self._enter(parent, name, entry, stays=stays)
+                self._enter_directory(parent, name, entry, stays=stays)
             elif kind == modes.LINK:
                 os.symlink(entry.linkname, name, dir_fd=parent.made)
                 os.utime(name, ns=(entry.modified_ns,) * 2, dir_fd=parent.made, follow_symlinks=False)
@@ -128,7 +128,7 @@ class Receiver:
             raise InvalidArgument(f"{entry.path!r} came twice") from None
         return False
 
-    def _enter(self, parent: _Above, name: str, entry: Stat, *, stays: bool) -> None:
+    def _enter_directory(self, parent: _Above, name: str, entry: Stat, *, stays: bool) -> None:
         if len(self._above) > DEPTH_MAX:
             raise InvalidArgument(f"more than {DEPTH_MAX} directories inside each other: {entry.path[:200]!r}")
         if not stays:
@@ -143,7 +143,7 @@ class Receiver:
         )
         os.fchmod(new_directory, modes.to_unix_permissions(entry.mode))
 
-    def _leave(self, depth: int) -> None:
+    def _leave_directories(self, depth: int) -> None:
         """Close the directories below this depth, which are complete."""
         while len(self._above) > depth + 1:
             above = self._above.pop()

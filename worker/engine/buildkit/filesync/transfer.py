@@ -51,7 +51,7 @@ async def receive_directory(
                     raise Upstream("the client stopped sending its files")
                 # Packets that arrive meanwhile are processed together: a thread for each small file would take most of
                 # the time.
-                wanted.put_nowait(await to_its_end(disk.run(_take, receiver, packets)))
+                wanted.put_nowait(await to_its_end(disk.run(_process_packets, receiver, packets)))
                 on_progress(receiver.received)
             asking.cancel()
         await stream.send(Packet(type=FIN))
@@ -61,7 +61,7 @@ async def receive_directory(
         raise errors.exceptions[0] from None
 
 
-def _take(receiver: Receiver, packets: Sequence[Packet]) -> list[int]:
+def _process_packets(receiver: Receiver, packets: Sequence[Packet]) -> list[int]:
     try:
         return receiver.take(packets)
     except (ValueError, OverflowError) as error:

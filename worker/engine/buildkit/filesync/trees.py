@@ -78,7 +78,7 @@ class Trees:
             former = self._kept.get(key)
             if former is None or former.users > 1:
                 tree = await self._receive_new(former, receive)
-                self._keep(key, tree)
+                self._cache_tree(key, tree)
                 return tree
             self._use(former)
             self._kept[key] = self._kept.pop(key)
@@ -147,7 +147,7 @@ class Trees:
         if not tree.users:
             self._owner.spawn(tree.cleanup.aclose(), name=f"remove {tree.id}")
 
-    def _keep(self, key: str, tree: Tree) -> None:
+    def _cache_tree(self, key: str, tree: Tree) -> None:
         former = self._kept.pop(key, None)
         tree.users += 1
         if former is not None:

@@ -41,7 +41,7 @@ def parse_link(text: str) -> tuple[str, str]:
     return name, parts[-1].rpartition("/")[2] or name
 
 
-def on_default_bridge(host: HostConfig) -> bool:
+def is_on_default_bridge(host: HostConfig) -> bool:
     return host.network_mode in _DEFAULT_NETWORKS
 
 
@@ -64,7 +64,7 @@ def check_target(host: HostConfig) -> None:
 def rename_target(host: HostConfig, old: str, new: str) -> HostConfig | None:
     """The configuration after the container `old` was renamed to `new`; None if no link changes. On the default bridge,
     links follow the container. On other networks, links are aliases, and stay."""
-    if not on_default_bridge(host) or all(parse_link(text)[0] != old for text in host.links or ()):
+    if not is_on_default_bridge(host) or all(parse_link(text)[0] != old for text in host.links or ()):
         return None
     pairs = [parse_link(text) for text in host.links or ()]
     return msgspec.structs.replace(host, links=[f"{new if name == old else name}:{alias}" for name, alias in pairs])

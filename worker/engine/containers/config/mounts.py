@@ -48,7 +48,7 @@ def plan_mounts(
     for text in host.volumes_from or []:
         for mount in _inherit_mounts(text, mounts_of):
             by_target[mount.destination] = mount
-    own = [_of_bind(parse_bind(text), host.volume_driver) for text in host.binds or []]
+    own = [_record_of_bind(parse_bind(text), host.volume_driver) for text in host.binds or []]
     if readonly_recursive:
         own = [mount if mount.rw else msgspec.structs.replace(mount, readonly_below="wanted") for mount in own]
     own += parse_mounts_field(host)
@@ -64,7 +64,7 @@ def plan_mounts(
             check_name(mount.name)
     for destination in config.volumes or {}:
         if destination not in by_target and destination not in (host.tmpfs or {}):
-            by_target[destination] = _of_bind(Bind("", destination), host.volume_driver)
+            by_target[destination] = _record_of_bind(Bind("", destination), host.volume_driver)
     for mount in by_target.values():
         check_over_proc(mount.destination, mount.source)
     return [mount for _, mount in sorted(by_target.items())]
@@ -72,7 +72,7 @@ def plan_mounts(
 
 def parse_mounts_field(host: HostConfig) -> list[MountRecord]:
     """The mounts of the field `Mounts`. Raises InvalidArgument."""
-    return [_of_mount(mount) for mount in host.mounts or []]
+    return [_record_of_mount(mount) for mount in host.mounts or []]
 
 
 def filled_from_image(mounts: Sequence[MountRecord], host: HostConfig) -> list[str]:
@@ -109,7 +109,7 @@ def _with_propagation(mount: MountRecord, data_root: Path) -> MountRecord:
     )
 
 
-def _of_bind(bind: Bind, driver: str) -> MountRecord:
+def _record_of_bind(bind: Bind, driver: str) -> MountRecord:
     if not bind.is_volume:
         return MountRecord(
             type="bind",
@@ -132,7 +132,7 @@ def _of_bind(bind: Bind, driver: str) -> MountRecord:
     )
 
 
-def _of_mount(mount: Mount) -> MountRecord:
+def _record_of_mount(mount: Mount) -> MountRecord:
     """Raises InvalidArgument with Docker's texts. Options of other mount types are ignored."""
     makers = {"bind": _typed_bind, "volume": _typed_volume, "tmpfs": _typed_tmpfs, "image": _typed_image}
     if mount.type not in makers:

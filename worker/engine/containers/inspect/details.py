@@ -18,7 +18,7 @@ from api.types.container import (
 )
 from api.types.endpoint import EndpointSettings
 from base.clock import rfc3339nano
-from worker.engine.containers.config.links import format_for_inspect, on_default_bridge, parse_link
+from worker.engine.containers.config.links import format_for_inspect, is_on_default_bridge, parse_link
 from worker.engine.containers.config.security import apparmor_profile, named_apparmor
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import seen_networks
@@ -98,7 +98,7 @@ class Inspector:
             )
         if not host.links:
             return host
-        if not on_default_bridge(host):  # other networks have their own
+        if not is_on_default_bridge(host):  # other networks have their own
             return msgspec.structs.replace(host, links=None)
         linked = {name: self._deps.store.find(name) for name, _ in map(parse_link, host.links)}
         names = {name: other.record.name for name, other in linked.items() if other is not None}

@@ -9,7 +9,7 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from api.types.container import ContainerSummary
-from worker.engine.containers.config.links import on_default_bridge, parse_link
+from worker.engine.containers.config.links import is_on_default_bridge, parse_link
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.endpoints import seen_networks
 from worker.engine.containers.inspect import filters as rules
@@ -87,7 +87,7 @@ class Lister:
         link_names: defaultdict[str, set[str]] = defaultdict(set)
         for container in self._deps.store.all():
             host = container.record.host_config
-            for name, alias in map(parse_link, (host.links or ()) if on_default_bridge(host) else ()):
+            for name, alias in map(parse_link, (host.links or ()) if is_on_default_bridge(host) else ()):
                 if (other := self._deps.store.find(name)) is not None:
                     link_names[other.id].add(f"/{container.record.name}/{alias}")
         return {target: sorted(names) for target, names in link_names.items()}

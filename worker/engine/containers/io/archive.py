@@ -77,7 +77,7 @@ class Archiver:
         archive_path = ArchivePath.parse(path)
         container = self._deps.store.get(ref)
         async with self._open_view(container) as access:
-            return await access.run(_look, access.view.root, archive_path, ref)
+            return await access.run(_stat_path, access.view.root, archive_path, ref)
 
     async def get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]:
         """The entry at `path`, and a tar of it. Raises as `stat`."""
@@ -86,7 +86,7 @@ class Archiver:
         async with contextlib.AsyncExitStack() as stack:
             access = await stack.enter_async_context(self._open_view(container))
             view = access.view
-            path_stat = await access.run(_look, view.root, archive_path, ref)
+            path_stat = await access.run(_stat_path, view.root, archive_path, ref)
             with _translate_errors(archive_path, ref):  # the container may go away meanwhile
                 start = await access.run(_real_path, view.root, archive_path)
                 tar = Tree(view.root, start, archive_path.name, ids=self._deps.remap_of(container.record).ids).pieces()
@@ -253,7 +253,7 @@ class ArchivePath(msgspec.Struct, frozen=True):
         return "." if self.contents else posixpath.basename(self.path) or "/"
 
 
-def _look(root: int, archive_path: ArchivePath, called: str) -> PathStat:
+def _stat_path(root: int, archive_path: ArchivePath, called: str) -> PathStat:
     with _translate_errors(archive_path, called):
         fd = open_in_root(root, archive_path.path or ".", os.O_PATH | (0 if archive_path.directory else os.O_NOFOLLOW))
     with closing_fd(fd):

@@ -84,7 +84,7 @@ class Attachments:
             elif network not in networks_of(record, None):
                 where = f"container {record.id} is not connected to"
                 raise NotFound(f"{where} the network {network}", legacy_message=f"{where} network {network}")
-            await self._keep(container, {name for name in networks_of(record, None) if name != network})
+            await self._store_networks(container, {name for name in networks_of(record, None) if name != network})
 
     async def take_up(self, container: Container) -> None:
         """For a container that ran while the daemon was away. A crash may have come between the change of the network
@@ -99,9 +99,9 @@ class Attachments:
             return
         if set(sandbox.endpoints) != set(networks_of(record, None)):
             log.info("networks taken from what runs container=%s", record.id[:12])
-            await self._keep(container, set(sandbox.endpoints))
+            await self._store_networks(container, set(sandbox.endpoints))
 
-    async def _keep(self, container: Container, names: set[str]) -> None:
+    async def _store_networks(self, container: Container, names: set[str]) -> None:
         """Record exactly these networks for the container."""
         record, mode = container.record, container.record.host_config.network_mode
         endpoints = {name: settings for name, settings in networks_of(record, None).items() if name in names}

@@ -29,7 +29,7 @@ from worker.engine.containers.config.hostconfig import (
     precheck,
     storage_size,
 )
-from worker.engine.containers.config.links import check_links, check_target, on_default_bridge, parse_link
+from worker.engine.containers.config.links import check_links, check_target, is_on_default_bridge, parse_link
 from worker.engine.containers.config.names import check_name
 from worker.engine.containers.config.security import disable_label_if_shared
 from worker.engine.containers.deps import Deps
@@ -149,7 +149,7 @@ class Creator:
         deps, host, config = self._deps, record.host_config, record.config
         check_options(host, quotas=bool(host.storage_opt) and await self._rootfs.has_quotas())
         mount_requests = self._requested_mounts(record, options)
-        if check_links(host) and on_default_bridge(host):  # on other networks the embedded DNS finds the name later
+        if check_links(host) and is_on_default_bridge(host):  # on other networks the embedded DNS finds the name later
             host = msgspec.structs.replace(host, links=[self._resolve_link(link) for link in host.links or ()])
         precheck(host)
         check_files(host.log_config)
@@ -270,7 +270,7 @@ def _check_platform(name: str, image: ImageView, wanted: str, warnings: list[str
 def _requested_endpoints(body: CreateBody, host: HostConfig) -> dict[str, EndpointSettings]:
     wanted = dict(body.networking_config.endpoints_config or {})
     endpoints = {name or host.network_mode: settings for name, settings in wanted.items()}
-    if host.links and not on_default_bridge(host):
+    if host.links and not is_on_default_bridge(host):
         settings = endpoints.get(host.network_mode) or EndpointSettings()
         known = {parse_link(link) for link in settings.links or ()}  # the docker CLI names them in both places
         links = [":".join(link) for link in map(parse_link, host.links) if link not in known]

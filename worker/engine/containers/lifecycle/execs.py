@@ -313,7 +313,7 @@ class Execs:
         config, host_config = record.config, record.host_config
         identity = await self._resolve_identity(item.container, body.user or config.user)
         env = merge_env(config.env or [], await namespaces.link_env(self._deps, record))
-        env = [*env, *secretenv.of_run(self._deps.layout, record), *(body.env or [])]
+        env = [*env, *secretenv.read_running_variables(self._deps.layout, record), *(body.env or [])]
         security = check_security(host_config.security_opt or [])
         profile = apparmor_profile(host_config, self._deps.host)
         if profile:

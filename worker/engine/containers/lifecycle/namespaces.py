@@ -106,7 +106,7 @@ async def link_env(deps: Deps, record: ContainerRecord) -> list[str]:
 
 def _parse_links(record: ContainerRecord) -> list[tuple[str, str]]:
     host_config = record.host_config
-    linked = links.on_default_bridge(host_config) and "bridge" in networks_of(record, None)
+    linked = links.is_on_default_bridge(host_config) and "bridge" in networks_of(record, None)
     return [links.parse_link(link) for link in host_config.links or ()] if linked else []
 
 

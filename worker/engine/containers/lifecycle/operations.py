@@ -243,7 +243,7 @@ class Lifecycle:
             return asyncio.shield(container.next_exit())
         return _return_at_once(container.record.exit_code)
 
-    def goes_by_itself(self, container: Container) -> None:
+    def keep_exit_code(self, container: Container) -> None:
         """Keep the exit code of a container with `--rm`. SDKs start a container and wait in a second request: by then
         the container may be gone."""
         self._gone[container.id] = container.record.exit_code

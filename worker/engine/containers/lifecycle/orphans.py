@@ -35,9 +35,12 @@ class Orphans:
     async def list(self) -> Sequence[Orphan]:
         """By id."""
         processes = set(await self._deps.runtime.known_ids()) if self.ids else set()
-        return [await self._look(container_id, running=container_id in processes) for container_id in sorted(self.ids)]
+        return [
+            await self._inspect_orphan(container_id, running=container_id in processes)
+            for container_id in sorted(self.ids)
+        ]
 
-    async def _look(self, container_id: str, *, running: bool) -> Orphan:
+    async def _inspect_orphan(self, container_id: str, *, running: bool) -> Orphan:
         written = await self._deps.disk.run(tree_bytes, [self._deps.layout.upper(container_id)])
         return Orphan(container_id, self._deps.layout.directory(container_id), running, written)
 

@@ -88,7 +88,7 @@ class Remover:
             self._deps.owner.spawn(self._auto_remove(container), name=f"remove {container.id[:12]}")
 
     async def _auto_remove(self, container: Container) -> None:
-        self._lifecycle.goes_by_itself(container)
+        self._lifecycle.keep_exit_code(container)
         try:
             await self.remove(container.id, volumes=True)
         except (Conflict, NotFound):

@@ -48,7 +48,7 @@ class SecretEnv:
         return entries
 
 
-def of_run(layout: Layout, record: ContainerRecord) -> list[str]:
+def read_running_variables(layout: Layout, record: ContainerRecord) -> list[str]:
     """Those of the running process. Raises Internal."""
     if not record.secret_env:
         return []

@@ -138,7 +138,7 @@ class Starter:
                     placed: asyncio.Future[Sandbox] = asyncio.get_running_loop().create_future()
                     attaching = group.create_task(deps.networks.attach(request, partial(_resolve, placed)))
                     around = await self._look_up(record, image.layers, sources, placed)
-                    files = self.secret_mounts.laid_out(record, host_programs(record, deps.host))
+                    files = self.secret_mounts.provide_mounts(record, host_programs(record, deps.host))
                     around = replace(
                         around,
                         private_env=[*container.private_env, *await self.secret_env.prepare_for_start(record)],

@@ -65,7 +65,7 @@ class SecretMounts:
         self.source: Source = no_secret_files
 
     @contextlib.asynccontextmanager
-    async def laid_out(self, record: ContainerRecord, programs: Mapping[str, Path]) -> AsyncIterator[list[Mount]]:
+    async def provide_mounts(self, record: ContainerRecord, programs: Mapping[str, Path]) -> AsyncIterator[list[Mount]]:
         """The files of a container as mounts, for the length of a block.
 
         `programs`: of the host, by their targets. The container gets copies, which no remount can make writable.

@@ -108,7 +108,7 @@ class _Entries(dict[str, str]):
         return None
 
 
-def _of_text(function: Callable[..., object]) -> Callable[..., object]:
+def _make_text_function(function: Callable[..., object]) -> Callable[..., object]:
     """The function for a text first."""
 
     def call_checked(text: object, *others: object) -> object:
@@ -133,12 +133,12 @@ def _pad(text: str, before: int, after: int) -> str:
 PADDING_MAX: Final = 1000
 _FUNCTIONS: Final = {
     "json": lambda value: json.dumps(value, ensure_ascii=False, separators=(",", ":"), default=str),
-    "split": _of_text(lambda text, separator: text.split(separator) if separator else list(text)),
-    "join": _of_text(lambda texts, separator: separator.join(texts)),
-    "title": _of_text(lambda text: re.sub(r"(?<!\w)\w", lambda match: match[0].upper(), text)),
-    "lower": _of_text(str.lower),
-    "upper": _of_text(str.upper),
-    "pad": _of_text(_pad),
-    "truncate": _of_text(_truncate),
+    "split": _make_text_function(lambda text, separator: text.split(separator) if separator else list(text)),
+    "join": _make_text_function(lambda texts, separator: separator.join(texts)),
+    "title": _make_text_function(lambda text: re.sub(r"(?<!\w)\w", lambda match: match[0].upper(), text)),
+    "lower": _make_text_function(str.lower),
+    "upper": _make_text_function(str.upper),
+    "pad": _make_text_function(_pad),
+    "truncate": _make_text_function(_truncate),
 }
 """The functions that dockerd offers for tags."""

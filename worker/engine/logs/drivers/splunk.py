@@ -95,13 +95,13 @@ class Collector:
         """Whether the collector must answer before a container starts."""
 
     async def check(self) -> None:
-        await self._ask("OPTIONS", b"", "verify connection")
+        await self._send_request("OPTIONS", b"", "verify connection")
 
     async def send(self, messages: Sequence[bytes], acks: Sequence[bytes] = ()) -> None:
         """See `connections.Link`."""
         del acks
         for start in range(0, len(messages), BATCH):
-            await self._ask("POST", b"".join(messages[start : start + BATCH]), "send event")
+            await self._send_request("POST", b"".join(messages[start : start + BATCH]), "send event")
 
     async def finish(self) -> None:
         """See `connections.Link`."""
@@ -109,7 +109,7 @@ class Collector:
     def close(self) -> None:
         """Each request has its own connection."""
 
-    async def _ask(self, method: str, body: bytes, what: str) -> None:
+    async def _send_request(self, method: str, body: bytes, what: str) -> None:
         headers = dict(self._headers) if body else {}
         if body and self._gzip:
             body, headers["Content-Encoding"] = gzip.compress(body, self._level), "gzip"

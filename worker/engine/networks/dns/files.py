@@ -91,14 +91,18 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
             [
                 *extra,
                 *names.linked_hosts(record.endpoints),
-                *((address, own) for endpoint in where_found(record.endpoints) for address in endpoint.addresses),
+                *(
+                    (address, own)
+                    for endpoint in reachable_endpoints(record.endpoints)
+                    for address in endpoint.addresses
+                ),
             ],
             without_ipv6=record.without_ipv6,
         )
     smallfiles.write(f"{record.directory}/hosts", text)
 
 
-def where_found(endpoints: Sequence[EndpointRecord]) -> Sequence[EndpointRecord]:
+def reachable_endpoints(endpoints: Sequence[EndpointRecord]) -> Sequence[EndpointRecord]:
     """Where other containers find this one. Programs tell their peers the address of their own host name, so the
     ingress network and the way out count only if there is nothing else."""
     meant = [endpoint for endpoint in endpoints if endpoint.network_name != GATEWAY_NETWORK]
@@ -120,13 +124,13 @@ def resolver_text(record: SandboxRecord, config: NetworkConfig) -> str:
             dns or host.servers, etcfiles.search_domains(search, host), options or host.options
         ).text()
     if not record.embedded_dns:
-        host = _behind_resolved(host, config)
+        host = _bypass_systemd_resolved(host, config)
     return etcfiles.container_resolver(
         host, dns=dns, search=search, options=options, embedded=record.embedded_dns, ipv6=_has_ipv6(record)
     ).text()
 
 
-def _behind_resolved(host: etcfiles.Resolver, config: NetworkConfig) -> etcfiles.Resolver:
+def _bypass_systemd_resolved(host: etcfiles.Resolver, config: NetworkConfig) -> etcfiles.Resolver:
     """The upstream servers of systemd-resolved if the host asks systemd-resolved; otherwise `host` itself."""
     if etcfiles.asks_resolved(host) and config.resolved_conf.exists():
         return etcfiles.parse_resolv_conf(_read(config.resolved_conf))
@@ -147,7 +151,7 @@ def has_host_only_servers(record: SandboxRecord, config: NetworkConfig) -> bool:
         return all("%" in server for server in requested)
     host = etcfiles.parse_resolv_conf(_read(config.resolv_conf))
     return bool(host.servers) and not etcfiles.reachable_servers(
-        _behind_resolved(host, config).servers, ipv6=_has_ipv6(record)
+        _bypass_systemd_resolved(host, config).servers, ipv6=_has_ipv6(record)
     )
 
 

@@ -35,12 +35,12 @@ class ResolverFiles:
     def start(self) -> None:
         """Start watching. Call this after all sandboxes are known: the host's servers may have changed while no daemon
         was running."""
-        self._owner.supervise(self._follow, name="follow", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._watch_servers, name="follow", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self._owner.close()
 
-    async def _follow(self) -> None:
+    async def _watch_servers(self) -> None:
         seen: tuple[str, str] | None = None
         while True:
             if (now := host_servers(self._config)) != seen:

@@ -88,7 +88,7 @@ class Firewalls:
         known = {name: other for name, other in others.items() if other}
         step = await self._decide(foreign_chain, networks, theirs, known)
         if step is not None:
-            await self._nft.run(foreignrules.as_nft(foreign_chain, step))
+            await self._nft.run(foreignrules.to_nft_commands(foreign_chain, step))
             self._log_update(foreign_chain)
         return foreignrules.denies_by_default(theirs, _refusing_chains(known))
 
@@ -111,7 +111,7 @@ class Firewalls:
     async def _decide(
         self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
     ) -> Step | None:
-        apart = await self._pool.run(_bridges_apart, {record.bridge for record in networks})
+        apart = await self._pool.run(_list_foreign_bridges, {record.bridge for record in networks})
         rules = foreignrules.build_rules(foreign_chain, networks, apart, self.links)
         now = others.get(self._own, Chain(False, ()))
         return foreignrules.decide(foreign_chain, theirs, _refusing_chains(others), self._own, now, rules)
@@ -136,22 +136,24 @@ def _read_legacy_states() -> dict[ForeignChain, bytes]:
         return {}
 
 
-def _bridges_apart(ours: set[str]) -> list[str]:
-    return foreignrules.find_foreign_bridges(all_links(), ours, _ways_out())
+def _list_foreign_bridges(ours: set[str]) -> list[str]:
+    return foreignrules.find_foreign_bridges(all_links(), ours, _read_gateway_links())
 
 
 def outward_bridges() -> list[str]:
     """See `foreignrules.find_uplink_bridges`. Blocking."""
-    return foreignrules.find_uplink_bridges(all_links(), _ways_out())
+    return foreignrules.find_uplink_bridges(all_links(), _read_gateway_links())
 
 
 def uplinks_without_forwarding() -> list[str]:
     """Links with an IPv4 gateway that do not forward, although the host does. Blocking."""
     if find_differing({"ipv4/ip_forward": "1"}):
         return []
-    uplinks = foreignrules.ways_out(_ROUTES.read_text(), "")
+    uplinks = foreignrules.parse_gateway_links(_ROUTES.read_text(), "")
     return sorted(link for link in uplinks if find_differing({f"ipv4/conf/{link}/forwarding": "1"}))
 
 
-def _ways_out() -> set[str]:
-    return foreignrules.ways_out(*(path.read_text() if path.exists() else "" for path in (_ROUTES, _ROUTES6)))
+def _read_gateway_links() -> set[str]:
+    return foreignrules.parse_gateway_links(
+        *(path.read_text() if path.exists() else "" for path in (_ROUTES, _ROUTES6))
+    )

@@ -117,7 +117,7 @@ def find_uplink_bridges(links: Iterable[LinkSeen], ways_out: Collection[str]) ->
     )
 
 
-def ways_out(routes: str, routes6: str) -> set[str]:
+def parse_gateway_links(routes: str, routes6: str) -> set[str]:
     """Links with a gateway, from /proc/net/route and /proc/net/ipv6_route."""
     four = (line.split() for line in routes.splitlines()[1:])
     six = (line.split() for line in routes6.splitlines())
@@ -181,7 +181,7 @@ def decide(
     return Step(own, tuple(rules), mine, limit)
 
 
-def as_nft(foreign_chain: ForeignChain, step: Step) -> str:
+def to_nft_commands(foreign_chain: ForeignChain, step: Step) -> str:
     """The commands of a step."""
     chain, call = f"chain {foreign_chain.address} {step.own}", f"rule {foreign_chain.address} {foreign_chain.chain}"
     uncalled = [f"delete {call} handle {handle}" for handle in step.calls]

@@ -252,7 +252,7 @@ class HostRules:
         differences: set[tuple[str, str, str]] = set()
         for family, written in list((self._written or {}).items()):
             if family not in self._listings or self._listings[family][0] != written.chains:
-                listed = await self._pool.run(_as_listed, written.chains, family, self.table)
+                listed = await self._pool.run(_kernel_listing_of, written.chains, family, self.table)
                 self._listings[family] = written.chains, _parse_listing(listed)[0]
             try:
                 now = await self._nft.run(f"list table {family.word} {self.table}")
@@ -294,7 +294,7 @@ def _required_sysctls(networks: Sequence[NetworkRecord], families: Sequence[Fami
     return dict.fromkeys(paths, "1")
 
 
-def _as_listed(text: str, family: Family, table: str) -> str:
+def _kernel_listing_of(text: str, family: Family, table: str) -> str:
     """How the kernel shows a table."""
 
     def work() -> str:

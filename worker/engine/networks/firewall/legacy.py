@@ -57,7 +57,7 @@ def _to_nft_syntax(rule: str) -> str:
     return {"-j": "jump ", "-g": "goto "}.get(verb, "? ") + chain
 
 
-def as_restored(foreign_chain: ForeignChain, step: Step) -> str:
+def to_restore_input(foreign_chain: ForeignChain, step: Step) -> str:
     """Input for `iptables-restore --noflush` that carries out a step in one transaction. Pure."""
     uncalled = [f"-D {foreign_chain.chain} -j {step.own}"] * len(step.calls)
     lines = ["*filter", f":{step.own} - [0:0]"]
@@ -81,7 +81,7 @@ def list_rules(foreign_chain: ForeignChain) -> str:
 
 def perform(foreign_chain: ForeignChain, step: Step) -> None:
     """Blocking. Raises Internal."""
-    _run([f"{_PROGRAMS[foreign_chain.family]}-restore", "-w", "--noflush"], as_restored(foreign_chain, step))
+    _run([f"{_PROGRAMS[foreign_chain.family]}-restore", "-w", "--noflush"], to_restore_input(foreign_chain, step))
 
 
 def _run(command: list[str], text: str = "") -> str:

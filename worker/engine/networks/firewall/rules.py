@@ -231,7 +231,7 @@ def render_chains(
             _render_chain(
                 "postrouting", "type nat hook postrouting priority 100; policy accept;", _source_rules(bridges, family)
             ),
-            _render_chain("within", "", _within_rules()),
+            _render_chain("within", "", _intra_bridge_rules()),
             _render_chain(
                 "forward",
                 "type filter hook forward priority 0; policy accept;",
@@ -349,7 +349,7 @@ def _source_rules(bridges: Iterable[BridgeRules], family: Family) -> Iterable[st
     yield f"{word} saddr @masqueraded masquerade"
 
 
-def _within_rules() -> Iterable[str]:
+def _intra_bridge_rules() -> Iterable[str]:
     """Of packets between containers of a bridge, which the kernel shows to firewalls with br_netfilter."""
     yield "ct state established,related accept"
     yield "ct status dnat accept"

@@ -111,7 +111,7 @@ class HttpProxy:
         """Pools that have accepted no connection since a request failed. New tasks or another port prove nothing."""
 
     @property
-    def _departing(self) -> bool:
+    def _is_departing(self) -> bool:
         return time.monotonic() < self._departing_until_s
 
     def usage(self) -> ProxyUsage | None:
@@ -334,7 +334,7 @@ class HttpProxy:
         # After a reboot the stored routes name certificates whose keys only a leader can send. Clients try another node
         # if the connection is refused, but not if the handshake fails.
         https = bool(self._desired.certificates) or all(certificate.pem for certificate in certificates)
-        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https, self._departing)
+        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https, self._is_departing)
         signature = config.restart_signature(assignment.listeners, *facts)
         if outdated or self._current is None or self._current.signature != signature:
             if time.monotonic() < self._retry_s:
@@ -418,7 +418,7 @@ class HttpProxy:
             description=" ".join([signature, *map(str, fds)]),
             user=User.HTTP_PROXY,
             connections=min(CONNECTIONS_MAX, open_files * 2 // 5),
-            departing=self._departing,
+            departing=self._is_departing,
         )
         await asyncio.to_thread(launch, program, self._directory, files, fds, assignment.namespace)
         if previous is not None:

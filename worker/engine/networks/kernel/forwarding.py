@@ -39,22 +39,22 @@ class Forwarding:
             if family not in self._found_on:
                 # The note comes first: a crash between the two leaves nothing undecided.
                 self._notes.mkdir(parents=True, exist_ok=True)
-                self._note(family).write_text(_boot_and_namespace_id())
+                self._marker_path(family).write_text(_boot_and_namespace_id())
             try:
                 if family == "ip":
                     write_sysctl(SWITCHES[family], "1")
                 else:
                     links6.forward()
             except OSError as error:
-                self._note(family).unlink(missing_ok=True)
+                self._marker_path(family).unlink(missing_ok=True)
                 raise Internal(f"failed to set up container networking: {error}") from error
 
-    def _note(self, family: str) -> Path:
+    def _marker_path(self, family: str) -> Path:
         return self._notes / f"forwarding.{family}"
 
     def _was_enabled_by_us(self, family: str) -> bool:
         try:
-            return self._note(family).read_text() == _boot_and_namespace_id()
+            return self._marker_path(family).read_text() == _boot_and_namespace_id()
         except OSError:
             return False
 

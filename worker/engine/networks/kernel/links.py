@@ -124,7 +124,7 @@ class Links:
         try:
             self._route.enable_hairpin(_existing_index(plan.link))
             netns.call(namespace, lambda: _configure(plan))
-            _settle(self._route, plan)
+            _wait_until_forwarding(self._route, plan)
         except BaseException:
             self.remove(plan.link)
             raise
@@ -206,7 +206,7 @@ def _add_pair_here(plan: EndpointPlan, namespace: Path) -> None:
         route.pin_mac_to_port(socket.if_nametoindex(plan.link), plan.mac)
 
 
-def _settle(route: RouteSocket, plan: EndpointPlan) -> None:
+def _wait_until_forwarding(route: RouteSocket, plan: EndpointPlan) -> None:
     """Wait until the bridge passes frames to and from the container. This includes the bridge's own link, which gets
     its carrier with the first port."""
     route.settle(socket.if_nametoindex(plan.link))
@@ -215,7 +215,7 @@ def _settle(route: RouteSocket, plan: EndpointPlan) -> None:
 
 def _settle_here(plan: EndpointPlan) -> None:
     with RouteSocket() as route:
-        _settle(route, plan)
+        _wait_until_forwarding(route, plan)
 
 
 def _configure(plan: EndpointPlan) -> None:
@@ -253,7 +253,7 @@ def open_sandbox() -> BinaryIO:
     """A new namespace with loopback up, which lasts as long as the file is open. Raises OSError."""
 
     def work() -> BinaryIO:
-        _loopback_up()
+        _set_loopback_up()
         return open("/proc/thread-self/ns/net", "rb", buffering=0)
 
     return netns.run_in_new_namespace(work)
@@ -263,13 +263,13 @@ def make_sandbox(path: Path, userns: Path | None = None) -> None:
     """A new namespace under `path` with loopback up, of a user namespace; on failure nothing is left."""
     netns.create(path, userns)
     try:
-        netns.call(path, _loopback_up)
+        netns.call(path, _set_loopback_up)
     except BaseException:
         netns.remove(path)
         raise
 
 
-def _loopback_up() -> None:
+def _set_loopback_up() -> None:
     # New links have no IPv6: on most networks IPv6 addresses would lead nowhere. An endpoint on a network with IPv6
     # enables IPv6 for its own link. Programs ask `all` whether there is IPv6 at all, and listen on ::1 then.
     with contextlib.suppress(OSError):  # a kernel without IPv6

@@ -27,7 +27,7 @@ def list_listeners(protocols: Collection[str], ignored_inodes: Collection[str] =
     return [Listener(protocol=protocol, address=address, port=port) for port, protocol, address in sorted(listeners)]
 
 
-def of_other_programs() -> list[Listener]:
+def listeners_of_other_programs() -> list[Listener]:
     """This process has a socket for each port that it publishes. Blocking."""
     own = set()
     for entry in os.scandir("/proc/self/fd"):

@@ -36,9 +36,9 @@ class NetnsPool:
         """A container will soon need a namespace: make it in the background."""
         if self._begun + len(self._ready) < SPARES_MAX:
             self._begun += 1
-            self._owner.spawn(self._keep(), name="namespace")
+            self._owner.spawn(self._keep_spare(), name="namespace")
 
-    async def _keep(self) -> None:
+    async def _keep_spare(self) -> None:
         try:
             spare = await to_its_end(self._pool.run(links.open_sandbox))
         except OSError as error:

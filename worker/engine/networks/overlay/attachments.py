@@ -116,7 +116,9 @@ class Attachments:
             if not self._is_for_managers(ref, settings, request):
                 continue
             self._coming.add(request.container_id)
-            attachment = await self._ask(ref, request.container_id, request.container_name, settings, request.hostname)
+            attachment = await self._request_attachment(
+                ref, request.container_id, request.container_name, settings, request.hostname
+            )
             endpoints.pop(ref, None)
             endpoints[attachment.network_name] = _with_assigned_address(settings, attachment)
             mode = attachment.network_name if mode == ref else mode
@@ -128,7 +130,9 @@ class Attachments:
         if self.managers is None or not self.managers.in_swarm or (here is not None and not here.is_overlay):
             return settings
         self._coming.add(record.container_id)
-        attachment = await self._ask(ref, record.container_id, record.container_name, settings, record.hostname)
+        attachment = await self._request_attachment(
+            ref, record.container_id, record.container_name, settings, record.hostname
+        )
         return _with_assigned_address(settings, attachment)
 
     def report_rename(self, record: SandboxRecord) -> None:
@@ -143,7 +147,9 @@ class Attachments:
         address = EndpointIPAMConfig(ipv4_address=endpoint.address)
         settings = EndpointSettings(aliases=list(endpoint.aliases), ipam_config=address)
         try:
-            await self._ask(endpoint.network_id, record.container_id, record.container_name, settings, record.hostname)
+            await self._request_attachment(
+                endpoint.network_id, record.container_id, record.container_name, settings, record.hostname
+            )
         except ShoalError as error:
             log.warning(
                 "failed to report a container's new name to the swarm container=%s error=%s", record.container_id, error
@@ -172,7 +178,7 @@ class Attachments:
         except (NotFound, InvalidArgument):
             return None
 
-    async def _ask(
+    async def _request_attachment(
         self, ref: str, container_id: str, name: str, settings: EndpointSettings, hostname: str
     ) -> AttachResponse:
         assert self.managers is not None

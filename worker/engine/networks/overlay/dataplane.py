@@ -71,9 +71,9 @@ class DataPlane:
             self._guard.open()
         except OSError as error:
             log.warning("deleted rules are found by the regular check only error=%s", error)
-        self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
-        self._owner.supervise(self._look, name="firewalls", on_failure=OnFailure.RESTART)
-        self._owner.supervise(self._learn, name="learning", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._check_periodically, name="reconciler", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._watch_host, name="firewalls", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._learn_periodically, name="learning", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         """Stop watching. The kernel's state stays."""
@@ -138,7 +138,7 @@ class DataPlane:
             log.warning("data plane repaired what='%s: %s'", name, wrong)
         return wrong
 
-    async def _look(self) -> None:
+    async def _watch_host(self) -> None:
         """Wait for removed addresses and reset settings, and poll the firewalls that don't report changes."""
         with contextlib.closing(HostEvents()) as events:
             while True:
@@ -150,7 +150,7 @@ class DataPlane:
                 if self._rules.has_legacy_changed():
                     self._disturbed.set()
 
-    async def _learn(self) -> None:
+    async def _learn_periodically(self) -> None:
         learning, outdated_s = False, 0.0
         while True:
             await asyncio.sleep(LEARN_S if self._overlays.generations else LEARN_AFTER_S)
@@ -159,7 +159,7 @@ class DataPlane:
                 learning, outdated_s = not learning, 0.0
             await self._overlays.set_learning(on=learning)
 
-    async def _keep(self) -> None:
+    async def _check_periodically(self) -> None:
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_S if self._behind else CHECK_S):

@@ -188,7 +188,7 @@ class Esp:
 
     async def start_up(self) -> None:
         """Test the kernel's features, and read the keys of the daemon's last run."""
-        await self._pool.run(self._look)
+        await self._pool.run(self._probe_and_load_keys)
 
     async def close(self) -> None:
         """The kernel keeps everything."""
@@ -205,7 +205,7 @@ class Esp:
         meanwhile."""
         if self._keys is not None:
             return
-        await self._pool.run(self._look)
+        await self._pool.run(self._probe_and_load_keys)
         if self._lack:
             raise NotSupported(
                 f"encrypted overlay networks are not supported here: {self._lack}, and packets are never sent in clear "
@@ -260,7 +260,7 @@ class Esp:
 
     # --- in the thread ----------------------------------------------------------------------------------------
 
-    def _look(self) -> None:
+    def _probe_and_load_keys(self) -> None:
         self._lack = probe()
         if not self._lack:
             known = self._read()

@@ -39,7 +39,7 @@ from worker.engine.networks.kernel.sysctls import write_sysctl
 from worker.engine.networks.listenaddresses import HostAddresses, find_absent, listen_address, listener_number
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.networks.overlay import loadbalancer
-from worker.engine.networks.overlay.meshplan import MeshPlan, on_gateway, udp_gone, udp_opened
+from worker.engine.networks.overlay.meshplan import MeshPlan, gateway_bridge_address, udp_gone, udp_opened
 from worker.engine.networks.overlay.overlap import OverlapRules
 from worker.engine.networks.overlay.porttable import PortTable
 from worker.engine.networks.overlay.state import OverlayState, addresses_on_silent_nodes
@@ -152,11 +152,11 @@ class Ingress:
                 await self._update_http_proxy(Assignment(listeners, services, namespace, is_cut_off, ingress.local))
             await self._write_ingress_sandbox(namespace)
         failure = await self._run_catching_errors(self._look_at_addresses()) or failure
-        gateway = on_gateway(ingress_sandbox) if ingress_sandbox is not None else ""
+        gateway = gateway_bridge_address(ingress_sandbox) if ingress_sandbox is not None else ""
         plan.update_host(ingress, self._addresses, self._sandboxes(), gateway)
         proxied = plan.proxied.values
         if self._held != plan.reserved.values.keys():
-            self._hold(set(plan.reserved.values))
+            self._hold_ports(set(plan.reserved.values))
         if ingress_sandbox is not None and (proxied != self._proxied or (proxied and not self._proxy_client.serving)):
             failure = failure or await self._run_catching_errors(self._update_proxy(proxied, ingress_sandbox))
         self._host_removed = False
@@ -210,7 +210,7 @@ class Ingress:
             await self._pool.run(netns.call, namespace, lambda: forget(addresses))
 
     async def _take_away(self) -> None:
-        self._hold(set())
+        self._hold_ports(set())
         if not self._host_removed:
             self._host.written = False
             await self._nft.run(f"add table ip {self.table}\ndelete table ip {self.table}")
@@ -252,7 +252,7 @@ class Ingress:
         await self._pool.run(netns.call, Path(ingress_sandbox.netns), lambda: write_sysctl("ipv4/ip_forward", "1"))
         return ingress_sandbox
 
-    def _hold(self, wanted: set[tuple[str, str, int]]) -> None:
+    def _hold_ports(self, wanted: set[tuple[str, str, int]]) -> None:
         """Bind sockets to the published ports, so that no other program can use these ports."""
         for protocol, address, port in self._held - wanted:
             self._ports.give_back(protocol, address, port)

@@ -91,7 +91,7 @@ class Standby:
 
 
 def main(directory: str, lock: str) -> None:
-    privileges.keep((privileges.Capability.NET_ADMIN, privileges.Capability.SYS_ADMIN), for_good=True)
+    privileges.keep_only_capabilities((privileges.Capability.NET_ADMIN, privileges.Capability.SYS_ADMIN), for_good=True)
     started_s = time.monotonic()
     watched: dict[socket.socket, Path] = {}
     try:

@@ -111,7 +111,7 @@ def udp_opened(before: Publications, after: Publications) -> set[int]:
     }
 
 
-def on_gateway(sandbox: SandboxRecord) -> str:
+def gateway_bridge_address(sandbox: SandboxRecord) -> str:
     """The address on the gateway bridge, if any."""
     return next(
         (endpoint.address for endpoint in sandbox.endpoints if endpoint.network_name == model.GATEWAY_NETWORK), ""
@@ -167,7 +167,9 @@ class MeshPlan:
             self._context = context
             self._outdated |= self.published.keys()
         for container_id, sandbox in self._sandboxes.changes(sandboxes).items():
-            address = on_gateway(sandbox) if sandbox is not None and container_id != model.INGRESS_SANDBOX else ""
+            address = (
+                gateway_bridge_address(sandbox) if sandbox is not None and container_id != model.INGRESS_SANDBOX else ""
+            )
             self._local.put(container_id, {sandbox.container_name: address} if sandbox is not None and address else {})
         owners = self._service_of_task.values
         self._outdated |= {owners[name] for name in self._local.take_changed() if name in owners}

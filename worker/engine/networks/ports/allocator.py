@@ -194,10 +194,10 @@ class HostPorts:
 
     def _hold_all(self, requested: PortRequest, port: int) -> int:
         """All addresses of the request or none."""
-        self._hold(requested.protocol, requested.host_ip, port)
+        self._hold_port(requested.protocol, requested.host_ip, port)
         if requested.twin:
             try:
-                self._hold(requested.protocol, requested.twin, port)
+                self._hold_port(requested.protocol, requested.twin, port)
             except BaseException:
                 self.give_back(requested.protocol, requested.host_ip, port)
                 raise
@@ -207,7 +207,7 @@ class HostPorts:
         """After a restart, reserve a port for a container that still runs. Returns False if another program has taken
         the port meanwhile. `absent`: the address may come to this host later."""
         try:
-            self._hold(protocol, host_ip, port, absent=absent)
+            self._hold_port(protocol, host_ip, port, absent=absent)
         except OSError:
             return False
         return True
@@ -251,7 +251,7 @@ class HostPorts:
         if (loop := self._resetting.pop(held, None)) is not None:
             loop.remove_reader(held.fileno())
 
-    def _hold(self, protocol: str, host_ip: str, port: int, *, absent: bool = False) -> None:
+    def _hold_port(self, protocol: str, host_ip: str, port: int, *, absent: bool = False) -> None:
         if protocol == "tcp":
             self.release(port)
         family = socket.AF_INET6 if ":" in host_ip else socket.AF_INET

@@ -81,7 +81,7 @@ class PortProxy:
                 self._found.add(known)
         except ShoalError as error:
             log.error("failed to reconnect to the port proxy error=%s", error)
-        self._owner.supervise(self._follow, name="follow", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._follow_changes, name="follow", on_failure=OnFailure.RESTART)
 
     async def begin(self, published: Iterable[PublishedPort]) -> None:
         """Carry for these ports alone: containers may have ended without a daemon."""
@@ -124,7 +124,7 @@ class PortProxy:
                 log.error("failed to remove ports from the port proxy error=%s", error)
         self._changed.set()
 
-    async def _follow(self) -> None:
+    async def _follow_changes(self) -> None:
         """Notify the proxy of each change."""
         while True:
             await self._changed.wait()

@@ -28,7 +28,7 @@ from typing import Any
 sys.path.append(os.path.normpath(os.path.join(os.path.abspath(__file__), *[os.pardir] * 5)))
 
 from base.libc import check, libc
-from base.privileges import Capability, keep
+from base.privileges import Capability, keep_only_capabilities
 from worker.engine.networks.proxy.channel import Channel, Message
 from worker.engine.networks.proxy.datagrams import Datagrams
 from worker.engine.networks.proxy.header import Address, header
@@ -309,7 +309,7 @@ def main(path: str, version: str) -> None:
         control.listen(16)
         control.setblocking(False)
         relay = Proxy(control, version)
-        keep([Capability.SYS_ADMIN], for_good=True)  # to enter the ingress sandbox's namespace
+        keep_only_capabilities([Capability.SYS_ADMIN], for_good=True)  # to enter the ingress sandbox's namespace
         os.write(notify, b"1")
         os.close(notify)
         _detach()

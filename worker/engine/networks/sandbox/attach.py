@@ -82,7 +82,7 @@ class Attacher:
         try:
             return self._allocate(request, networks)
         except Conflict:
-            if not self._leaving.some:
+            if not self._leaving.has_pending:
                 raise
             await self._leaving.over()
             return self._allocate(request, networks)

@@ -18,7 +18,7 @@ from api.rules import httplabels
 from api.types.readiness import ClosedPort, Listener
 from base.text import parse_whole_number
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
-from worker.engine.networks.dns.files import where_found
+from worker.engine.networks.dns.files import reachable_endpoints
 from worker.engine.networks.firewall import quote
 from worker.engine.networks.httpproxy.probe import accepts_connections
 from worker.engine.networks.kernel.listeners import list_listeners
@@ -36,7 +36,7 @@ def render_rules(record: SandboxRecord) -> str:
     ingress = next((endpoint for endpoint in record.endpoints if endpoint.ingress), None)
     words = ingress.driver_options.get(httplabels.PORT, "").split(",") if ingress is not None else ()
     ports = ", ".join(str(port) for word in words if (port := parse_whole_number(word)))
-    own = next((endpoint.address for endpoint in where_found(record.endpoints) if endpoint.address), "")
+    own = next((endpoint.address for endpoint in reachable_endpoints(record.endpoints) if endpoint.address), "")
     if ingress is None or not ports or own == ingress.address:
         return ""
     subnet = ip_network(f"{ingress.address}/{ingress.prefix_len}", strict=False)

@@ -187,7 +187,7 @@ class SandboxKernel:
 
     async def publish(self, published: Sequence[PublishedPort]) -> None:
         """Lead ports to containers. The ports must be among the `wanted` ports of `HostRules` already."""
-        await self.rules.publish([port for port in published if port.by_rule])
+        await self.rules.publish([port for port in published if port.is_forwarded_by_rule])
         for port in published:
             if port.protocol == "tcp" and ":" not in port.host_ip:
                 self.ports.reset_connections(port.host_ip, port.host_port)
@@ -200,7 +200,7 @@ class SandboxKernel:
         somewhere. The sockets of `keeping` stay. Idempotent."""
         try:
             await self.port_proxy.leave(published)
-            await self.rules.unpublish([port for port in published if port.by_rule])
+            await self.rules.unpublish([port for port in published if port.is_forwarded_by_rule])
             await self._forget_flows(published)
         finally:
             in_use = {(port.protocol, port.host_ip, port.host_port) for port in keeping}
@@ -323,7 +323,7 @@ def _find_again(path: Path, inode: int) -> bool:
     pid = netns.find_process(inode) if inode else None
     if pid is None:
         return False
-    netns.keep(pid, path)
+    netns.keep_namespace(pid, path)
     log.info("network namespace kept again path=%s pid=%d", path, pid)
     return True
 

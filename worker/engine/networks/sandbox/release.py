@@ -22,7 +22,7 @@ class Releaser:
         """By the ids of container and sandbox."""
 
     @property
-    def some(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether addresses will be free soon."""
         return bool(self._tasks)
 

@@ -82,7 +82,7 @@ class WireGuard:
                 self._taken_subnet = IPv4Interface(self._plan.address).network
             await self._check(new=True)
             await self._pool.run(self._restore_endpoints)
-        self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._reconcile_periodically, name="reconciler", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self._owner.close()
@@ -147,7 +147,7 @@ class WireGuard:
     def check_now(self) -> None:
         self._wake.set()
 
-    async def _keep(self) -> None:
+    async def _reconcile_periodically(self) -> None:
         while True:
             report = self.report
             settled = report is None or (report.applied == self._plan.version and not report.error)
