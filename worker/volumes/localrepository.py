@@ -1,7 +1,8 @@
 """Finds the parts of a restic repository in a local directory, for restic's sandbox. Blocking.
 
 An administrator may have moved a part to another disk, and left a symbolic link. But others can write to a repository
-too, so a link must not add any directory of the host to the sandbox. Its target has to look like that part.
+too, so a link must not add any directory of the host to the sandbox. Its target has to look like that part,
+and to belong to whoever made the link, unless that is root.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ def _add_part(parts: dict[str, Path], entry: Path, parent_in_sandbox: str) -> st
     if any(Path(place).is_relative_to(known) for known in parts):
         return place
     target = entry.resolve()
+    _check_link(entry, target)
     if not _is_part(entry.name, target):
         raise InvalidArgument(
             f"{entry} is a symbolic link to {target}, which has other content than a backup repository's. "
@@ -51,6 +53,18 @@ def _add_part(parts: dict[str, Path], entry: Path, parent_in_sandbox: str) -> st
         )
     parts[place] = target
     return place
+
+
+def _check_link(link: Path, target: Path) -> None:
+    """Raise InvalidArgument if the link would give its owner more than that user has."""
+    if link.lstat().st_uid not in (0, target.stat().st_uid):
+        raise InvalidArgument(
+            f"{link} is a symbolic link to {target}, which belongs to another user. If that is intended, "
+            "give the link to root (chown -h), or use a bind mount instead"
+        )
+    # After another link, ".." leads elsewhere than the text says. The target could then cover any path of the sandbox.
+    if Path(os.path.normpath(link.parent.resolve() / link.readlink())).resolve() != target:
+        raise InvalidArgument(f'{link} is a symbolic link with ".." after another link. Point it at {target} directly')
 
 
 def _is_part(name: str, target: Path) -> bool:

@@ -1,5 +1,7 @@
 """Which targets of a local repository's links restic gets in its sandbox."""
 
+import os
+
 import pytest
 
 from api.errors import InvalidArgument
@@ -47,4 +49,23 @@ def test_a_link_to_other_files_is_refused(repository, tmp_path, link, target):
         (tmp_path / "disk" / name).touch()
     (repository / link).symlink_to(tmp_path / target)
     with pytest.raises(InvalidArgument, match=f"{link} is a symbolic link to {tmp_path / target}"):
+        find_parts(str(repository))
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a link to another user")
+def test_a_user_can_link_only_to_a_directory_of_that_user(repository, tmp_path):
+    (repository / "locks").symlink_to(tmp_path / "disk")
+    os.lchown(repository / "locks", 1000, 1000)
+    with pytest.raises(InvalidArgument, match="belongs to another user"):
+        find_parts(str(repository))
+    os.chown(tmp_path / "disk", 1000, 1000)
+    assert tmp_path / "disk" in find_parts(str(repository)).values()
+
+
+def test_a_link_cannot_choose_where_its_target_appears_in_the_sandbox(repository):
+    (repository / "a/b").mkdir(parents=True)
+    (repository / "x").mkdir()
+    (repository / "step").symlink_to("a/b")
+    (repository / "index").symlink_to("step/../../x")
+    with pytest.raises(InvalidArgument, match="after another link"):
         find_parts(str(repository))
