@@ -84,7 +84,7 @@ class Owner:
         swarm.form(self.lab)
         self.run(f"shoal site restore {self.repository_options} --take-over --yes")
 
-    def reboot_all(self):
+    def reboot_all(self, before_shutdown):
         """Runs `shoal node reboot`. Lab hosts have no systemd, so this carries out its `systemctl reboot`."""
         for name in HOSTS:
             self.run(f"shoal node add root@{self.lab.host(name).address} --manager --yes")
@@ -98,6 +98,7 @@ class Owner:
             while not wait([command], timeout=0.2).done:
                 for name in HOSTS:
                     if (hosts.host_run(self.lab.name, name) / "reboot-requested").exists():
+                        before_shutdown(name)
                         self.lab.shut_down(name)
                         self.power_on(name)
                         rebooted.append(name)

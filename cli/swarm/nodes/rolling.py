@@ -182,7 +182,7 @@ class _Turn:
 
         def try_to_reserve() -> list[str]:
             nonlocal is_requested
-            task_ids = swarm.read(self._client).list_member_tasks(self._node)
+            task_ids = swarm.list_member_tasks(self._client, self._node.id)
             if task_ids:
                 is_requested = True
                 try:
@@ -191,6 +191,9 @@ class _Turn:
                     return [error.message]
             return []
 
+        if STOPPING_MEMBERS_LABEL in labels_of(self._node):
+            # A killed command has left it, and the managers check only new reservations.
+            swarm.update(self._client, self._node.id, {STOPPING_MEMBERS_LABEL: ""})
         try:
             self._await_majority(try_to_reserve)
             yield

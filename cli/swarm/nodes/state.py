@@ -113,13 +113,6 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
                     texts.append(f"members of {service.name} ({others} of {volumes.min_serving} serve on other nodes)")
         return texts
 
-    def list_member_tasks(self, node: NodeView) -> list[str]:
-        """Returns the task IDs of the node's members of replicated services."""
-        replicated = {
-            service.id for service in self.services if service.volumes and service.volumes.policy == REPLICATED
-        }
-        return [task.id for task in self.tasks if task.node_id == node.id and task.service_id in replicated]
-
     def find_replaceable_members(self, node: NodeView) -> list[str]:
         """Returns the replicated services whose member on the node would be refilled by the others."""
         names = self.data_on(node, REPLICATED)

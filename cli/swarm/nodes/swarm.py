@@ -18,7 +18,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import firewall
 from cli.swarm.nodes.host import Host
-from cli.swarm.nodes.state import FIREWALL, State, address_of, labels_of, name_of
+from cli.swarm.nodes.state import FIREWALL, REPLICATED, State, address_of, labels_of, name_of
 
 POLL_S: Final = 0.5
 NOTICE_S: Final = 10.0
@@ -110,3 +110,14 @@ def change_firewalls(nodes: Iterable[NodeView], peer: str, port: int, *, remove:
                 raise
             todo = f"close its ports for {peer}" if remove else f"run shoal node add {labels[SSH]}"
             output.warn(f"the firewall of {name_of(node)} is unchanged, so {todo} later: {error.message}")
+
+
+def list_member_tasks(client: Client, node_id: str) -> list[str]:
+    """Returns the task IDs of a node's members of replicated services. A starting one may soon serve."""
+    reports = client.get("/swarm/status", list[ServiceReport])
+    replicated = {report.id for report in reports if report.volumes and report.volumes.policy == REPLICATED}
+    return [
+        task.id
+        for task in client.get("/tasks", list[TaskView])
+        if task.node_id == node_id and task.service_id in replicated and task.desired_state in ("ready", "running")
+    ]
