@@ -46,7 +46,7 @@ def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(
     def read_page(path):
         return get(lab, "m2", HOST, roots, path=path).body
 
-    follow_readme(owner, "Deploy")
+    assert "Not Found" not in follow_readme(owner, "Deploy")
     assert "Coffee" in wait_served(lab, "m2", HOST, roots).body
 
     (owner.project / "tea.png").write_text(PICTURE)

@@ -42,7 +42,7 @@ def send_picture(product_id: int) -> ResponseReturnValue:
     return send_from_directory(DIRECTORY, f"{product_id}.png")
 
 
-@app.get("/uploads")
+@app.get("/uploads/", strict_slashes=False)
 def list_pictures() -> ResponseReturnValue:
     return {"pictures": sorted(path.name for path in DIRECTORY.glob("*.png"))}
 
