@@ -39,6 +39,7 @@ postgresql:
   use_unix_socket_repl: true
   parameters:
     unix_socket_directories: /var/run/postgresql
+  bin_name: {pg_rewind: rewind-member, pg_basebackup: copy-member} # see bin/leave-before-repair
   basebackup:
     checkpoint: fast # otherwise a new member waits for minutes before it starts to copy
   authentication:

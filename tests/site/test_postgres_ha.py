@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 
 import pytest
@@ -38,9 +39,12 @@ def cut_the_power_of_the_primary(cluster, primary):
 
 def partition_the_primary(cluster, primary):
     """Its own writer still reaches it, and must get no acknowledgement."""
+    container = cluster.find_container(primary)
     cluster.lab.partition([primary], [host for host in HOSTS if host != primary])
     cluster.wait_for_writes()
     cluster.lab.heal()
+    cluster.wait_for_all_members()
+    assert cluster.find_container(primary) != container, "it was rewound in a task that counted as serving"
 
 
 def update_while_a_member_is_down(cluster, primary):
@@ -67,7 +71,15 @@ def update_while_a_member_is_down(cluster, primary):
 
 
 def reboot_all_hosts(cluster, primary):
-    cluster.owner.reboot_all()
+    def list_reserved(host):
+        labels = json.loads(cluster.lab.docker(host, "node", "inspect", "--format={{json .Spec.Labels}}", host))
+        return re.findall(r"\w+", labels.get("shoal.ssh.stopping", ""))
+
+    reserved = {}
+    cluster.owner.reboot_all(lambda host: reserved.update({host: list_reserved(host)}))
+    for host in HOSTS:
+        assert len(reserved[host]) == 2, "the members of db and etcd must be reserved before the host shuts down"
+        assert list_reserved(host) == []
 
 
 def replace_the_host_of_the_primary(cluster, primary):
