@@ -35,7 +35,6 @@ from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
 from worker.engine.files import openat2
 from worker.engine.registry.pull import Puller
-from worker.engine.runtime import bubblewrap
 from worker.engine.volumes.local import LocalDirectories
 from worker.volumes import directories, filesystems, indexes
 from worker.volumes.backups import Backups
@@ -149,7 +148,10 @@ def _programs(world):
     LocalDirectories.mount = lambda storage, name, plan: None  # a volume with options is a plain directory here
     has_real_data, directories._has_data = directories._has_data, has_data
     worker.volumes.programs.require = lambda program: program
-    bubblewrap.can_confine = programs.can_confine
+    with contextlib.suppress(ImportError):  # release 0.3.1, against which the checkers are tried, has no sandbox
+        from worker.engine.runtime import bubblewrap
+
+        bubblewrap.can_confine = programs.can_confine
     worker.volumes.programs.output = partial(programs.output, world.repository)
     worker.volumes.rsync.send, worker.volumes.rsync.receive = programs.rsync_send, programs.rsync_receive
     _replace_everywhere(indexes.Index, programs.Index)
