@@ -230,7 +230,7 @@ class _Judge:
     def _other_use(self, mount: RecordedMount, earlier: RecordedMount) -> Predecessor | None:
         """Return the recorded mount by which a service, and not the user, has filled this place."""
         for owner in self._predecessors.with_place(mount.place):
-            is_prepared = copies.has_prepared(self._plan, owner.service, self._service, mount)
+            is_prepared = copies.is_job(self._plan, owner.service)
             # A service that shared the earlier data may have changed first.
             if not is_prepared and earlier.place not in owner.mount.left:
                 return owner

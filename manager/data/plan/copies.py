@@ -13,7 +13,7 @@ from api.types.objects import Node
 from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
 from manager.data.locations import location_of
-from manager.data.places import describe_place, is_path, name_for_slot, places_of, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot, slots_of
 from manager.data.plan.state import Plan, Planned
 
 
@@ -109,28 +109,10 @@ def may_have_data(plan: Plan, place: str) -> bool:
     return plan.has_data(place) or bool(silent_nodes(plan, place)) or plan.identity(place) in plan.written_by_jobs
 
 
-def has_prepared(plan: Plan, owner: str, service: Planned, mount: RecordedMount) -> bool:
-    """Return whether the service `owner` was the user's means of filling this mount's place for `service`.
-
-    That holds for a job. It also holds for a service that now leaves the file, if it has mounted the present data too,
-    as for a copy, or has run the same image with that mount, as for an upgrade.
-    """
-    spec = plan.earlier_spec(owner)
-    if spec is None:
-        return False
-    if spec.mode.is_job or SCHEDULE in spec.labels:
-        return True
-    stays = plan.view.service_named(owner) is not None and owner not in plan.request.leaving
-    if stays or service.before is None:  # for a new service, the one that leaves may be its own earlier name
-        return False
-    if name_for_slot(mount.place, 1) in service.earlier_places:
-        return False  # both have shared it for another purpose
-    places = places_of(spec)
-    has_same_mount = any((place.target, place.name) == (mount.target, mount.place) for place in places)
-    if has_same_mount and plan.has_same_image(owner, service.spec):
-        return True
-    replaced = {earlier.place for earlier in service.record.mounts if not service.has_mount(earlier)}
-    return any(place.name in replaced for place in places)
+def is_job(plan: Plan, name: str) -> bool:
+    """A job fills a volume for the user. Any other service has its own data there, even if it now leaves the file."""
+    spec = plan.earlier_spec(name)
+    return spec is not None and (spec.mode.is_job or SCHEDULE in spec.labels)
 
 
 def describe_emptiness(plan: Plan, old: str) -> str:

@@ -16,7 +16,7 @@ from api.types.mountsharing import is_adopted
 from api.types.swarm import ServiceSpec
 from manager.data import records
 from manager.data.mountindex import MountIndex
-from manager.data.places import describe_place, is_path, name_for_slot, places_of
+from manager.data.places import describe_place, is_path, name_for_slot
 from manager.data.plan import copies, subpaths
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
@@ -80,15 +80,11 @@ def _find_unclaimed_mounts(plan: Plan, name: str) -> list[RecordedMount]:
 
 
 def _is_unrelated(plan: Plan, name: str, service: Planned) -> bool:
-    """Return whether the leaving service `name` runs another command, as the workers of one application's image do.
+    """Return whether the leaving service `name` runs another command, as the workers of one application's build do.
 
-    That is not enough for guarded data, because an edit may also change the options of a database.
+    That is not enough for other images or for guarded data, because an edit may also change the options of a database.
     """
-    earlier = plan.earlier_spec(name)
-    if earlier is None or any(place.is_guarded for place in places_of(earlier)):
-        return False
-    old, new = earlier.task_template.container_spec, service.spec.task_template.container_spec
-    return (old.command, old.args) != (new.command, new.args)
+    return plan.is_unguarded_build(name, service.spec) and not plan.has_same_command(name, service.spec)
 
 
 def _find_added_nestings(plan: Plan, service: Planned) -> Iterator[Nesting]:
@@ -167,10 +163,11 @@ def check(
         continued: the recorded places that the other mounts continue.
     """
     dropped = [mount for mount in _find_unmounted(plan, service) if mount.place not in continued]
-    if service.before is None and _earlier_name(plan, service) == service.name:
+    name = _earlier_name(plan, service)
+    if service.before is None and name == service.name:
         # The record is that of a removed service with this name, whose data may have gone on under another one.
         dropped = [mount for mount in dropped if plan.is_given_up(mount)]
-    dropped = _without_dispensable(plan, service, [mount for mount in dropped if not plan.is_handed_over(mount)])
+    dropped = _without_dispensable(plan, service, [mount for mount in dropped if not plan.is_taken_over(name, mount)])
     had = service.earlier_places | {name_for_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
     gained = [mount for mount in service.mounts if name_for_slot(mount.place, 1) not in had]
     new_targets = {mount.target for mount in new}
@@ -262,7 +259,7 @@ def _check_moved(plan: Plan, service: Planned) -> None:
 def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMount) -> bool:
     """Return whether a present service has filled this place for itself, so that it is no copy by the user."""
     owners = [name for name in plan.owners_of(mount.place) if name != service.name and plan.view.service_named(name)]
-    return any(not copies.has_prepared(plan, name, service, mount) for name in owners)
+    return any(not copies.is_job(plan, name) for name in owners)
 
 
 def _check_dropped(

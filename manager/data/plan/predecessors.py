@@ -147,6 +147,7 @@ class Predecessors:
         plan = self._plan
         last = records.last_deployment(plan.view, plan.stack)
         recent = {spec.name for spec in (last.services if last is not None else ())}
+        own = MountIndex(service.mounts)
         candidates = []
         for name, record in plan.records.items():
             replicas = min(record.replicas, service.replicas)
@@ -157,7 +158,8 @@ class Predecessors:
             given_up = [
                 mount
                 for mount in unmounted
-                if plan.is_given_up(mount, replicas) or (is_replaced and not plan.is_taken_over(name, mount))
+                if plan.is_given_up(mount, replicas)
+                or (is_replaced and own.with_place(mount.place) is None and not plan.is_taken_over(name, mount))
             ]
             if name == service.name or not given_up:
                 continue

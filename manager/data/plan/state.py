@@ -141,6 +141,22 @@ class Plan:
         earlier = self.earlier_spec(name)
         return earlier is not None and repository_of(earlier.task_template) == repository_of(spec.task_template)
 
+    def has_same_command(self, name: str, spec: ServiceSpec) -> bool:
+        if (earlier := self.earlier_spec(name)) is None:
+            return False
+        old, new = earlier.task_template.container_spec, spec.task_template.container_spec
+        return (old.command, old.args) == (new.command, new.args)
+
+    def is_unguarded_build(self, name: str, spec: ServiceSpec) -> bool:
+        """Return whether Shoal builds the images of the spec and of the service `name`, which has no guarded data.
+
+        Such services are usually parts of one application, which differ in their commands.
+        """
+        earlier = self.earlier_spec(name)
+        if earlier is None or records.image_of(earlier) or records.image_of(spec):
+            return False
+        return not any(place.is_guarded for place in places_of(earlier))
+
     def earlier_spec(self, name: str) -> ServiceSpec | None:
         """Return the spec of a present service, or else the one that the last deployment had for it."""
         present = self.view.service_named(name)
@@ -233,17 +249,16 @@ class Plan:
                     users.setdefault(name, []).append((service, mount.target))
         return users
 
-    def is_handed_over(self, mount: RecordedMount) -> bool:
-        """Return whether a service begins to mount this data at the same path, as when one service is split in two."""
-        return any(target == mount.target for _, target in self._new_users.get(name_for_slot(mount.place, 1), ()))
-
     def is_taken_over(self, name: str, mount: RecordedMount) -> bool:
-        """Return whether another service gets this data of the service `name`, with its image or at its path.
+        """Return whether the program of the service `name` goes on with this data in another service, at the same path.
 
-        Another program that mounts it elsewhere, such as a backup tool, does not continue that service.
+        The image or the path alone is not enough, because a backup tool may have either.
         """
-        users = self._new_users.get(name_for_slot(mount.place, 1), ())
-        return self.is_handed_over(mount) or any(self.has_same_image(name, user.spec) for user, _ in users)
+        return any(
+            self.has_same_command(name, user.spec) or self.is_unguarded_build(name, user.spec)
+            for user, target in self._new_users.get(name_for_slot(mount.place, 1), ())
+            if target == mount.target and self.has_same_image(name, user.spec)
+        )
 
     @cached_property
     def written_by_jobs(self) -> set[str]:

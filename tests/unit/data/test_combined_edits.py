@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from api.types.swarm import IMAGE_ID_LABEL
 from tests.unit.data.stacks import Swarm, at, copy, stack_of
 
 GUARDED = {"shoal.volumes": "move"}
+BUILT = {IMAGE_ID_LABEL: "sha256:1"}
 
 
 def make_service(*mounts, **keys):
@@ -90,34 +92,64 @@ def test_an_empty_volume_does_not_replace_the_data_from_a_level_above_or_below(m
     assert find_refused_places(DATABASE, second, filled=["data", "new"]) == []
 
 
+@pytest.mark.parametrize("labels", [{}, GUARDED], ids=["unguarded", "guarded"])
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize("target", ["/db/data", "/other"])
 @pytest.mark.parametrize(
-    ("filler", "refused"),
+    "tool",
     [
-        (make_service("new:/db/data"), []),
-        (make_service("data:/from:ro", "new:/to", image="tool"), []),
-        (make_service("new:/db/data", image="other"), ["new"]),
-        (make_service("new:/dumps"), ["new"]),
+        make_service("data:/db/data", image="tool"),
+        make_service("data:/source", command=["dump"]),
+        make_service("data:/db/data", command=["dump"]),
     ],
-    ids=["upgrade", "copy", "another program", "another path"],
+    ids=["same path", "same image", "same image and path"],
 )
-def test_a_temporary_service_may_fill_the_next_volume(filler, refused):
-    first, second = DATABASE | {"next": filler}, {"db": make_service("new:/db/data")}
-    assert find_refused_places(first, second, filled=["data", "new"]) == refused
-    assert find_refused_places(first, second | {"next": filler}, filled=["data", "new"]) == ["new"]
+def test_a_tool_does_not_take_over_the_data_of_a_database(tool, target, name, labels):
+    first = {"db": make_service("data:/db/data", labels=labels)}
+    emptied, kept = (make_service(mount, labels=labels) for mount in (f"new:{target}", "data:/db/data"))
+    assert find_refused_places(first, {name: emptied, "tool": tool}) == ["new"]
+    assert find_refused_places(first, {name: kept, "tool": tool}) == []
+
+
+def test_a_database_may_be_renamed_while_a_second_one_is_added():
+    renamed = make_service("data:/db/data", labels=GUARDED)
+    assert find_refused_places({"db": renamed}, {"pg": renamed, "analytics": make_service("new:/db/data")}) == []
+
+
+@pytest.mark.parametrize(("labels", "refused"), [(BUILT, []), (BUILT | GUARDED, ["new"])])
+def test_a_build_may_pass_unguarded_data_to_another_one_and_get_an_empty_volume(labels, refused):
+    first = {"web": make_service("data:/uploads", labels=labels)}
+    media = {"media": make_service("data:/uploads", command=["media"], labels=labels)}
+    assert find_refused_places(first, media | {"web": make_service("new:/cache", labels=labels)}) == refused
+    assert find_refused_places(first, media | {"web": make_service(labels=BUILT)}) == []
+
+
+@pytest.mark.parametrize("target", ["/db/data", "/other"])
+@pytest.mark.parametrize(
+    "owner",
+    [make_service("new:/db/data"), make_service("data:/src:ro", "new:/archive", image="tool")],
+    ids=["second database", "backup tool"],
+)
+def test_only_a_job_fills_a_volume_for_another_service(owner, target):
+    second = {"db": make_service(f"new:{target}")}
+    job = owner | {"deploy": {"mode": "replicated-job"}}
+    assert find_refused_places(DATABASE | {"other": owner}, second, filled=["data", "new"]) == ["new"]
+    assert find_refused_places(DATABASE | {"other": job}, second, filled=["data", "new"]) == []
 
 
 @pytest.mark.parametrize(
     ("command", "labels", "target", "refused"),
     [
-        ("mail", {}, "/spool", []),
-        ("index", {}, "/spool", ["new"]),
-        ("mail", GUARDED, "/spool", ["new"]),
-        ("mail", {}, "/index", ["new"]),
+        ("mail", BUILT, "/spool", []),
+        ("mail", {}, "/spool", ["new"]),
+        ("index", BUILT, "/spool", ["new"]),
+        ("mail", BUILT | GUARDED, "/spool", ["new"]),
+        ("mail", BUILT, "/index", ["new"]),
     ],
 )
-def test_a_service_with_another_command_volume_and_path_is_no_rename(command, labels, target, refused):
+def test_a_build_with_another_command_volume_and_path_is_no_rename(command, labels, target, refused):
     first = {"indexer": make_service("data:/index", command=["index"], labels=labels)}
-    second = {"mailer": make_service(f"new:{target}", command=[command])}
+    second = {"mailer": make_service(f"new:{target}", command=[command], labels=labels)}
     assert find_refused_places(first, second) == refused
 
 
