@@ -140,7 +140,7 @@ def needs_options(all_routes: Sequence[HttpLabels]) -> bool:
 
 def is_on_ingress(spec: ServiceSpec) -> bool:
     """Whether the service's tasks are on the ingress network: for published ports, or for the proxy."""
-    return spec.is_on_mesh or parse_main_route(spec.labels) is not None
+    return spec.on_mesh or parse_main_route(spec.labels) is not None
 
 
 def is_misplaced(spec: ServiceSpec) -> bool:
@@ -181,7 +181,7 @@ def replaces_task(task_labels: Mapping[str, str], spec: ServiceSpec) -> bool:
         return False
     own = routes(task_labels)
     if not own:
-        return not spec.is_on_mesh
+        return not spec.on_mesh
     known = {route.backend for route in own}
     return any(route.backend not in known or backend_in(own, route, wanted[0]) != route.backend for route in wanted)
 

@@ -353,7 +353,7 @@ class ServiceMode(Spec, frozen=True, kw_only=True):
         return "replicated" if self.global_ is None else "global"
 
     @property
-    def is_on_each_node(self) -> bool:
+    def on_each_node(self) -> bool:
         return self.global_ is not None or self.global_job is not None
 
     @property
@@ -429,7 +429,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
         return self.endpoint_spec.host_ports if self.endpoint_spec is not None else []
 
     @property
-    def is_on_mesh(self) -> bool:
+    def on_mesh(self) -> bool:
         """Whether the routing mesh publishes any of the ports: then the tasks are on the ingress network, too."""
         return self.endpoint_spec is not None and not all(port.on_host for port in self.endpoint_spec.ports)
 

@@ -71,7 +71,7 @@ def check_scale(spec: ServiceSpec) -> None:
     policy = parse_scale_policy(spec.labels)
     if policy is None:
         return
-    if spec.mode.is_job or spec.mode.is_on_each_node or cron.schedule_or_none(spec.labels) is not None:
+    if spec.mode.is_job or spec.mode.on_each_node or cron.schedule_or_none(spec.labels) is not None:
         raise InvalidArgument(f"label {SCALE}: only a replicated service without a schedule can be autoscaled")
     if "memory" in policy.wanted and not _whole_of(spec.task_template)["memory"]:
         raise InvalidArgument(f"label {SCALE}: a memory target needs a memory limit: set --limit-memory")
@@ -102,7 +102,7 @@ def keep_replica_count(spec: ServiceSpec, before: ServiceSpec | None) -> Service
         before: the service's present spec, if there is a service.
     """
     policy, mode = policy_or_none(spec.labels), spec.mode
-    if policy is None or mode.is_job or mode.is_on_each_node:
+    if policy is None or mode.is_job or mode.on_each_node:
         return spec
     if mode.replicated is not None and mode.replicated.replicas is not None:
         return spec

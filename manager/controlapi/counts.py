@@ -18,7 +18,7 @@ def count_tasks(service: Service, tasks: Sequence[Task]) -> TaskCounts:
         run = service.schedule.run if service.schedule is not None else None
         if run is not None and not run.finished_at:
             replicas = run.tasks
-        return TaskCounts(running, wanted if mode.is_on_each_node else 1 if replicas is None else replicas, 0)
+        return TaskCounts(running, wanted if mode.on_each_node else 1 if replicas is None else replicas, 0)
     newest = {task.slot or task.node_id: task for task in sorted(present, key=lambda task: task.meta.created_at)}
     done = sum(task.status.state is TaskState.COMPLETE for task in newest.values())
     if mode.replicated_job is not None:

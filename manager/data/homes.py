@@ -37,7 +37,7 @@ DROPPED_VOLUMES_MAX: Final = 4
 
 def is_tracked(service: Service) -> bool:
     spec = service.spec
-    if spec.mode.is_on_each_node:
+    if spec.mode.on_each_node:
         return False
     mounts = spec.task_template.container_spec.mounts
     if service.slots or volume_policy(spec.labels) or any(map(is_local_volume, mounts)):

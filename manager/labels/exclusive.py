@@ -14,7 +14,7 @@ def check(spec: ServiceSpec) -> None:
         raise InvalidArgument(f"label {EXCLUSIVE}: {text!r} is neither true nor false")
     if text == "false":
         return
-    if spec.mode.is_on_each_node or spec.mode.is_job:
+    if spec.mode.on_each_node or spec.mode.is_job:
         raise InvalidArgument(f"label {EXCLUSIVE} works only for replicated services, not in mode {spec.mode.name}")
     if any(
         config is not None and config.order == "start-first" for config in (spec.update_config, spec.rollback_config)

@@ -285,7 +285,7 @@ def _is_restarted(spec: ServiceSpec) -> bool:
 
 
 def _check_service(spec: ServiceSpec, label: str) -> None:
-    if spec.mode.is_on_each_node or spec.mode.is_job:
+    if spec.mode.on_each_node or spec.mode.is_job:
         raise InvalidArgument(f"label {label} works only for replicated services, not in mode {spec.mode.name}")
     mounts = [mount for mount in spec.task_template.container_spec.mounts if is_local_volume(mount)]
     if not mounts and not (label == BACKUP and included_binds(spec.labels)):

@@ -55,7 +55,7 @@ def plan_run(context: Context, tasks: Sequence[Task]) -> RunPlan:
         for task in past
         if service.job is not None or not finished_at or _has_ended(task)
     ]
-    if service.spec.mode.is_on_each_node:
+    if service.spec.mode.on_each_node:
         may_begin = service.job is not None or not finished_at  # a job catches up on a node that was away
         missing = _plan_global(context, slots, busy, plans, started_at if may_begin else -1)
     else:

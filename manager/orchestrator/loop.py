@@ -131,7 +131,7 @@ class Orchestrator:
         """A node came, went or changed: mark the services with tasks there, and global services."""
         view = self._store.view()
         self._dirty.update(task.service_id for task in view.tasks_on_node(node_id) if task.service_id)
-        self._dirty.update(service.id for service in view.all(Service) if service.spec.mode.is_on_each_node)
+        self._dirty.update(service.id for service in view.all(Service) if service.spec.mode.on_each_node)
 
     def _is_updating(self, service_id: str) -> bool:
         """Whether an update waits for the progress of the service's tasks, or an old task for its successor."""

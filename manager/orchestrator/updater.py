@@ -127,7 +127,7 @@ def _is_small(context: Context) -> bool:
     service, status = context.service, context.service.canary
     if status is None or status.promoted_spec is None:
         return False
-    if service.spec.mode.is_on_each_node:
+    if service.spec.mode.on_each_node:
         return len(context.nodes) <= status.count
     before = replicas_of(status.promoted_spec)
     return 0 < before <= status.count and 0 < replicas_of(service.spec) <= status.count

@@ -135,7 +135,7 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
         name=spec.name,
         image=spec.task_template.container_spec.image,
         stack=spec.labels.get(STACK_LABEL, ""),
-        mode=("global" if mode.is_on_each_node else "replicated") + ("-job" if mode.is_job else ""),
+        mode=("global" if mode.on_each_node else "replicated") + ("-job" if mode.is_job else ""),
         replicas=replicas,
         update_state=status.state if status is not None else "",
         update_message=status.message if status is not None else "",

@@ -45,7 +45,7 @@ def schedule_problems(view: View, service: Service, tasks: Sequence[Task], now: 
             break
         attempts.append(began)
     since = succeeded_at or service.meta.created_at
-    if service.spec.mode.is_on_each_node and not any(takes_each(service, node) for node in view.all(Node)):
+    if service.spec.mode.on_each_node and not any(takes_each(service, node) for node in view.all(Node)):
         attempts.append(since)  # its runs end at once, without a task
     # The schedule may be newer than the last success, so one of its own runs must have had a whole period.
     first = min(attempts, default=table.next(service.schedule.handled_until))

@@ -71,7 +71,7 @@ def final_task_states(view: View, service: Service) -> set[TaskState]:
     if any(task.desired_state <= TaskState.RUNNING and not task.status.state.terminal for task in tasks):
         return set()
     ended = [task for task in tasks if task.status.state in (TaskState.COMPLETE, TaskState.FAILED)]
-    last = {task.node_id if service.spec.mode.is_on_each_node else task.slot: task for task in ended}
+    last = {task.node_id if service.spec.mode.on_each_node else task.slot: task for task in ended}
     # A job's earlier run may have had other slots or nodes.
     return {task.status.state for task in last.values() if task.job_iteration == ended[-1].job_iteration}
 

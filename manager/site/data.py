@@ -60,7 +60,7 @@ def list_places(old: View) -> dict[NodePlace, list[Member]]:
 
 def data_directories_of(service: Service, mounts: Sequence[Mount]) -> list[Mount]:
     """The bind mounts that have the service's data."""
-    if not service.spec.mode.is_on_each_node:  # what a global service only reads belongs to its host
+    if not service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
         mounts = [replace(mount, read_only=False) for mount in mounts]
     return list(written_directories(mounts))
 
@@ -72,7 +72,7 @@ def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> li
         return homes
     tasks = sorted(old.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
     ran = [task for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE]
-    if service.spec.mode.is_on_each_node:
+    if service.spec.mode.on_each_node:
         return sorted({(0, task.node_id) for task in ran if old.get(Node, task.node_id) is not None})
     if ran or not has_directories:
         last_nodes = {task.slot: task.node_id for task in ran}

@@ -225,7 +225,7 @@ def _has_completed(service: Service, tasks: Sequence[Task]) -> bool:
         if task.desired_state < TaskState.REMOVE:
             slots.setdefault(task.slot or task.node_id, []).append(task)
     ready = {key for key, slot in slots.items() if _is_done(slot[-1], service)}
-    if mode.is_on_each_node:  # a node that is down or drained does not count, but a task that was given up does
+    if mode.on_each_node:  # a node that is down or drained does not count, but a task that was given up does
         needed = {key for key, slot in slots.items() if slot[-1].wanted or _is_failed_job_task(slot[-1], service)}
         return bool(ready) and needed <= ready
     if mode.replicated_job is not None:

@@ -158,7 +158,7 @@ def _may_have(view: View, node_id: str, name: str, inventories: Inventories) -> 
 def _is_of_others(view: View, service: Service, name: str, node_id: str) -> bool:
     """Whether another service keeps its own data in that node's volume, also at 0 replicas."""
     for other in view.all(Service):
-        if other.spec.mode.is_on_each_node:
+        if other.spec.mode.on_each_node:
             numbers = [0]
         else:
             numbers = [number for number, slot in other.slots.items() if slot.home == node_id]

@@ -152,7 +152,7 @@ class Oracle:
         size = int(spec.labels.get("swarm.cronjob.replicas", 1)) if delay else replicas(spec) or 1
         if job is not None:
             size = job.max_concurrent or 0
-        elif spec.mode.is_on_each_node:
+        elif spec.mode.on_each_node:
             size = sum(self.takes(spec, node) for node in self.world.store.view().all(Node))
         record.run = Run(spec.task_template.force_update, self.now, size)
 
@@ -160,7 +160,7 @@ class Oracle:
         run = record.run
         if run is None or not max(self.disturbed_at, record.commanded_at) < run.started < self.now - 10:
             return
-        if record.updated_at < run.started or not (service.spec.mode.is_job or service.spec.mode.is_on_each_node):
+        if record.updated_at < run.started or not (service.spec.mode.is_job or service.spec.mode.on_each_node):
             assert len(run.slots) >= run.size, f"schedule: a run lacks tasks: {run}"
 
     def check_due_runs(self) -> None:
@@ -292,7 +292,7 @@ class Oracle:
                 if any(map(lives, tasks)):
                     return f"{spec.name} does not complete"
                 continue
-            wanted = len(self.world.hosts) if spec.mode.is_on_each_node else replicas(spec)
+            wanted = len(self.world.hosts) if spec.mode.on_each_node else replicas(spec)
             live = [task for task in tasks if lives(task)]
             running = [task for task in live if serves(task) and task.id in self.world.hosts[task.node_id].containers]
             if not len(live) == len(running) == wanted:

@@ -201,7 +201,7 @@ class SiteCheck:
             )
 
     def _try_ports(self, service: Deployed) -> Iterator[Address]:
-        if not service.spec.is_on_mesh:
+        if not service.spec.on_mesh:
             return
         # The endpoint has the numbers that the swarm has chosen.
         view = self._client.get(service_path(service.id), ServiceView)

@@ -137,7 +137,7 @@ def _warn_about_ports(spec: ServiceSpec) -> list[str]:
     texts = []
     if MESH not in spec.labels and any(not port.on_host and port.published_port in _CLIENT_PORTS for port in public):
         texts.append(CLIENT_ADDRESS)
-    if not spec.mode.is_on_each_node and any(port.published_port in _MAIL_PORTS for port in public):
+    if not spec.mode.on_each_node and any(port.published_port in _MAIL_PORTS for port in public):
         texts.append(MAIL_ADDRESS)
     return texts
 
@@ -174,11 +174,11 @@ def _warn_about_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, H
         yield UDP_OVER_IPV4
     if nodes < 2:
         return
-    if _reads_socket(spec) and not spec.mode.is_on_each_node:
+    if _reads_socket(spec) and not spec.mode.on_each_node:
         yield SOCKET
     if any(not port.on_host and _is_on_loopback(spec, port) for port in ports):
         yield LOOPBACK
-    is_anywhere = not spec.mode.is_on_each_node and not constraints_of(spec)
+    is_anywhere = not spec.mode.on_each_node and not constraints_of(spec)
     if uses_host_network(spec) and is_anywhere and VOLUMES not in spec.labels:
         yield ANY_NODE
     names_gateway = any("host-gateway" in entry for entry in spec.task_template.container_spec.hosts)

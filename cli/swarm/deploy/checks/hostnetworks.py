@@ -30,7 +30,7 @@ def constrain_to_manager(
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
         is_free = not constraints_of(spec) and spec.labels.get(VOLUMES, "stay") == "stay"
-        if not uses_host_network(spec) or not is_free or spec.mode.is_on_each_node or replicas_of(spec, before) > 1:
+        if not uses_host_network(spec) or not is_free or spec.mode.on_each_node or replicas_of(spec, before) > 1:
             continue
         if before is not None:
             present = [text for text in constraints_of(before.spec) if text.removeprefix(NODE_IS) in nodes]

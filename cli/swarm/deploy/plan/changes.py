@@ -199,7 +199,7 @@ class Changes:
             return list(plantext.describe_new_service(service, self._get_nodes()))
         if not result.effect:
             return []
-        nodes = self._get_nodes() if service.spec.mode.is_on_each_node else []
+        nodes = self._get_nodes() if service.spec.mode.on_each_node else []
         outage = plantext.describe_outage(result.before, service, nodes, advises=not self.stack.is_rollback)
         return [outage] if outage else []
 

@@ -46,7 +46,7 @@ def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[
     config = after.update_config or UpdateConfig()
     if after.mode.is_job or SCHEDULE in after.labels:
         return ""
-    if after.mode.is_on_each_node:
+    if after.mode.on_each_node:
         tasks = len(possible_nodes(service, nodes))
     else:
         replicas_before = replicas_of(before, None)
@@ -135,7 +135,7 @@ def _node_text(service: StackService, nodes: Sequence[NodeView]) -> str:
     if len(names) < 2:
         return names[0] if names else "none at present"
     is_unconstrained = len(names) == len(nodes)
-    if spec.mode.is_on_each_node:
+    if spec.mode.on_each_node:
         return "all" if is_unconstrained else f"each of {_format_names(names)}"
     text = "any" if is_unconstrained else f"any of {_format_names(names)}"
     return f"{text}, and then the one that has its data" if spec.labels.get(VOLUMES, "prefer") != "prefer" else text

@@ -57,7 +57,7 @@ def name_volumes(
     )
     in_use = _find_volumes_in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
-    single = not spec.mode.is_on_each_node and replicas_of(spec, current) <= 1
+    single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     if current is None or _may_differ(current.spec, spec):
         try:
             paths = set(map(_normalize_path, lookups.fetch_instructions(spec).volumes))

@@ -158,7 +158,7 @@ def selinux_options(service: StackService, current: Deployed | None) -> None:
 def _had_failover(service: StackService, before: ServiceSpec) -> bool:
     """Whether `shoal deploy` has left it free to move, and the file asks for nothing else."""
     # `docker stack deploy` adds no rollback rules. A stack that comes from there is treated as a new one.
-    if before.rollback_config is None or service.has_volume_policy or service.spec.mode.is_on_each_node:
+    if before.rollback_config is None or service.has_volume_policy or service.spec.mode.on_each_node:
         return False
     if VOLUMES in before.labels and EARLIER_PLACEMENT not in before.labels:
         return False

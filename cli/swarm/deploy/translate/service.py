@@ -112,7 +112,7 @@ def translate(
     networks = _translate_networks(name, document, relations)
     if not mode.is_job and _checks_own_name(container, service_name(stack, name), networks):
         labels[DNS] = "self"
-    if not mode.is_on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
+    if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
     user_labels = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
     user_labels |= deploy.get_pairs("labels")
@@ -368,7 +368,7 @@ def _can_overlap(spec: ServiceSpec) -> bool:
         or runoptions.options_in(spec.labels)
         or (task.placement is not None and task.placement.max_replicas)
     )
-    return (spec.is_on_mesh or httplabels.HOST in spec.labels) and not exclusive
+    return (spec.on_mesh or httplabels.HOST in spec.labels) and not exclusive
 
 
 def _update_config(config: Section, failure_action: str, order: str) -> UpdateConfig:

@@ -30,7 +30,7 @@ def find_groups(choices: Choices) -> list[list[Planned]]:
     groups: list[tuple[set[str], list[Planned]]] = []
     for service in choices.plan.services:
         names = set(local_volumes_of(service))
-        if not service.spec.mode.is_on_each_node and (
+        if not service.spec.mode.on_each_node and (
             names or service.given.project_paths or host_directories_of(service)
         ):
             joined = [group for group in groups if not names.isdisjoint(group[0])]

@@ -38,7 +38,7 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
         return
     where = f"the directory {path} is on {plan.node_names(nodes)}"
     has_read_it = service.before is not None and any(mount.source == path for mount in mounts_in(service.before.spec))
-    if len(nodes & eligible) == 1 and not service.spec.mode.is_on_each_node:
+    if len(nodes & eligible) == 1 and not service.spec.mode.on_each_node:
         if choices.present_location(service) is None:
             plan.result.lines.append(
                 f"run {service.name} on {plan.node_names(nodes & eligible)}, for {describe_place(path)}"
@@ -54,7 +54,7 @@ def locate_replicas(choices: Choices, service: Planned) -> None:
     """Under Compose, all replicas share a named volume. Those of a protected service do so only with consent."""
     spec = service.spec
     has_common_volume = bool(volumes_of_all_replicas(mounts_in(spec))) and not is_replicated(spec.labels)
-    if not has_common_volume or spec.mode.is_on_each_node or service.replicas < 2 or not is_protected(spec.labels):
+    if not has_common_volume or spec.mode.on_each_node or service.replicas < 2 or not is_protected(spec.labels):
         return
     location = choices.locations.get(spec.name)
     nodes = find_allowed_nodes(choices.plan, [service])

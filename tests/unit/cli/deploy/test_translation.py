@@ -122,7 +122,7 @@ def test_a_port_on_one_address_is_not_opened_on_others() -> None:
     spec = spec_of(ports=ports)
     assert spec.labels["shoal.publish.81"] == "127.0.0.1,::1"
     stack, findings = stack_of({"a": {"ports": [{"target": 80, "host_ip": "127.0.0.1"}]}})
-    assert not stack.services[0].spec.is_on_mesh
+    assert not stack.services[0].spec.on_mesh
     assert "needs a published port number" in findings.unsupported[0]
 
 
