@@ -161,7 +161,7 @@ def test_stopping_a_host_is_an_orderly_shutdown() -> None:
     ok(*docker, "rm", "orderly")
 
 
-def test_errors_name_what_is_wrong() -> None:
+def test_errors_name_the_unknown_host_or_lab_or_the_wrong_usage() -> None:
     assert "no host m7" in script("exec", "m7", "--", "true").err
     assert "already up" in script("up").err
     assert "two sides" in script("partition", "m1").err

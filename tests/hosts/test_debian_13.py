@@ -248,7 +248,7 @@ def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMa
     assert (vm.ask(proxy).stdout, vm.run(listeners)) == (b"", "")
 
 
-def test_replacing_docker(vm: VirtualMachine) -> None:
+def test_shoal_replaces_docker_on_the_host(vm: VirtualMachine) -> None:
     vm.write("/etc/docker/daemon.json", json.dumps({"log-opts": {"max-size": "7m"}}))
     vm.run("systemctl reset-failed; shoald install --replace-docker")
     docker = "env -u DOCKER_HOST docker"

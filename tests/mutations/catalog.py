@@ -230,7 +230,7 @@ MUTATIONS = (
         old="{'FULL' if synced else 'NORMAL'}",
         new="NORMAL",
         loses="the records of new volumes and containers, at a power loss",
-        test="tests/unit/database/test_synced_commits.py::test_a_record_is_synced_also_after_a_fleeting_one",
+        test="tests/unit/database/test_synced_commits.py::test_commits_are_synced_again_after_an_unsynced_write",
         fails_with="commits are not synced",
     ),
     Mutation(

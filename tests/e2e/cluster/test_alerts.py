@@ -250,7 +250,7 @@ def drill(whole: Drill) -> Iterator[Drill]:
         whole.docker.ok("service", "rm", *services)
 
 
-def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
+def test_ordinary_operation_sends_no_alert(drill: Drill) -> None:
     lab, docker = drill.lab, drill.docker
     drill.alerts("set --delay 10s")
     health = ("--health-cmd=wget -qO- localhost", "--health-interval=2s", "--health-start-period=100s")

@@ -149,7 +149,7 @@ def test_the_daemon_exits_after_each_task_that_cannot_restart(lab: Lab) -> None:
     wait_serving(lab, 8080)
 
 
-def test_a_node_without_a_session_says_so(lab: Lab) -> None:
+def test_info_and_doctor_report_a_node_without_a_session(lab: Lab) -> None:
     def error() -> str:
         return str(Docker(lab.socket("w1")).http("GET", "/v1.44/info").value["Swarm"]["Error"])
 

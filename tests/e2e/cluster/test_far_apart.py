@@ -74,7 +74,7 @@ def test_a_service_is_spread_updated_and_reached_from_everywhere(lab: Lab) -> No
     docker.ok("service", "rm", "web", "one")
 
 
-def test_certificates_are_renewed(lab: Lab) -> None:
+def test_root_rotation_renews_the_certificate_of_every_node(lab: Lab) -> None:
     """A new root is in force when every node has a certificate of it."""
     shoald = str(VENV_BIN / "shoald")
     assert lab.run("m2", shoald, "ca", "rotate").returncode == 0

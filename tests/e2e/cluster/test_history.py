@@ -90,7 +90,7 @@ def test_logs_outlive_their_tasks_and_their_service(lab: Lab) -> None:
         ("rates?service=shop_worker&node=w1&since=1", 200),
     ],
 )
-def test_queries_are_checked(lab: Lab, path: str, status: int) -> None:
+def test_history_endpoints_validate_their_query_parameters(lab: Lab, path: str, status: int) -> None:
     assert Swarm(lab).call("GET", f"/swarm/{path}").status == status
 
 

@@ -85,7 +85,7 @@ def test_a_leader_that_cannot_send_or_cannot_receive_steps_down(three: Lab) -> N
 
 
 @pytest.mark.timed
-def test_what_node_ls_and_info_say_of_a_dead_manager_is_true_within_five_seconds(three: Lab) -> None:
+def test_node_ls_and_info_show_a_dead_manager_within_five_seconds(three: Lab) -> None:
     first = leader(three, "m1")
     victim = next(name for name in MANAGERS if name != first)
     via = next(name for name in MANAGERS if name not in (first, victim))

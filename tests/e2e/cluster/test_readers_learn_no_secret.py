@@ -189,7 +189,7 @@ def test_no_alert_and_no_audit_entry_has_a_secret(drill: Drill) -> None:
     assert excerpts(drill.sh("m1", "cat /var/lib/shoal/audit/*")) == []
 
 
-def test_alerts_still_say_what_has_failed(drill: Drill) -> None:
+def test_alerts_keep_their_failure_reasons(drill: Drill) -> None:
     reasons = {problem.get("Name"): problem.get("Why", "") for problem in drill.sent_problems("firing")}
     assert reasons["env"] == "task: non-zero exit (1)"
     assert reasons["health"].endswith("unhealthy container")

@@ -58,7 +58,7 @@ def test_a_build_step_is_killed_before_any_task_and_says_why(host):
     assert not host.state("web")["OOMKilled"]
 
 
-def test_a_kill_by_the_host_is_told_apart_from_the_limit_of_the_task(host):
+def test_a_host_oom_kill_is_distinguished_from_the_tasks_memory_limit(host):
     grow = "exec dd if=/dev/zero of=/dev/null bs=700M count=1000000"
     host.create("limited", grow, "--limit-memory=32M", "--restart-condition=none")
     assert host.wait_for_task("limited", "failed")["Err"].endswith("(137): out of memory")
@@ -66,7 +66,7 @@ def test_a_kill_by_the_host_is_told_apart_from_the_limit_of_the_task(host):
     assert host.wait_for_task("generous", "failed")["Err"].endswith("(137): out of memory on the host")
 
 
-def test_the_scheduler_offers_only_what_the_reserve_leaves(host):
+def test_reserved_host_memory_is_not_schedulable(host):
     assert int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) == 768 << 20
     host.create("large", "sleep 1d", "--reserve-memory=800M")
     host.wait_for_task("large", "insufficient resources")

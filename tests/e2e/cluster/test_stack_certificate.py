@@ -128,7 +128,7 @@ def test_previews_run_images_of_a_registry(run):
     run("shoal rm shop-pr-1; docker stack deploy -c ~/preview.yaml shop-pr-2; docker stack rm shop-pr-2", "previews")
 
 
-def test_a_build_gets_nothing_of_others(run):
+def test_a_build_cannot_use_caches_or_images_of_other_stacks(run):
     cached = "FROM busybox\nRUN --mount=type=cache,target=/cache mkdir /cache/first"
     run.build(cached, "-t blog-web -t shop-private", "admin")
     assert "CACHED" not in run.build(cached).partition("mkdir")[2]

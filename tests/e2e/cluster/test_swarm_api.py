@@ -253,7 +253,9 @@ def test_a_port_that_is_taken_leaves_no_swarm(lab: Lab, one: Docker) -> None:
     ("role", "listen", "advertise", "addr"),
     [("Worker", "0.0.0.0:2377", "", "10.99.0.12"), ("Manager", "eth0:4567", "10.99.0.12", "10.99.0.12:4567")],
 )
-def test_a_node_joins(one: Docker, two: Docker, role: str, listen: str, advertise: str, addr: str) -> None:
+def test_a_node_joins_in_the_role_of_its_token(
+    one: Docker, two: Docker, role: str, listen: str, advertise: str, addr: str
+) -> None:
     assert init(one).status == 200
     nobody = join(two, tokens(one)[role], RemoteAddrs=["10.99.0.77:2377"])
     assert (nobody.status, state(two)) == (500, "inactive")
@@ -310,7 +312,7 @@ def test_the_old_join_token_is_refused_after_a_rotation(one: Docker, two: Docker
     "nodes.list.query.filters", "nodes.update.body.Annotations", "nodes.update.body.Name", "nodes.update.body.Labels",
     "nodes.update.body.Role", "nodes.update.body.Availability", "nodes.update.status.500",
 )  # fmt: skip
-def test_a_node_is_changed(one: Docker, two: Docker) -> None:
+def test_node_update_applies_valid_fields_and_refuses_invalid_ones(one: Docker, two: Docker) -> None:
     assert init(one).status == 200
     assert join(two, tokens(one)["Worker"]).status == 200
     workers = "/nodes?filters=%7B%22role%22%3A%5B%22worker%22%5D%7D"

@@ -120,7 +120,7 @@ class Patient(Driver):
 
 
 @pytest.mark.timeout(600 + 30 * len(ONE_OF))
-def test_writes_of_records_fail(host: Lab) -> None:
+def test_containers_survive_failed_record_writes(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
     docker.ok("run", "-d", "--name", "kept", "busybox", "sleep", "99999")
     pid = docker.state("kept")["Pid"]

@@ -213,7 +213,7 @@ def test_the_container_is_confined(docker: Docker) -> None:
 
 
 @pytest.mark.promise("misc.version.status.200", "misc.info.status.200", "misc.ping.status.200")
-def test_version_info_ping(single: Lab, docker: Docker) -> None:
+def test_version_info_and_ping_describe_the_daemon(single: Lab, docker: Docker) -> None:
     versions = json.loads(docker.ok("version", "--format", "{{json .}}"))
     assert versions["Client"]["ApiVersion"] == "1.24"
     assert versions["Server"]["ApiVersion"] == format_version(NEWEST)

@@ -72,7 +72,7 @@ def test_the_volumes_of_a_stopped_container_stay_in_use_after_a_restart(single: 
     docker.ok("volume", "rm", "named")
 
 
-def test_a_graceful_restart_keeps_containers_too(single: Lab, docker: Docker, counter: str) -> None:
+def test_containers_keep_running_through_a_graceful_daemon_restart(single: Lab, docker: Docker, counter: str) -> None:
     pid = docker.state(counter)["Pid"]
     single.stop("m1")
     single.start("m1")

@@ -168,7 +168,7 @@ def test_the_steps_of_docker_run_as_api_requests(docker: Docker) -> None:
 
 
 @pytest.mark.promise("further.docker-run.b2", "further.docker-run.b6")
-def test_docker_run_pulls_what_is_missing_and_shows_the_id(docker: Docker) -> None:
+def test_docker_run_pulls_a_missing_image_and_prints_the_id(docker: Docker) -> None:
     docker.run("rmi", "-f", "alpine")
     done = docker.run("run", "-d", "alpine", "sleep", "99")
     assert done.code == 0, done.err

@@ -193,7 +193,7 @@ def test_lifecycle_of_a_local_volume(docker: Docker) -> None:
     "volumes.list.query.filters.dangling",
     "volumes.list.query.filters.driver",
 )
-def test_volume_list_filters(docker: Docker) -> None:
+def test_volume_list_applies_filters_and_refuses_invalid_ones(docker: Docker) -> None:
     for name in ("alpha", "beta"):
         docker.ok("volume", "create", name)
     docker.ok("create", "--name", "user", "-v", "beta:/data", "busybox")

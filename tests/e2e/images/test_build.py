@@ -340,7 +340,7 @@ def test_hostile_build_contexts_do_no_harm(docker: Docker, tmp_path: Path) -> No
                      f"{BUILD}.body.X-Registry-Config.<registry>",
                      f"{BUILD}.body.X-Registry-Config.<registry>.username",
                      f"{BUILD}.body.X-Registry-Config.<registry>.password")  # fmt: skip
-def test_credentials_for_base_images(single: Lab, docker: Docker) -> None:
+def test_a_build_pulls_base_images_with_the_registry_config_header(single: Lab, docker: Docker) -> None:
     with basic_registry(single, "m1", "SHOAL-SECRET-s3cret") as registry:
         archive = context(f"FROM {registry}/app:v1\n")
         assert "pull access denied" in build(docker, archive).error

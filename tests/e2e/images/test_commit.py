@@ -57,7 +57,7 @@ def test_commit_of_an_unknown_container(docker: Docker) -> None:
 
 
 @pytest.mark.promise(f"{COMMIT}.b5", f"{COMMIT}.query.changes")
-def test_commit_parameter_changes(docker: Docker, container: str) -> None:
+def test_commit_applies_dockerfile_changes_and_refuses_run(docker: Docker, container: str) -> None:
     changes = ["ENV A=1 B=$A", "CMD echo hello", "EXPOSE 80/udp", "LABEL k=v", "USER nobody", "WORKDIR /tmp",
                "VOLUME /data", "ONBUILD RUN true", "STOPSIGNAL SIGUSR1"]  # fmt: skip
     docker.ok("commit", *[word for change in changes for word in ("-c", change)], "source", "changed")
@@ -95,7 +95,7 @@ def test_commit_with_a_custom_configuration(docker: Docker, container: str) -> N
 
 
 @pytest.mark.promise(f"{COMMIT}.b4", f"{COMMIT}.query.pause")
-def test_commit_parameter_pause(docker: Docker) -> None:
+def test_commit_pauses_the_container_unless_pause_is_off(docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "running", "busybox", "sleep", "600")
     # From the beginning on: the client may be slower to listen than we are to commit.
     with docker.start("events", "--since", "1", "--filter", "container=running", "--format", "{{.Action}}") as events:
@@ -115,7 +115,7 @@ def test_commit_parameter_pause(docker: Docker) -> None:
 
 @pytest.mark.promise("misc.auth.b1", "misc.auth.body.username", "misc.auth.body.password",
                      "misc.auth.body.serveraddress", "misc.auth.status.500")  # fmt: skip
-def test_registry_login(single: Lab, docker: Docker) -> None:
+def test_auth_endpoint_checks_credentials_with_the_registry(single: Lab, docker: Docker) -> None:
     with basic_registry(single, "m1", "SHOAL-SECRET-s3cret") as registry:
         login = {"username": "user", "password": "SHOAL-SECRET-s3cret", "serveraddress": registry}
         good = docker.http("POST", "/v1.24/auth", login)
@@ -129,7 +129,7 @@ def test_registry_login(single: Lab, docker: Docker) -> None:
 
 
 @pytest.mark.promise("images.search.status.500", "images.search.b1")
-def test_search_without_an_index(docker: Docker) -> None:
+def test_search_fails_if_docker_hub_is_unreachable(docker: Docker) -> None:
     answer = docker.http("GET", "/v1.24/images/search?term=sshd")
     assert answer.status == 500
     assert "index.docker.io" in answer.message
@@ -137,7 +137,7 @@ def test_search_without_an_index(docker: Docker) -> None:
 
 @pytest.mark.promise("plugins.list.status.200", "plugins.inspect.status.404", "plugins.enable.status.404",
                      "plugins.disable.status.404", "plugins.remove.status.404")  # fmt: skip
-def test_there_are_no_plugins(docker: Docker) -> None:
+def test_without_plugins_the_list_is_empty_and_lookups_give_404(docker: Docker) -> None:
     assert docker.http("GET", "/v1.24/plugins").value == []
     for method, path in (("GET", "x"), ("POST", "x/enable"), ("POST", "x/disable"), ("DELETE", "x")):
         answer = docker.http(method, f"/v1.24/plugins/{path}")

@@ -287,7 +287,7 @@ def test_connect_is_refused_for_swarm_networks(single: Lab, docker: Docker) -> N
     "networks.list.query.filters.name",
     "networks.list.query.filters.type",
 )
-def test_network_list_filters(docker: Docker) -> None:
+def test_network_list_applies_filters_and_refuses_invalid_ones(docker: Docker) -> None:
     blue = create(docker, Name="blue", Labels={"tier": "gold"}).value["Id"]
     create(docker, Name="green", Labels={"tier": "tin"})
 

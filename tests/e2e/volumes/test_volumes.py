@@ -90,7 +90,7 @@ def test_a_constraint_and_a_command_move_volumes_and_a_new_service_finds_them(la
     assert task["NodeID"] != writer.api.running("travels")[0]["NodeID"]
 
 
-def test_what_prevents_a_move_is_named_and_the_task_keeps_running(lab):
+def test_a_blocked_move_reports_its_cause_and_the_task_keeps_running(lab):
     writer = Writer(lab, "stuck")
     source = writer.create(MOVE)
     target, (task,) = other(source), writer.api.running("stuck")
@@ -285,7 +285,7 @@ def test_data_follows_a_stack_through_redeploy_scale_to_zero_and_rollback(lab, t
     docker(lab, "m1", "stack", "rm", "kept")
 
 
-def test_other_mounts_are_named_and_a_bind_mount_is_backed_up_and_checked(lab, tmp_path):
+def test_uncovered_mounts_get_a_warning_and_a_listed_bind_is_backed_up_and_checked(lab, tmp_path):
     writer, cli = Writer(lab, "mixed"), ModernDocker(lab.socket("m1"))
     cli.ok("build", "-q", "-t", "declares", "-", stdin="FROM busybox\nVOLUME /db/data\nSTOPSIGNAL KILL\n")
     assert lab.run("w1", "sh", "-c", "mkdir /var/lib/uploads; echo saved >/var/lib/uploads/file").returncode == 0

@@ -74,7 +74,7 @@ def test_logs_as_json(api: Api) -> None:
 
 
 @pytest.mark.promise("1.53/general.http2")
-def test_grpc_on_the_socket(images: Api, tmp_path: Path) -> None:
+def test_buildx_builds_over_grpc_directly_on_the_api_socket(images: Api, tmp_path: Path) -> None:
     (tmp_path / "c").mkdir()
     (tmp_path / "c/Dockerfile").write_text("FROM scratch\nCOPY Dockerfile /copied\n")
     docker = Cli(images, tmp_path)
@@ -126,7 +126,7 @@ def test_addresses_of_a_bridge_at_api_1_55(api: Api) -> None:
 
 @pytest.mark.promise("1.55/containers.update.body.BlkioWeightDevice")
 @pytest.mark.skipif(not Path("/dev/loop0").exists(), reason="needs a block device")
-def test_limits_of_devices_change(api: Api) -> None:
+def test_update_changes_block_device_limits(api: Api) -> None:
     container = api.run()
     read = "cat /sys/fs/cgroup/io.max /sys/fs/cgroup/blkio/blkio.throttle.read_bps_device 2>/dev/null"
 

@@ -188,7 +188,7 @@ def test_no_response_has_a_planted_value_or_loses_a_field_at_any_api_version(sit
     assert planted_in == {"configs", "containers", "events", "images", "info", "services", "swarm", "tasks", "volumes"}
 
 
-def test_every_other_route_is_denied(site: Site) -> None:
+def test_readers_are_denied_all_routes_that_are_not_allowed_explicitly(site: Site) -> None:
     before = site.admin.ok("GET", "/services"), site.admin.inspect("it")["State"]["StartedAt"]
     for route in sorted({*ADMINS, *AUDITED}):
         method, pattern = route.split()

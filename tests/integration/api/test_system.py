@@ -34,13 +34,13 @@ def test_api_paths_and_response_headers(api: Api) -> None:
 
 
 @pytest.mark.promise("1.34/general.unsupported-version.text")
-def test_a_version_that_is_too_new(api: Api) -> None:
+def test_a_too_new_api_version_is_refused(api: Api) -> None:
     refused = api.at("1.99")("GET", "/info")
     assert refused.message == f"client version 1.99 is too new. Maximum supported API version is {NEWEST}"
 
 
 @pytest.mark.promise("1.39/misc.ping.headers.Builder-Version")
-def test_the_advertised_builder_version(api: Api) -> None:
+def test_ping_advertises_the_classic_builder(api: Api) -> None:
     """The classic one: buildx would ask for sessions."""
     assert api("GET", "/_ping").headers["builder-version"] == "1"
 

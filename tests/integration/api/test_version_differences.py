@@ -130,7 +130,7 @@ def test_a_network_has_ipv6_by_an_option(newest: Api) -> None:
 
 
 @pytest.mark.promise("1.46/containers.create.body.HostConfig.Mounts.TmpfsOptions.Options")
-def test_options_of_a_tmpfs(newest: Api) -> None:
+def test_tmpfs_mount_options_are_applied_or_refused(newest: Api) -> None:
     def wish(*options: list[str]) -> dict[str, Any]:
         return {"Mounts": [{"Type": "tmpfs", "Target": "/t", "TmpfsOptions": {"Options": options}}]}
 
@@ -206,7 +206,7 @@ def test_interface_sysctls_may_be_among_the_containers_sysctls(newest: Api) -> N
 @pytest.mark.promise(
     "1.48/containers.create.response.Warnings.VolumeDriver", "1.48/networks.inspect.response.EnableIPv4"
 )
-def test_what_is_reported_since_1_48(newest: Api) -> None:
+def test_fields_of_api_1_48_are_hidden_from_older_clients(newest: Api) -> None:
     mount = {"Type": "volume", "Source": "some", "Target": "/x"}
     body = {"Image": "busybox", "HostConfig": {"VolumeDriver": "local", "Mounts": [mount]}}
     told = [newest.at(version).ok("POST", "/containers/create", body)["Warnings"] for version in (NEWEST, "1.47")]

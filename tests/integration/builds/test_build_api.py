@@ -78,7 +78,7 @@ def test_an_empty_run_instruction_runs_the_images_command(images: Api) -> None:
 
 
 @pytest.mark.promise("1.25/images.build.query.cachefrom")
-def test_images_as_cache(images: Api) -> None:
+def test_cachefrom_reuses_the_steps_of_a_named_image(images: Api) -> None:
     import_image(images, "base")
     build_messages(images, "FROM base", "LABEL a=1", t="source")
     said = build_messages(images, "FROM base", "LABEL a=1", cachefrom=["source"])
@@ -109,7 +109,7 @@ def test_build_for_a_platform(images: Api) -> None:
     "1.25/images.build.query.squash", "1.25/images.build.query.securityopt", "1.38/images.build.query.version",
     "1.40/images.build.query.outputs", "1.25/images.build.status.400",
 )  # fmt: skip
-def test_what_this_builder_cannot_do_is_refused(images: Api) -> None:
+def test_unsupported_build_parameters_are_refused(images: Api) -> None:
     def status(api: Api, file: bytes = b"FROM busybox", **query: object) -> tuple[int, str]:
         answer = api("POST", "/build", tar(Dockerfile=file), **query)
         return answer.status, "" if answer.status == 200 else answer.message

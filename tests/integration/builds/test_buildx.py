@@ -207,7 +207,7 @@ def test_remote_build_contexts(docker: Cli, home: Path) -> None:
     assert "content" in stderr
 
 
-def test_contexts_on_the_web(images: Api, docker: Cli) -> None:
+def test_a_build_context_can_be_an_http_url(images: Api, docker: Cli) -> None:
     dockerfile = b"FROM busybox\nCOPY file /\nRUN cat /file\n"
     archive = files({"Dockerfile": dockerfile, "file": b"of the web"})
     server = images.run("", "httpd", "-f", "-h", "/home")
@@ -238,7 +238,7 @@ def test_a_client_that_leaves_ends_its_build(images: Api, docker: Cli, home: Pat
     until(lambda: images.ok("GET", "/containers/json", all=1, filters={"label": [BUILD_LABEL]}) == [])
 
 
-def test_concurrent_builds(images: Api, docker: Cli, home: Path) -> None:
+def test_compose_and_bake_run_concurrent_builds_on_one_connection(images: Api, docker: Cli, home: Path) -> None:
     """compose and bake send all of their builds on one connection."""
     services = {name: {"build": {"context": "c", "args": {"A": name}}, "command": "cat /c/file"} for name in "xyz"}
     (home / "compose.yaml").write_text(json.dumps({"name": "several", "services": services}))
@@ -333,7 +333,7 @@ def test_a_cli_without_buildx(images: Api, home: Path) -> None:
     assert "needs buildx" in stderr, stderr
 
 
-def test_other_containers_cannot_see_build_steps(images: Api, docker: Cli, home: Path) -> None:
+def test_build_steps_are_hidden_from_container_lists_and_events(images: Api, docker: Cli, home: Path) -> None:
     """A script that clears its host's containers must not end a build."""
     (home / "c/Dockerfile").write_text("FROM busybox\nRUN sleep 1000\n")
     began = time.time_ns()

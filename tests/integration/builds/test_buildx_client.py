@@ -254,7 +254,7 @@ async def test_targets_that_build_on_targets(buildx: Buildx) -> None:
     assert "error" not in out.lower()
 
 
-async def test_build_outputs(buildx: Buildx, images: ImageService) -> None:
+async def test_a_build_exports_files_and_tagged_images(buildx: Buildx, images: ImageService) -> None:
     home = buildx.home
     await buildx("build", "-o", "files", ".")
     assert (home / "files/file").read_bytes() == b"content"
@@ -392,7 +392,7 @@ async def test_a_push_of_several_platforms(buildx: Buildx, images: ImageService)
             await buildx("build", PLATFORMS, "--output", f"{attributes},oci-mediatypes=false", ".")
 
 
-async def test_files_of_several_platforms(buildx: Buildx, images: ImageService) -> None:
+async def test_a_multi_platform_build_exports_files_tar_oci_and_images(buildx: Buildx, images: ImageService) -> None:
     home = buildx.home
     outputs = ("-o", "files", "-o", "type=tar,dest=all.tar", "-o", "type=oci,dest=oci.tar")
     await buildx("build", PLATFORMS, *outputs, "-t", "some/name:3", ".")
@@ -434,7 +434,7 @@ def statements_of(index: bytes, document: Callable[[str], bytes]) -> list[tuple[
     return found
 
 
-async def test_the_provenance_of_what_is_pushed(buildx: Buildx) -> None:
+async def test_a_pushed_image_has_provenance_with_its_build_arguments(buildx: Buildx) -> None:
     async with RegistryServer() as registry:
 
         def pushed(tag: str) -> bytes:
@@ -472,7 +472,7 @@ async def test_the_provenance_of_what_is_pushed(buildx: Buildx) -> None:
         assert predicate["runDetails"]["builder"] == {"id": "us"}
 
 
-async def test_the_provenance_of_files(buildx: Buildx) -> None:
+async def test_provenance_of_exported_files_lists_their_digests(buildx: Buildx) -> None:
     await buildx("build", "--provenance=true", "--output=type=oci,dest=image.tar,name=some/name:3", ".")
     with tarfile.open(buildx.home / "image.tar") as archive:
 

@@ -36,7 +36,7 @@ def refused(api: Api, dockerfile: str) -> str:
     return str(last.get("error") or last["message"])
 
 
-def test_heredocs(images: Api, tmp_path) -> None:
+def test_copy_and_run_accept_heredocs(images: Api, tmp_path) -> None:
     said = build(
         images,
         """FROM busybox
@@ -161,7 +161,7 @@ RUN --network=none ls /sys/class/net
     "1.31/misc.df.response.BuilderSize", "1.38/misc.df.response.BuildCache", "1.31/images.build-prune.post",
     "1.39/misc.df.response.BuildCache[].Type",
 )  # fmt: skip
-def test_caches_that_outlive_builds(images: Api) -> None:
+def test_cache_mounts_persist_between_builds(images: Api) -> None:
     def cached() -> list[dict[str, Any]]:
         records = images.ok("GET", "/system/df")["BuildCache"]
         return [record for record in records if record["Type"] == "exec.cachemount"]
@@ -187,7 +187,7 @@ def test_caches_that_outlive_builds(images: Api) -> None:
     images.ok("POST", "/build/prune", all=1)
 
 
-def test_what_needs_a_session_is_refused(images: Api) -> None:
+def test_the_classic_builder_refuses_secret_and_ssh_mounts_and_insecure_runs(images: Api) -> None:
     assert "secret key: the classic builder" in refused(images, "FROM busybox\nRUN --mount=type=secret,id=key true")
     assert "ssh default: the classic builder" in refused(images, "FROM busybox\nRUN --mount=type=ssh true")
     assert "only sandbox is" in refused(images, "FROM busybox\nRUN --security=insecure true")

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.root
 RUNS = 20
 
 
-def test_run_rm_never_complains(api: Api) -> None:
+def test_run_rm_exits_cleanly_and_leaves_no_container(api: Api) -> None:
     command = [
         str(program("docker")),
         "-H",

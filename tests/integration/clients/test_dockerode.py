@@ -31,5 +31,5 @@ def test_the_client_dockerode_works(api: Api, scene: str) -> None:
     play(api, scene)
 
 
-def test_dockerode_and_images(images: Api) -> None:
+def test_dockerode_manages_images(images: Api) -> None:
     play(images, "images")

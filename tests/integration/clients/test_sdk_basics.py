@@ -35,7 +35,7 @@ def client(api: Api) -> Any:
     gc.collect()
 
 
-def test_docker_py_containers(client: Any, tmp_path: Path) -> None:
+def test_docker_py_manages_containers(client: Any, tmp_path: Path) -> None:
     assert client.ping()
     out = client.containers.run("busybox", ["sh", "-c", "echo $WORD; id -u"], environment={"WORD": "hello"}, user="7")
     assert out == b"hello\n7\n"
@@ -97,7 +97,7 @@ def test_docker_py_containers(client: Any, tmp_path: Path) -> None:
         client.containers.get("crate")
 
 
-def test_docker_py_streams(client: Any) -> None:
+def test_docker_py_streams_attach_and_exec(client: Any) -> None:
     box = client.containers.create("busybox", "cat", stdin_open=True, tty=False)
     taken = box.attach_socket(params={"stdin": 1, "stdout": 1, "stream": 1})
     box.start()

@@ -77,7 +77,7 @@ def test_a_wait_is_registered_once_its_response_headers_arrive(api: Api) -> None
     *(f"1.29/containers.prune.query.filters.{name}" for name in ("label", "label!")),
     "1.41/misc.events.response.events.container.prune",
 )
-def test_container_prune(api: Api) -> None:
+def test_container_prune_removes_matching_stopped_containers(api: Api) -> None:
     runs = api.run("runs")
     api.create("kept", Labels={"keep": "yes"})
     ended = api.run("ended", "sh", "-c", "head -c 100000 /dev/zero >/f")

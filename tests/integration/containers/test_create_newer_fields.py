@@ -20,7 +20,7 @@ def refused(api: Api, status: int = 400, **host: object) -> str:
     return str(answer.value["message"])
 
 
-def test_typed_mounts(api: Api, tmp_path: Path) -> None:
+def test_create_applies_the_mounts_of_host_config(api: Api, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("from the host\n")
     driver = {"Name": "local", "Options": {"type": "tmpfs", "device": "tmpfs"}}
     mounts = [

@@ -26,7 +26,7 @@ def test_an_init_is_pid_1(api: Api) -> None:
     assert api.inspect("one")["State"]["ExitCode"] == 143
 
 
-def test_exit_codes_come_through(api: Api) -> None:
+def test_init_passes_on_the_exit_code(api: Api) -> None:
     for command, code in ((["sh", "-c", "exit 3"], 3), (["sh", "-c", "kill -9 $$"], 137), (["nosuchprogram"], 127)):
         container = api.run("", *command, host=INIT)
         assert api.ok("POST", f"/containers/{container}/wait")["StatusCode"] == code

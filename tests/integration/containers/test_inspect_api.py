@@ -84,7 +84,7 @@ def test_fields_of_a_container_list_entry(api: Api) -> None:
     *(f"containers.list.query.filters.{name}" for name in ("before", "since", "volume", "network")),
     "containers.list.b13",
 )
-def test_which_containers_are_listed(api: Api) -> None:
+def test_the_container_list_applies_its_parameters_and_filters(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "blue"})
     api.ok("POST", "/images/busybox/tag", repo="other", tag="v1")
     try:

@@ -410,7 +410,7 @@ def test_container_events_endpoint(api: Api) -> None:
 
 
 @pytest.mark.promise(*(f"{EVENT}events.image.{name}" for name in ("delete", "import", "load", "save", "tag", "untag")))
-def test_events_of_images(api: Api) -> None:
+def test_image_operations_emit_events(api: Api) -> None:
     since = f"{time.time():.6f}"
     api.ok("POST", "/images/busybox/tag", repo="other", tag="v1")
     saved = api("GET", "/images/other:v1/get").body

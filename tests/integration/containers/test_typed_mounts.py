@@ -48,7 +48,7 @@ def test_a_bind_without_the_mounts_below_it(api: Api, tree: Path) -> None:
 
 
 @pytest.mark.promise(f"1.44/{MOUNTS}.read-only-recursive", f"1.44/{MOUNTS}.BindOptions.ReadOnlyNonRecursive")
-def test_what_is_read_only_below_a_read_only_bind(api: Api, tree: Path) -> None:
+def test_submounts_of_a_read_only_bind_are_read_only_by_default_since_1_44(api: Api, tree: Path) -> None:
     assert seen(api, tree, readonly=True) == ["refused", "refused", "file"]
     assert seen(api, tree, readonly=True, ReadOnlyNonRecursive=True)[:2] == ["refused", "written"]
     assert seen(api.at("1.43"), tree, readonly=True)[:2] == ["refused", "written"]

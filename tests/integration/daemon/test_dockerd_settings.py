@@ -38,7 +38,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
         yield found
 
 
-def test_containers_get_what_the_file_says(api: Api) -> None:
+def test_containers_get_the_defaults_of_the_daemon_configuration(api: Api) -> None:
     words = api.output("sh", "-c", TOLD, host={"ExtraHosts": ["there:host-gateway"]}).split()
     assert words[:2] == ["333", "444"]
     assert "8" in words[2:5], "MB of /dev/shm"

@@ -12,7 +12,7 @@ from tests.integration.shoald import NEWEST, running
 pytestmark = pytest.mark.root
 
 
-def test_the_cgroup_parent() -> None:
+def test_the_cgroup_parent_flag_sets_the_default_cgroup_of_containers() -> None:
     with running("--cgroup-parent", "/shoal-test-parent") as api:
         own = api.output("cat", "/proc/self/cgroup", host={"CgroupParent": "shoal"})
         assert ":/shoal-test-parent/" in api.output("cat", "/proc/self/cgroup")

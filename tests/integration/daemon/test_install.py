@@ -118,7 +118,7 @@ def test_installation_in_the_place_of_dockerd(machine: Machine) -> None:
     machine.run(SHOALD, "uninstall", "--purge")
 
 
-def test_wrong_settings_are_told_to_clients_at_once_and_a_repair_helps(machine: Machine) -> None:
+def test_clients_fail_at_once_on_invalid_settings_and_work_after_a_repair(machine: Machine) -> None:
     machine.run(SHOALD, "install", "--docker-socket")
     machine.run("systemctl", "reset-failed", "shoald")  # the start just now doesn't count
     for _ in range(2):

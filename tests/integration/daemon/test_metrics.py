@@ -16,7 +16,7 @@ __all__ = ["api"]  # fixtures
 pytestmark = pytest.mark.root
 
 
-def test_containers_and_what_they_use_are_counted(api: Api) -> None:
+def test_metrics_count_containers_and_their_resource_usage(api: Api) -> None:
     before = metrics(api)
     busy = api.run("busy", "sh", "-c", "while :; do :; done")
     api.create("idle")

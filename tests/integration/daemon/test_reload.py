@@ -65,7 +65,7 @@ def test_a_reload_applies_changed_settings(tmp_path: Path) -> None:
         assert len(events(api, event=["reload"])) == 1
 
 
-def test_the_daemon_tells_what_it_is_doing(tmp_path: Path) -> None:
+def test_sigusr1_dumps_the_stacks_to_a_private_file(tmp_path: Path) -> None:
     """SIGUSR1, as with dockerd: for the day that something seems to hang."""
     with running() as api:
         os.kill(api.pid, signal.SIGUSR1)

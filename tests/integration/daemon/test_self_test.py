@@ -66,7 +66,7 @@ exec crun "$@"
         assert api.ok("POST", "/debug/self-test")["Step"] == "dns"
 
 
-def test_the_next_daemon_removes_what_a_killed_one_left() -> None:
+def test_a_restart_removes_the_leftovers_of_a_killed_self_test() -> None:
     with running_lab(f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-self", registry=False) as lab:
         api = Api(lab.socket("m1"), version="1.44")
         before = objects(api)

@@ -94,7 +94,7 @@ def test_settings_that_cannot_start_are_refused_by_validation(
         ({"metrics-addr": "192.0.2.1:9000"}, "metrics-addr"),
     ],
 )
-def test_validation_refuses_what_cannot_start_on_this_host(
+def test_validation_refuses_settings_that_prevent_a_start_on_this_host(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], content: dict[str, Any], key: str
 ) -> None:
     assert main(["--validate", *flags(tmp_path, content)]) == 2
@@ -112,7 +112,7 @@ FAIL_LATER = {
     ("key", "value"),
     [*FAIL_LATER.items(), ("default-gateway", "172.17.0.9"), ("builder", {"gc": {"defaultKeepStorge": "1GB"}})],
 )
-def test_validation_warns_of_what_starts_and_fails_later(
+def test_validation_warns_of_settings_that_fail_only_after_the_start(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], key: str, value: Any
 ) -> None:
     assert main(["--validate", *flags(tmp_path, {key: value})]) == 0
@@ -127,7 +127,7 @@ def test_an_unknown_log_driver_may_be_an_installed_plugin(tmp_path: Path, capsys
     assert capsys.readouterr().out.startswith("WARNING: log-driver: loki is not built in")
 
 
-def test_validation_does_not_warn_of_what_works(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_validation_does_not_warn_of_supported_settings(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     mtu = {"com.docker.network.driver.mtu": "1400"}
     options = {"bridge": mtu, "macvlan": {"parent": "eth9.10"}}
     content = {"log-driver": "local", "default-network-opts": options, "ip": "127.0.0.1"}

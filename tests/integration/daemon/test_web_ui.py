@@ -437,7 +437,9 @@ def test_the_daemon_serves_the_web_ui(page_api: Api) -> None:
 
 @pytest.mark.usefixtures("swarm")
 @pytest.mark.parametrize("kind", ["shared", "guarded", "anonymous"])
-async def test_scaling_checks_the_data(page_api: Api, browser: Browser, kind: str) -> None:
+async def test_scaling_a_service_with_data_is_checked_before_it_applies(
+    page_api: Api, browser: Browser, kind: str
+) -> None:
     mount: dict[str, Any] = {"Type": "volume", "Source": kind, "Target": "/data"}
     if kind == "anonymous":
         mount |= {"Source": "rows-{{.Task.Slot}}", "VolumeOptions": {"Labels": {ANONYMOUS_LABEL: "/data"}}}

@@ -29,7 +29,7 @@ async def host(tmp_path: Path) -> AsyncIterator[Host]:
 
 
 @pytest.mark.promise("1.30/images.distribution.get")
-async def test_digest_and_platforms(client: Client, registry: RegistryServer) -> None:
+async def test_distribution_inspect_returns_digest_and_platforms(client: Client, registry: RegistryServer) -> None:
     name = await pull(client, registry, two_layers())
     raw = two_layers().manifest()
     status, found = await client.ask("GET", f"/distribution/{name}/json")

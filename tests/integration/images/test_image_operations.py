@@ -24,7 +24,7 @@ def listed(api: Api, **query: Any) -> dict[str, Any]:
     "1.29/images.prune.query.filters.label",
     "1.29/images.prune.query.filters.label!",
 )
-def test_image_prune(images: Api) -> None:
+def test_image_prune_removes_unused_images_and_reports_the_space(images: Api) -> None:
     loose, kept = import_image(images, size=5000), import_image(images, "", "LABEL keep=yes")
     named, used = import_image(images, "named"), import_image(images, "used", "CMD true")
     images.ok("POST", "/containers/create", {"Image": "used"})
@@ -71,7 +71,7 @@ def test_a_prune_takes_the_steps_of_a_build_with_its_image(images: Api) -> None:
     "1.44/images.list.query.filters.until",
     "1.44/images.list.response.[].VirtualSize",
 )
-def test_image_list(images: Api) -> None:
+def test_image_list_fields_depend_on_the_api_version(images: Api) -> None:
     base, alone = import_image(images, "base", size=4000), import_image(images)
     build_messages(images, "FROM base", "LABEL a=1", t="above")
     found = listed(images)
@@ -103,7 +103,7 @@ def test_image_list(images: Api) -> None:
     "1.44/images.inspect.response.Created",
     "1.44/images.inspect.response.VirtualSize",
 )
-def test_image_inspect(images: Api) -> None:
+def test_image_inspect_fields_depend_on_the_api_version(images: Api) -> None:
     config = {"architecture": "amd64", "os": "linux", "variant": "v3", "os.version": "6.1", "rootfs": {"diff_ids": []}}
     manifest = [{"Config": "c.json", "Layers": [], "RepoTags": None}]
     archive = tar(**{"c.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()})

@@ -135,7 +135,7 @@ def test_a_prune_of_the_cache_keeps_within_its_limits(newest: Api) -> None:
     assert pruned("1.47", **{"reserved-space": 10**10}) == 1  # the older name is keep-storage
 
 
-def test_one_of_several_platforms(newest: Api, tmp_path: Path) -> None:
+def test_image_endpoints_select_one_platform_of_a_multi_platform_image(newest: Api, tmp_path: Path) -> None:
     (tmp_path / "c").mkdir()
     (tmp_path / "c/Dockerfile").write_text("FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /$TARGETARCH\n")
     platforms = f"--platform=linux/{HOST.architecture},linux/s390x"

@@ -222,7 +222,7 @@ class TestInspectWhole:
         assert set(body["RootFS"]) == {"Type", "Layers"}
         assert set(body["GraphDriver"]) == {"Name", "Data"}
 
-    async def test_a_bare_configuration_has_every_field_too(self, client: Client) -> None:
+    async def test_inspect_fills_in_all_fields_for_an_image_without_config(self, client: Client) -> None:
         image = TestImage([files({"a": b""})], {"config": None})
         await client.stream("POST", "/images/load", data=docker_archive(image, "bare:1"))
         _status, body = await client.ask("GET", "/images/bare:1/json")

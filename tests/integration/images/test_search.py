@@ -77,7 +77,7 @@ async def test_search_returns_the_results_of_the_index(search: Client, index: st
 
 
 @pytest.mark.promise("images.search.b2", "images.search.query.limit")
-async def test_search_limit(search: Client, index: str) -> None:
+async def test_search_applies_a_limit_and_refuses_an_invalid_one(search: Client, index: str) -> None:
     assert await search(f"term={index}/sshd&limit=1") == (200, FOUND[:1])
     for limit in ("-1", "101"):
         status, body = await search(f"term={index}/sshd&limit={limit}")
@@ -99,7 +99,9 @@ async def test_search_limit(search: Client, index: str) -> None:
         ({"is-official": ["false"], "stars": ["1"]}, ["one/sshd"]),
     ],
 )  # fmt: skip
-async def test_search_filters(search: Client, index: str, filters: dict[str, list[str]], names: list[str]) -> None:
+async def test_search_results_are_filtered(
+    search: Client, index: str, filters: dict[str, list[str]], names: list[str]
+) -> None:
     status, found = await search(f"term={index}/sshd&filters={quote(json.dumps(filters))}")
     assert (status, [one["name"] for one in found]) == (200, names)
 

@@ -170,7 +170,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
         ("DNS_PROVIDER=hetzner\nHETZNER_API_TOKEN=hidden", "lists none of the secret's variables"),
     ],
 )
-async def test_the_provider_is_checked(programs, monkeypatch, secret, expected):
+async def test_an_unusable_dns_provider_is_reported_without_its_credentials(programs, monkeypatch, secret, expected):
     monkeypatch.setenv("PATH", programs)
     found = await legoprogram.why_unusable(dnssettings.read(secret.encode()))
     assert expected in found

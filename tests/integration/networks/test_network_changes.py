@@ -33,7 +33,7 @@ def answers(api: Api, port: int = 8080) -> bool:
     return subprocess.run([*command, f"http://127.0.0.1:{port}/hostname"], capture_output=True).returncode == 0
 
 
-def test_names_follow_a_rename(api: Api) -> None:
+def test_dns_names_follow_a_container_rename(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "own"})
     asking = api.run("asking", host={"NetworkMode": "own"})
     old = api.run("web", host={"NetworkMode": "own"})

@@ -380,7 +380,7 @@ def test_icc_off_keeps_containers_of_one_network_apart(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_a_bridge_keeps_its_hardware_address_whoever_joins_and_leaves(tmp_path: Path) -> None:
+def test_a_bridge_keeps_its_mac_address_as_containers_join_and_leave(tmp_path: Path) -> None:
     """Else the neighbour entries of all the other containers lead nowhere until they have been probed in vain."""
 
     async def body() -> None:
@@ -507,7 +507,7 @@ def test_names_resolve_on_user_networks_also_after_a_restart(tmp_path: Path) -> 
     alone(body)
 
 
-def test_other_names_go_upstream_but_not_from_internal_networks(tmp_path: Path) -> None:
+def test_external_names_go_upstream_except_from_internal_networks(tmp_path: Path) -> None:
     async def body() -> None:
         loop = asyncio.get_running_loop()
         upstream, _ = await loop.create_datagram_endpoint(Upstream, local_addr=("127.0.0.1", 53))

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.root
     "1.29/networks.prune.query.filters.label!",
     "1.41/misc.events.response.events.network.prune",
 )
-def test_network_prune(v1_44: Api) -> None:
+def test_network_prune_keeps_used_and_predefined_networks(v1_44: Api) -> None:
     for name, labels in (("used", {}), ("kept", {"keep": "1"}), ("unused", {})):
         v1_44.ok("POST", "/networks/create", {"Name": name, "Labels": labels})
     v1_44.run("", host={"NetworkMode": "used"})
@@ -136,7 +136,7 @@ def test_a_network_without_ipv6_gives_none_to_containers_that_allow_it(v1_44: Ap
     assert [text.strip() for text in seen] == ["0", "1"]
 
 
-def test_settings_without_ipv4(v1_44: Api) -> None:
+def test_a_network_inherits_disabled_ipv4_from_a_config_only_network(v1_44: Api) -> None:
     later = v1_44.at("1.48")
     later.ok("POST", "/networks/create", {"Name": "six", "ConfigOnly": True, "EnableIPv4": False, "EnableIPv6": True})
     assert later.ok("GET", "/networks/six")["EnableIPv4"] is False

@@ -56,7 +56,7 @@ def test_a_plugins_root_is_created_once_and_torn_down(place: PluginPaths, layer:
     assert (place.merged / "written").read_text() == "x", "what it wrote stays"
 
 
-def test_removal_does_not_walk_into_what_is_mounted(place: PluginPaths, layer: Path, tmp_path: Path) -> None:
+def test_removing_a_plugin_root_does_not_delete_mounted_files(place: PluginPaths, layer: Path, tmp_path: Path) -> None:
     roots.prepare(place, [layer], propagated=True)
     roots.clear_sockets(place)
     precious = tmp_path / "precious"

@@ -369,7 +369,7 @@ async def test_the_cached_seccomp_program_confines_like_the_compiled_one(bench: 
     assert (found[1][3], found[3][3]) == (b"False", b"True")
 
 
-async def test_pause_pids_update(bench: Bench) -> None:
+async def test_the_runtime_pauses_lists_processes_and_updates_limits(bench: Bench) -> None:
     cid, process = await bench.create(["sh", "-c", "sleep 60 & sleep 60 & wait"])
     await bench.runtime.start(cid)
     async with asyncio.timeout(DEADLINE_S):

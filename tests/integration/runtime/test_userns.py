@@ -91,7 +91,7 @@ def test_any_user_of_a_container_listens_on_low_ports(api: Api) -> None:
     assert api.output("sh", "-c", "httpd -p 80 && echo listens", User="1000") == "listens\n"
 
 
-def test_what_needs_the_hosts_namespace_is_refused_without_it(api: Api) -> None:
+def test_privileged_and_host_modes_need_the_hosts_user_namespace(api: Api) -> None:
     for wish, words in (
         ({"Privileged": True}, "privileged mode is incompatible with user namespaces"),
         ({"NetworkMode": "host"}, "cannot share the host's network namespace when user namespaces are enabled"),

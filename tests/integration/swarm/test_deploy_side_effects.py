@@ -220,7 +220,7 @@ def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project
     assert option("staging", "basic-auth").startswith("secret:staging_admins-")
 
 
-def test_the_plan_refuses_what_no_node_can_run(api: Api, project: Project) -> None:
+def test_the_plan_refuses_a_service_that_no_node_can_run(api: Api, project: Project) -> None:
     late = "  late: {image: busybox, depends_on: [app], deploy: {placement: {constraints: [node.labels.gpu==yes]}}}\n"
     project.write({"compose.yaml": SLEEPER + late})
     assert "cannot run service s_late: no node meets" in project.deploy("s", status=1)

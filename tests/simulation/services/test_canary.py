@@ -97,7 +97,7 @@ def test_the_label_ends_the_canary_only_if_it_is_removed_by_itself(waiting: Scen
     assert waiting.images() == ["v2"] * 4
 
 
-def test_the_command_promotes_once(waiting: Scenario) -> None:
+def test_promote_finishes_the_rollout_and_a_second_promote_is_refused(waiting: Scenario) -> None:
     spec = waiting.service("web").spec
     waiting.run(waiting.control.promote_service("web"))
     waiting.wait(15)

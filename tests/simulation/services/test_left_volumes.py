@@ -128,7 +128,7 @@ def test_the_fault_ends_when_a_label_is_set(swarm, value):
     assert (faults(swarm), swarm.service("web").slots[1].left_volumes) == ([], {})
 
 
-def test_a_task_that_has_returned_lacks_what_it_wrote_meanwhile(swarm):
+def test_a_task_that_returns_to_its_first_node_is_reported_as_moved_without_volumes(swarm):
     moved(swarm)
     swarm.update(with_replicas, 0)
     swarm.deploy(on("n1"))

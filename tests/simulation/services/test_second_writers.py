@@ -507,7 +507,7 @@ def test_a_standby_copy_that_no_failover_may_use_is_a_problem(swarm):
     assert not problems(swarm)
 
 
-def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
+def test_a_failover_without_a_standby_copy_suggests_a_restore(swarm):
     swarm.create(spec_of(MOVE, mount=replace(LOCAL, source="other"), name="side"), wait_s=30)
     swarm.create(spec_of(BACKUP, mount=LOCAL), wait_s=30)
     with pytest.raises(Conflict, match=f"needs no failover: its data is on node host-{swarm.nodes('side')[0]}"):

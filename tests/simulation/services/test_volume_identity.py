@@ -60,7 +60,7 @@ def test_removing_the_volume_is_the_choice_to_start_empty(swarm, labels):
     assert (len(serving(swarm)), problems(swarm)) == (1, "")
 
 
-def test_prefer_falls_back_and_says_so(swarm):
+def test_prefer_falls_back_to_another_node_and_reports_it(swarm):
     stopped(swarm, PREFER).volumes.clear()
     swarm.update(with_replicas, 1)
     assert "the task uses it anyway" in problems(swarm)

@@ -16,7 +16,7 @@ def test_a_power_loss_costs_no_rows(case):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_disk_keeps_only_what_was_synced(tmp_path):
+def test_unsynced_writes_are_lost_with_the_power(tmp_path):
     disk = Disk(root := tmp_path / "data", tmp_path / "links")
     write_files(root, dict.fromkeys(["changed", "replaced", "before"], "old"))
     disk.sync_all()

@@ -9,6 +9,6 @@ from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", rollbacks.CASES)
-def test_the_expected_builds_run(case):
+def test_rollback_scenarios_end_on_the_expected_image_builds(case):
     done = play(rollbacks, case)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -145,7 +145,7 @@ async def test_a_slow_node_applies_waiting_assignments_together(world: World, mo
             await world.dispatcher.task_is(other_task.id, S.RUNNING)
 
 
-async def test_a_restarted_agent_adopts_and_tells_what_happened_meanwhile(world: World) -> None:
+async def test_a_restarted_agent_adopts_containers_and_reports_their_current_state(world: World) -> None:
     world.dispatcher.tasks = {"t1": task("t1"), "t2": task("t2")}
     async with world.up():
         await world.dispatcher.task_is("t1", S.RUNNING)
@@ -275,7 +275,9 @@ async def test_reconnect_begins_a_new_session_at_once(world: World) -> None:
         await world.dispatcher.until(lambda: len(world.dispatcher.sessions) == 2)
 
 
-async def test_what_changes_on_the_node_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_changed_node_description_is_sent_in_a_new_session(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("worker.agent.agent.DESCRIBE_S", 0.01)
     async with world.up():
         await world.dispatcher.until(lambda: world.dispatcher.heartbeats)

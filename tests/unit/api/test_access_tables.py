@@ -59,7 +59,7 @@ class Unlisted(Api):
     password: str
 
 
-def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
+def test_unclassified_fields_are_reported_and_dropped() -> None:
     assert list(find_unclassified(list[Unlisted])) == ["test_access_tables.Unlisted.Password"]
     assert redact_json(list[Unlisted], b'[{"Password": "x"}]') == b"[{}]"
     sent = {"ID": "a", "New": "x", "Spec": {"Name": "web", "TaskTemplate": {"New": "x"}, "Mode": "x"}}

@@ -92,7 +92,7 @@ async def server(tmp_path: Path) -> AsyncIterator[Server]:
     await found.app.close()
 
 
-async def test_a_summary_has_what_matters_and_no_values(server: Server) -> None:
+async def test_an_audit_summary_has_security_relevant_fields_and_no_secrets(server: Server) -> None:
     host = {"privileged": True, "Binds": ["/:/host"], "LogConfig": {"Config": {"token": PLANTED}}}
     body = {"Image": "db", "Cmd": ["psql", PLANTED], "Env": [f"A={PLANTED}"], "Data": PLANTED, "HostConfig": host}
     await server.client.post("/containers/create", params={"name": "web", "token": PLANTED}, json=body)

@@ -24,7 +24,7 @@ def test_credentials_have_variables_a_key_and_known_hosts(content):
 
 
 @pytest.mark.parametrize("line", ["hunter2", "RESTIC_PASSWORD_COMMAND=hunter2", "LD_PRELOAD=hunter2"])
-def test_other_lines_are_refused_without_being_shown(line):
+def test_malformed_credential_lines_are_refused_without_being_shown(line):
     with pytest.raises(InvalidArgument, match="line 8 ") as caught:
         parse_credentials(f"{TEXT}{line}".encode())
     assert "hunter2" not in caught.value.message

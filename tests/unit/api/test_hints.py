@@ -38,7 +38,7 @@ def test_each_reason_of_the_scheduler_has_a_hint() -> None:
         ("no port is left to publish for tcp, from 1 to 2", "choose the published ports yourself"),
     ],
 )
-def test_the_hint_names_what_to_type(reason: str, told: str) -> None:
+def test_the_hint_for_a_task_error_names_a_command(reason: str, told: str) -> None:
     assert told in hint_for_task(saying(reason))
 
 

@@ -52,7 +52,7 @@ def task(name: str, network: str, state: TaskState = TaskState.RUNNING) -> Task:
     "1.28/networks.inspect.response.Services",
     "1.28/networks.inspect.query.verbose",
 )
-def test_members_of_a_network() -> None:
+def test_a_network_view_lists_its_live_tasks_and_services() -> None:
     on = list_members("net", [task("a", "net"), task("b", "other"), task("c", "net", TaskState.FAILED)])
     assert [(network.id, address) for network, address in on] == [("a", "10.0.0.5")]
     assert msgspec.to_builtins(list_peers("net", on, NODES)) == [{"Name": "host1-n1", "IP": "10.9.0.1"}]
@@ -96,6 +96,6 @@ def test_a_network_with_ipv6_shows_subnets_and_addresses_of_both_kinds() -> None
     assert view.network.spec["IPv6Enabled"] is True
 
 
-def test_overlays_have_ipv4() -> None:
+def test_an_overlay_without_ipv4_is_refused() -> None:
     with pytest.raises(NotSupported, match="EnableIPv4"):
         network_spec(NetworkCreate(name="net", driver="overlay", enable_ipv4=False, enable_ipv6=True))

@@ -46,7 +46,7 @@ def test_valid_and_absent_network_settings_are_accepted() -> None:
 
 
 @pytest.mark.parametrize("name", ["bridge", "host", "none", "default"])
-def test_names_of_predefined_networks(name: str) -> None:
+def test_names_of_predefined_networks_are_refused(name: str) -> None:
     with pytest.raises(Forbidden, match=f"not permitted on predefined {name} network"):
         check_name(name)
     check_name(f"{name}2")

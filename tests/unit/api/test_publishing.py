@@ -20,7 +20,7 @@ def spec(name: str, value: str) -> ServiceSpec:
     "value",
     ["10.0.0.5", "2001:db8::5", "eth1", "br-lan.7", "node.labels.public", "10.0.0.5, eth1", "127.0.0.1", "0.0.0.0"],
 )
-def test_valid_listen_addresses(value: str) -> None:
+def test_valid_listen_addresses_are_accepted(value: str) -> None:
     publishing.check(spec("shoal.publish.8080", value))
 
 

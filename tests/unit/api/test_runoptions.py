@@ -128,7 +128,7 @@ def specs(values):
 
 
 @pytest.mark.parametrize("spec", specs(VALID))
-def test_the_manager_accepts_what_a_node_runs(spec):
+def test_the_manager_accepts_the_run_options_that_a_node_accepts(spec):
     run_on_node(spec)
     check_labels(spec)
 
@@ -141,7 +141,7 @@ def test_the_manager_accepts_what_a_node_runs(spec):
         service({"shoal.run.ipc": "host"}, sysctls={"kernel.shmmax": "1"}),
     ],
 )
-def test_the_manager_refuses_what_every_node_would_refuse(spec):
+def test_the_manager_refuses_run_options_that_every_node_would_refuse(spec):
     with pytest.raises(InvalidArgument):
         run_on_node(spec)
     with pytest.raises(InvalidArgument, match=f"label {next(iter(spec.labels))}: "):

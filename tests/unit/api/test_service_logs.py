@@ -47,7 +47,7 @@ async def test_a_terminals_output_has_no_frames() -> None:
     assert await read(LogOptions(), framed=False) == b"one\ntwo\nError grabbing logs: node n2 is away\n"
 
 
-async def test_what_fails_later_is_reported_in_the_stream() -> None:
+async def test_an_error_after_the_first_logs_is_sent_in_the_stream() -> None:
     assert (await read(LogOptions(), framed=True, broken=True)).endswith(
         encode_frame(3, b"Error grabbing logs: no leader\n")
     )

@@ -94,7 +94,7 @@ def test_zeros_are_written_where_dockerd_writes_them() -> None:
 
 
 @pytest.mark.promise("1.29/services.inspect.query.insertDefaults")
-def test_defaults_when_asked_for() -> None:
+def test_a_service_spec_shows_defaults_on_request() -> None:
     shown = service_spec(validate.service_spec(BARE), defaults=True)
     assert shown["UpdateConfig"] == shown["RollbackConfig"]
     assert shown["UpdateConfig"]["Monitor"] == 5_000_000_000

@@ -75,7 +75,7 @@ def test_an_exec_start_without_upgrade_keeps_its_body() -> None:
         b"POST /exec/abc/start HTTP/1.1\r\nHost: x\r\n",
     ],
 )
-def test_other_requests_are_left_alone(request_head: bytes) -> None:
+def test_requests_without_a_hijack_are_not_split(request_head: bytes) -> None:
     assert hijack.find_hijack_split(request_head) is None
 
 
@@ -99,7 +99,7 @@ def test_a_prune_until_the_time_0_takes_nothing() -> None:
 
 
 @pytest.mark.parametrize("text", ["[]", "{", '{"a": 1}', '{"a": [1]}'])
-def test_malformed_filters_are_named(text: str) -> None:
+def test_malformed_filters_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid filter"):
         filters.parse(text)
 
@@ -137,7 +137,7 @@ def test_label_filters_match_keys_and_values() -> None:
 
 
 @pytest.mark.promise("general.version-prefix.b1", "general.version-prefix.b2")
-def test_versions_are_split_off() -> None:
+def test_the_version_prefix_is_split_from_the_path() -> None:
     assert versions.split("/v1.24/info") == ((1, 24), "/info")
     assert versions.split("/info") == (None, "/info")
     assert versions.split("/volumes/v1.24") == (None, "/volumes/v1.24")
@@ -154,7 +154,7 @@ def test_versions_are_split_off() -> None:
         ),
     ],
 )
-def test_other_versions_are_refused(path: str, message: str) -> None:
+def test_unsupported_api_versions_are_refused(path: str, message: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         versions.split(path)
     assert caught.value.message == message

@@ -34,7 +34,7 @@ def test_a_read_only_and_a_failing_disk(home: Path) -> None:
     assert diskerrors.describe(OSError(errno.EIO, "Input/output error")) == f"disk error on {home}: Input/output error"
 
 
-def test_other_errors_are_not_classified_as_disk_errors() -> None:
+def test_a_full_disk_is_a_disk_failure_but_a_missing_file_or_bad_value_is_not() -> None:
     assert diskerrors.is_disk_failure(full())
     assert not diskerrors.is_disk_failure(FileNotFoundError(errno.ENOENT, "No such file"))
     assert not diskerrors.is_disk_failure(sqlite3.IntegrityError("UNIQUE"))

@@ -66,7 +66,7 @@ def test_concatenated_files_may_each_have_a_byte_order_mark(tmp_path: Path, issu
     assert len(context.get_ca_certs()) == 3
 
 
-def test_what_cannot_be_used_is_reported_with_line_and_cause(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
+def test_invalid_pem_is_reported_with_line_and_cause(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
     ca, certificate, key = issued
     der = ssl.PEM_cert_to_DER_cert(ca.decode())
     for content, kind, told in (

@@ -35,7 +35,7 @@ def test_sizes_are_binary_and_rounded_down(text, expected):
 @pytest.mark.parametrize(
     "text", ["", "g", ".", "-1", "1e3", "1.2.3", "1x", "1 g b", "١", "1\u212a", "8192p", "9" * 5000]
 )
-def test_other_text_and_sizes_beyond_64_bits_are_invalid(text):
+def test_malformed_sizes_and_sizes_beyond_64_bits_are_invalid(text):
     assert parse_byte_size(text) is None
 
 

@@ -148,12 +148,12 @@ def test_another_dockerfile_misses_the_cache(context: Path, first: str, change: 
         ("all", lambda home: (home / "new").mkdir()),
     ],
 )
-def test_other_files_miss_the_cache(context: Path, first: str, change: Callable[[Path], object]) -> None:
+def test_changed_context_files_miss_the_cache(context: Path, first: str, change: Callable[[Path], object]) -> None:
     change(context)
     assert hits(steps(context)) == EVERY[: EVERY.index(first)]
 
 
-def test_what_buildkit_cannot_tell_apart_has_no_key(context: Path) -> None:
+def test_a_copy_with_ambiguous_inputs_has_no_cache_key(context: Path) -> None:
     base = cachekey.base_image(CHAIN, [], AMD64)
     assert cachekey.copy(base, [Copied(base, ["/a/x"], "sha256:1")], "/y") == UNKNOWN
     assert cachekey.copy(base, [Copied(UNKNOWN, ["a/x", "b/x"], "sha256:1")], "/y/") == UNKNOWN

@@ -17,7 +17,7 @@ def read(text: str) -> list[tuple[str, tuple[str, ...]]]:
     return [(instruction.name, instruction.args) for instruction in parse(text).instructions]
 
 
-def test_lines_are_parsed() -> None:
+def test_continued_lines_are_joined_and_comments_skipped() -> None:
     text = '\ufeff# a comment\n\nfrom busybox\nRUN a && \\\n  # within\n\n  b \\\\\nCOPY ["a b", "/c/"]\r\nCMD echo \\'
     assert read(text) == [
         ("FROM", ("busybox",)),
@@ -28,7 +28,7 @@ def test_lines_are_parsed() -> None:
     assert [instruction.line for instruction in parse(text).instructions] == [3, 4, 8, 9]
 
 
-def test_directives_are_parsed() -> None:
+def test_parser_directives_at_the_top_set_the_escape_character() -> None:
     found = parse("# syntax=docker/dockerfile:1\n# escape=`\nFROM a\nRUN dir c:\\ `\n  x\n")
     assert found.escape == "`"
     assert found.instructions[1].args == ("dir c:\\   x",)
@@ -51,12 +51,14 @@ def test_directives_are_parsed() -> None:
         ("ARG a=1 b", "ARG", ("a=1", "b"), False),
     ],
 )
-def test_arguments_are_parsed(line: str, name: str, args: tuple[str, ...], json: bool) -> None:
+def test_instruction_arguments_are_parsed_in_shell_and_json_form(
+    line: str, name: str, args: tuple[str, ...], json: bool
+) -> None:
     (found,) = parse(line).instructions
     assert (found.name, found.args, found.json) == (name, args, json)
 
 
-def test_flags_are_parsed() -> None:
+def test_instruction_flags_are_separated_from_arguments() -> None:
     (copy,) = parse("COPY --from=one --chown=1:2 a b").instructions
     assert (copy.flags, copy.args) == ({"from": "one", "chown": "1:2"}, ("a", "b"))
     (several,) = parse("COPY --link --exclude=a --parents=false --exclude=b c d").instructions
@@ -100,7 +102,7 @@ def test_any_file_is_read_or_refused(lines: list[str]) -> None:
 THREE = "ARG V=1\nFROM a AS First\nRUN x\nFROM b\nFROM c as first\nCMD y\n"
 
 
-def test_stages_are_parsed() -> None:
+def test_planned_stages_are_found_by_name_or_index() -> None:
     todo = plan(parse(THREE), "", {"k": "v", "a": "b"})
     assert [stage.name for stage in todo.stages] == ["first", "", "first"]
     assert [step.text for step in todo.stages[-1].steps] == ["CMD y", "LABEL a=b", "LABEL k=v"]

@@ -207,7 +207,7 @@ def test_the_cache_finds_the_newest_of_the_same_step() -> None:
     [("5s", 5_000_000_000, "5s"), ("1h0m0.5s", 3_600_500_000_000, "1h0m0.5s"), ("300ms", 300_000_000, "300ms"),
      ("1.5m", 90_000_000_000, "1m30s"), ("0", 0, "0s"), ("2us", 2_000, "2µs")],
 )  # fmt: skip
-def test_durations_are_parsed(text: str, ns: int, shown: str) -> None:
+def test_durations_are_parsed_and_formatted(text: str, ns: int, shown: str) -> None:
     assert parse_duration(text) == ns
     assert format_duration(ns) == shown
 

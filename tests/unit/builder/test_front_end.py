@@ -47,7 +47,7 @@ def test_a_shift_is_no_heredoc():
         ("${P/b*c/x}", "a/x}"),
     ],
 )
-def test_patterns_in_variables(text, value):
+def test_variable_expansion_applies_pattern_operators(text, value):
     assert shell.expand(text, {"P": "a/b/c}"}.get) == value
 
 
@@ -69,7 +69,7 @@ def test_flags_lose_their_quotes():
         ('type=cache,"target=/a,b"', "/a,b"),
     ],
 )
-def test_a_mount_in_quotes(value, target):
+def test_a_quoted_mount_flag_is_parsed(value, target):
     (run,) = parse(f"RUN --mount={value} x").instructions
     (mount,) = parse_mounts(run.many["mount"], "/", str)
     assert mount.kind == "cache"
@@ -94,7 +94,7 @@ def run_checks(text):
         "ARG TAG=1\nFROM a:$TAG",
     ],
 )
-def test_what_gives_no_warning(text):
+def test_clean_dockerfiles_give_no_lint_warning(text):
     assert run_checks(text) == ([], 0)
 
 
@@ -109,7 +109,7 @@ def test_what_gives_no_warning(text):
         ("ARG TAG\nFROM a:$TAG", "InvalidDefaultArgInFrom", 0),
     ],
 )
-def test_what_gives_a_warning(text, rule, status):
+def test_a_lint_violation_reports_its_rule(text, rule, status):
     assert run_checks(text) == ([rule], status)
 
 

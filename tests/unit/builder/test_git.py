@@ -42,13 +42,13 @@ async def nobody(name: str) -> AsyncIterator[Path]:
         ("https://host/repo.git?ref=dev", "dev", ""),
     ],
 )
-def test_addresses_are_parsed(remote: str, ref: str, directory: str) -> None:
+def test_a_git_url_is_split_into_repository_ref_and_directory(remote: str, ref: str, directory: str) -> None:
     assert git.is_git(remote)
     assert git.parse(remote) == git.GitSource("https://host/repo.git", ref, directory)
 
 
 @pytest.mark.parametrize("query", ["branch=a&tag=b", "branch=a#b", "colour=red", "branch=--x y"])
-def test_invalid_git_addresses(query: str) -> None:
+def test_invalid_git_addresses_are_refused(query: str) -> None:
     with pytest.raises(InvalidArgument):
         git.parse(f"https://host/repo.git?{query}")
 

@@ -112,7 +112,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("work", "form", "count"), CASES, ids=[ascii(form) for _, form, _ in CASES])
-def test_time_grows_linearly(work, form, count):
+def test_dockerfile_processing_time_grows_linearly_with_size(work, form, count):
     small = generate(form, count // FACTOR)
     large = generate(form, count)
     # Noise only adds time. So one good measurement proves the bound, and quadratic work has none.

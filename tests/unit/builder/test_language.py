@@ -72,7 +72,7 @@ def test_a_heredoc_is_kept_verbatim(lines: list[str]) -> None:
         ("a=rx", DIRECTORY | 0o2777, 0o2555), ("u=rw,u+x-w", FILE | 0o000, 0o500),
     ],
 )  # fmt: skip
-def test_permissions_are_parsed(text: str, before: int, after: int) -> None:
+def test_chmod_expressions_change_the_mode(text: str, before: int, after: int) -> None:
     assert oct(parse_mode(text)(before)) == oct(after)
 
 
@@ -82,7 +82,7 @@ def test_invalid_permissions_are_refused(text: str) -> None:
         parse_mode(text)
 
 
-def test_mounts_are_parsed() -> None:
+def test_run_mount_flags_become_mount_requests() -> None:
     texts = [
         "target=src,source=a", "type=cache,dst=/c,id=x,sharing=locked,mode=0700,uid=5,ro", "type=secret,id=s,required",
         "type=secret,id=t,env=T,ro", "type=secret,target=/etc/key", "type=ssh,readonly", "type=ssh,id=two",
@@ -128,7 +128,7 @@ def test_the_last_mount_of_a_target_counts() -> None:
     assert [(mount.kind, mount.target, mount.env) for mount in mounts] == [("secret", "", "KEY"), ("tmpfs", "/x", "")]
 
 
-def test_dependencies_of_stages() -> None:
+def test_a_target_needs_only_the_stages_and_context_paths_that_it_uses() -> None:
     lines = (
         "ARG BASE=base", "FROM a AS base", "COPY ./one/ two* /x/", "FROM a AS unused", "COPY . .", "FROM a AS lib",
         "RUN --mount=source=three,target=/x true", "FROM ${BASE}", "COPY --from=lib /x /x", "ADD http://x/y <<E /z/",
@@ -142,7 +142,7 @@ def test_dependencies_of_stages() -> None:
     assert [stage.index for stage in stages_for(todo, todo.stages[1], BuildArguments({}))] == [1]
 
 
-def test_a_directory_is_asked_for_before_what_is_in_it() -> None:
+def test_a_context_directory_is_requested_before_its_contents() -> None:
     """It may be a link, and clients follow a link only once."""
     todo = plan(parse("FROM x\nCOPY soft/a/x soft/b/y /\nCOPY soft /3\n"), "", {})
     assert context_paths(todo.stages) == ["soft", "soft/a/x", "soft/b/y"]
@@ -189,7 +189,7 @@ def test_a_fixed_platform_is_warned_of(line: str, rule: str) -> None:
     assert [warning.short.partition(":")[0] for warning in linted(f"FROM {line}")] == [rule] * bool(rule)
 
 
-def test_checks_can_be_chosen() -> None:
+def test_the_check_directive_selects_lint_rules() -> None:
     text = "# syntax=docker/dockerfile:1\n# check=skip=UndefinedVar, StageNameCasing;error=true\nFROM a"
     checks = checks_of(parse(text), {})
     assert (checks.is_enabled("UndefinedVar"), checks.is_enabled("FromAsCasing"), checks.fatal) == (False, True, True)

@@ -163,7 +163,7 @@ def test_the_digest_is_of_names_modes_and_content(roots: tuple[int, int, Path], 
 
 
 @pytest.mark.promise("images.build.b27", "images.build.b28")
-def test_logins_by_registry() -> None:
+def test_a_login_is_chosen_by_registry_host() -> None:
     hub, other = AuthConfig(username="hub"), AuthConfig(username="other")
     auths = {"https://index.docker.io/v1/": hub, "docker.example.com": other, "https://old.example.com/v1/": other}
     assert login_for(DEFAULT_DOMAIN, auths) is hub

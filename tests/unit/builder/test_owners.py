@@ -32,7 +32,7 @@ def test_owners_are_resolved_by_name_and_id(chown: str, owner: tuple[int, int], 
     assert owner_by(chown, PASSWD, GROUPS) == (owner, unknown)
 
 
-def test_an_image_without_users(tmp_path: Path) -> None:
+def test_chown_resolves_in_an_image_without_a_passwd_file(tmp_path: Path) -> None:
     assert owner_of("root", tmp_path, classic=False).owner == (0, 0)
     with pytest.raises(InvalidArgument, match="an empty image has no user or group app"):
         owner_of("app", tmp_path, classic=False)

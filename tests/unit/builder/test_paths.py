@@ -62,7 +62,7 @@ def test_the_target_of_a_dangling_symlink_is_created(root: int, tmp_path: Path, 
 
 
 @pytest.mark.parametrize("path", ["/file", "/file/x", "/through", "/loop", "/loop/x", "/" + "n" * 300, "/nul\0"])
-def test_what_cannot_be_a_directory_is_refused(root: int, path: str) -> None:
+def test_make_directories_refuses_an_impossible_path(root: int, path: str) -> None:
     with pytest.raises(InvalidArgument, match="cannot make directory"):
         make_directories(root, path, (0, 0))
 

@@ -51,7 +51,7 @@ def test_words_are_split(text: str, found: list[str]) -> None:
      ("${EMPTY:?}", "not allowed to be unset"), (r"${A#\1}", "invalid escape"), ("${A/1}", "matching /"),
      ("${", "missing '}'"), ("${}", "bad substitution")],
 )  # fmt: skip
-def test_what_cannot_be_read_is_named(text: str, told: str) -> None:
+def test_invalid_expansion_syntax_is_reported_with_its_cause(text: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match="failed to process") as caught:
         shell.expand(text, ENV.get)
     assert told in caught.value.message
@@ -80,7 +80,7 @@ def test_the_first_and_longest_match_is_replaced(pattern: str, value: str) -> No
     assert patterns.split_at(value, pattern, "\\", every=False) == next(around, [value])
 
 
-def test_another_escape_character() -> None:
+def test_expansion_honors_a_backtick_as_escape_character() -> None:
     assert shell.expand("`$A c:\\dir", ENV.get, "`") == "$A c:\\dir"
 
 

@@ -20,7 +20,7 @@ def warning_texts(*lines: str, stage: int = 0, named: str = "") -> list[str]:
     return [warning.short for warning in found]
 
 
-def test_variables_without_a_value() -> None:
+def test_undefined_variables_get_a_warning() -> None:
     meant = "UndefinedVar: Usage of undefined variable '$KEX' (did you mean $KEY?) (line 3)"
     assert warning_texts("ENV KEY=1", "LABEL a=${KEX:-default}") == [meant]
     assert warning_texts("ARG LATE", "RUN echo $NONE", "EXPOSE 80 $NONE", "ENV A=$LATE") == []

@@ -118,7 +118,7 @@ def seen(top: Path) -> dict[str, tuple[int, int, bytes]]:
     return found
 
 
-async def test_a_directory_arrives_and_then_only_what_changed(source: Path, trees: Trees, disk: Pool) -> None:
+async def test_a_second_sync_transfers_only_changed_files(source: Path, trees: Trees, disk: Pool) -> None:
     asked: list[int] = []
 
     async def receive(receiver: Receiver) -> None:
@@ -234,7 +234,7 @@ def test_names_that_lead_elsewhere_are_refused(tmp_path: Path, entries: list[Sta
     assert [path.name for path in tmp_path.iterdir()] == ["root"]
 
 
-async def test_malformed_client_messages(tmp_path: Path, disk: Pool) -> None:
+async def test_malformed_client_messages_fail_the_transfer(tmp_path: Path, disk: Pool) -> None:
     async def received(*packets: Packet | None) -> None:
         here, there = ends()
         root = tmp_path / os.urandom(4).hex()

@@ -13,7 +13,7 @@ from worker.engine.buildkit.messages import SourceInfo
 from worker.engine.buildkit.subrequests.lint import check
 
 
-def test_findings_and_their_lines() -> None:
+def test_the_lint_result_has_findings_with_their_source_lines() -> None:
     data = b"FROM busybox\nMAINTAINER me\n"
     said = check(SourceInfo(filename="Dockerfile", data=data), BuildRequest())
     found = json.loads(said["result.json"])

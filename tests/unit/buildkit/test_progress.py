@@ -43,7 +43,7 @@ async def test_progress_of_a_step_from_start_to_end() -> None:
     assert [status.current for status in news.statuses] == [4]
 
 
-async def test_progress_with_large_output() -> None:
+async def test_large_step_output_is_split_into_several_messages() -> None:
     progress = Progress(SystemClock())
     step = progress.begin("one")
     written = b"x" * (3 * MESSAGE_BYTES_MAX + 5)
@@ -67,7 +67,7 @@ async def test_progress_with_a_client_that_does_not_read() -> None:
     assert logs[-1].startswith(b"[output clipped")
 
 
-def test_errors_and_their_lines() -> None:
+def test_a_build_error_status_has_its_source_lines() -> None:
     source = SourceInfo(filename="Dockerfile", data=b"FROM x")
     status = to_status(BuildFailed("no", 1, 2), source)
     assert (status.code, status.message) == (2, "no")

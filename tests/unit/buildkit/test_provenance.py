@@ -60,7 +60,7 @@ def provenance_of(wish: ProvenanceOptions, story: BuildMetadata = STORY) -> dict
         ({"attest:sbom": "type=sbom,generator=own"}, ProvenanceOptions(scanner="own")),
     ],
 )
-def test_provenance_requests(options: dict[str, str], found: ProvenanceOptions) -> None:
+def test_provenance_options_are_parsed(options: dict[str, str], found: ProvenanceOptions) -> None:
     assert parse_options(options) == found
 
 

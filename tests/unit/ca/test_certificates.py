@@ -75,7 +75,7 @@ def test_the_same_secret_gives_the_same_authority_and_any_change_another() -> No
     assert all(other != base for other in others)
 
 
-def test_the_derivation_is_pinned() -> None:
+def test_a_join_token_always_derives_the_same_key() -> None:
     """Joiners and managers of different versions must derive the same key from one token."""
     x = public("s" * 25, "d" * 50, "worker").x
     assert f"{x:064x}" == "a81890196eee6dbd58c84951a728bba14ba9d21f4270893d03c932746aaa226d"

@@ -22,7 +22,7 @@ BEFORE = new_identity(new_cluster(), "manager", "node1", ago_ns=3600 * NS)
 """Of another root."""
 
 
-def test_what_is_saved_is_loaded_and_private(tmp_path: Path) -> None:
+def test_a_saved_identity_loads_again_and_has_private_files(tmp_path: Path) -> None:
     store = IdentityStore(tmp_path / "certificates")
     assert store.load() is None
     store.save(OLD)

@@ -122,7 +122,7 @@ async def test_a_manager_that_lags_is_asked_again_but_not_at_once(monkeypatch: p
     assert node.renewer.identity.role == "manager"
 
 
-async def test_refusals_are_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_renewal_is_retried_while_there_is_no_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ca.renewer.RETRY_FIRST_S", 0.001)
     node = Node(CLOCK.now_ns() + 80 * DAY_NS)
     node.errors = [Unavailable("no leader"), Unavailable("no leader")]

@@ -93,7 +93,7 @@ async def check_suspension(manager) -> None:
     assert "revoked" in refusal(eve.certificate_pem)
 
 
-async def test_what_cannot_be_trusted_is_refused(tmp_path: Path) -> None:
+async def test_a_wrong_key_damaged_backup_or_locked_data_root_is_refused(tmp_path: Path) -> None:
     root, target = tmp_path / "old", tmp_path / "x.backup"
     root.mkdir()
     async with Swarm(root) as swarm:
@@ -125,7 +125,7 @@ async def test_what_cannot_be_trusted_is_refused(tmp_path: Path) -> None:
         assert sorted(path.name for path in tmp_path.iterdir()) == ["busy", "old", "x.backup"]
 
 
-def test_the_commands_say_what_is_wrong(tmp_path: Path) -> None:
+def test_backup_commands_report_a_short_key_missing_state_or_invalid_file(tmp_path: Path) -> None:
     key = tmp_path / "key"
     for content, said in ((b"short", "less than 8 bytes"), (SECRET, "no manager state")):
         key.write_bytes(content)

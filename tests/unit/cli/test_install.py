@@ -19,7 +19,7 @@ def test_missing_programs_are_named_by_their_packages() -> None:
         _need_programs("absent-runtime")
 
 
-def test_a_program_that_others_can_replace(tmp_path: Path) -> None:
+def test_a_program_directory_writable_by_other_users_is_detected(tmp_path: Path) -> None:
     program = tmp_path / "shoal/bin/shoald"
     program.parent.mkdir(parents=True)
     program.write_text("")

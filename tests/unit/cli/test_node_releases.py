@@ -35,7 +35,7 @@ def node(name, version, state="ready"):
         ([], VERSION, False),
     ],
 )
-def test_only_other_ready_nodes_count(others, package, is_refused):
+def test_the_skipped_release_check_counts_only_other_ready_nodes(others, package, is_refused):
     with pytest.raises(Conflict, match=f"on b is too old.*Install {LAST}") if is_refused else nullcontext():
         check_no_skip([node("a", "0.1.0"), *others], "a", package)
 

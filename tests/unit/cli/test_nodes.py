@@ -297,7 +297,7 @@ def test_the_plan_refuses_a_package_for_another_architecture(tmp_path, compressi
         packages.describe(file, "w1", "x86_64")
 
 
-def test_other_and_damaged_packages_are_refused(tmp_path):
+def test_damaged_packages_and_those_of_other_software_are_refused(tmp_path):
     path = package_file(tmp_path, name="other")
     with pytest.raises(InvalidArgument, match="is the package other"):
         packages.checked_file(str(path))

@@ -17,7 +17,7 @@ def pauses(monkeypatch):
     return made
 
 
-def test_a_wait_ends_at_its_limit_with_what_still_runs(pauses, capsys):
+def test_a_wait_that_times_out_returns_the_pending_work(pauses, capsys):
     assert Poll(2, interval_s=1).await_end(lambda: "the job") == "the job"
     assert pauses == [1, 1, 1]
     assert capsys.readouterr().err == "waiting for the job to end\n"

@@ -102,7 +102,7 @@ def test_a_volume_that_cannot_be_removed_does_not_keep_the_others():
 
 
 @pytest.mark.parametrize("error", [Internal("disk failure"), KeyboardInterrupt()])
-def test_a_removal_that_stops_lists_what_is_left(error):
+def test_a_failed_stack_removal_lists_the_remaining_objects(error):
     with pytest.raises(ShoalError, match="Run the command again") as raised:
         Manager(s_web=error).remove_all()
     left = [line.strip() for line in raised.value.message.splitlines() if line.startswith("  ")]

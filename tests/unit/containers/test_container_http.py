@@ -263,7 +263,7 @@ async def test_a_terminal_has_no_stderr(client: Client, bench: Bench) -> None:
 
 
 @pytest.mark.promise("containers.attach.b7", "containers.attach.status.409", "containers.attach.status.404")
-async def test_attach_refusals(client: Client, bench: Bench) -> None:
+async def test_attach_refuses_a_paused_container_and_invalid_detach_keys(client: Client, bench: Bench) -> None:
     container_id = await bench.run()
     await bench.containers.pause(container_id)
     for expected, path in [

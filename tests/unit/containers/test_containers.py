@@ -23,7 +23,7 @@ async def test_create_answers_id_and_no_warnings(bench: Bench) -> None:
     assert bench.images.holds == {("sha256:" + "b" * 64, answer.id)}
 
 
-async def test_unknown_image_leaves_nothing(bench: Bench) -> None:
+async def test_create_with_an_unknown_image_frees_the_name(bench: Bench) -> None:
     with pytest.raises(NotFound, match="No such image: nope:latest"):
         await bench.containers.create("web", CreateBody(image="nope"))
     await bench.create("web")  # the name is free again
@@ -83,7 +83,7 @@ async def test_stop_sends_the_stop_signal_and_cleans_up(bench: Bench) -> None:
 
 
 @pytest.mark.promise("containers.stop.b2")
-async def test_stop_kills_what_does_not_stop(bench: Bench) -> None:
+async def test_stop_sends_sigkill_if_sigterm_is_ignored(bench: Bench) -> None:
     container_id = await bench.run()
     bench.runtime.obeys = {9}
     await bench.containers.stop(container_id, 0)
@@ -114,7 +114,7 @@ async def test_a_limit_that_the_machine_lacks_needs_no_device(bench: Bench) -> N
 
 
 @pytest.mark.promise("containers.kill.b2", "containers.kill.b3", "containers.kill.b4")
-async def test_kill_signals(bench: Bench) -> None:
+async def test_kill_sends_the_named_signal_and_refuses_an_unknown_one(bench: Bench) -> None:
     container_id = await bench.run()
     await bench.containers.kill(container_id, "SIGHUP")
     await bench.containers.kill(container_id, "10")

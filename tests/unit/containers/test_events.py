@@ -79,7 +79,9 @@ async def test_fields_of_an_event_message() -> None:
         ({"type": ["container"], "container": ["other"]}, ["exec_create: ls"]),
     ],
 )
-async def test_event_filters(filters: dict[str, list[str]], actions: list[str]) -> None:
+async def test_subscribers_get_only_events_that_match_their_filters(
+    filters: dict[str, list[str]], actions: list[str]
+) -> None:
     bus = EventBus(FakeClock())
     publish_all(bus)
     assert [message["Action"] for message in await drain(bus.subscribe(0, None, filters))] == actions
@@ -111,7 +113,7 @@ async def test_until_ends_the_stream() -> None:
     assert bus.subscriber_count() == 0
 
 
-async def test_times_never_go_back() -> None:
+async def test_event_times_increase_even_if_the_clock_goes_back() -> None:
     clock = FakeClock()
     bus = EventBus(clock)
     bus.publish("volume", "create", "a", {})

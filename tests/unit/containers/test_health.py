@@ -28,7 +28,7 @@ S = 1000 * MS
 
 
 @pytest.mark.promise("containers.create.b13")
-def test_health_check_commands() -> None:
+def test_a_health_check_test_becomes_its_command_line() -> None:
     assert command_of(HealthConfig(test=["CMD", "a", "b"])) == ["a", "b"]
     assert command_of(HealthConfig(test=["CMD-SHELL", "a | b"])) == ["/bin/sh", "-c", "a | b"]
     assert command_of(HealthConfig(test=["curl", "x"])) is None

@@ -31,7 +31,7 @@ from tests.unit.containers.conftest import Bench
     "containers.list.b21",
     "containers.list.b22",
 )
-async def test_container_list(bench: Bench) -> None:
+async def test_the_container_list_applies_filters(bench: Bench) -> None:
     await bench.create("old", labels={"tier": "db"})
     await bench.run("mid", labels={"tier": "web"}, host={"binds": ["data:/data"]})
     await bench.run("new", host={"binds": [f"{bench.directory}:/there"]})
@@ -64,7 +64,7 @@ async def test_container_list(bench: Bench) -> None:
     assert await names(filters={"ancestor": ["nope"]}) == []
 
 
-async def test_bad_filter_values(bench: Bench) -> None:
+async def test_invalid_filter_values_are_refused(bench: Bench) -> None:
     for filters in ({"status": ["odd"]}, {"exited": ["x"]}, {"isolation": ["x"]}):
         with pytest.raises(InvalidArgument):
             await bench.containers.list(filters=filters)
@@ -73,7 +73,7 @@ async def test_bad_filter_values(bench: Bench) -> None:
 
 
 @pytest.mark.promise("containers.list.b25", "containers.list.b23", "containers.list.b24")
-async def test_list_item_shape(bench: Bench) -> None:
+async def test_a_list_item_has_dockers_json_fields(bench: Bench) -> None:
     await bench.create("web", cmd=["sh", "-c", "exit 9"])
     (item,) = msgspec.json.decode(msgspec.json.encode(await bench.containers.list(all=True)))
     assert (item["Ports"], item["Mounts"], item["Labels"]) == ([], [], {})
@@ -96,7 +96,7 @@ async def test_published_ports_show_while_it_runs(bench: Bench) -> None:
     assert item.ports == []
 
 
-async def test_ids_by_prefix(bench: Bench) -> None:
+async def test_a_container_is_found_by_id_prefix(bench: Bench) -> None:
     container_id = await bench.create()
     assert (await bench.containers.inspect(container_id[:8])).id == container_id
     with pytest.raises(NotFound):

@@ -118,17 +118,19 @@ def test_bad_signals_are_refused(text: str) -> None:
         ({"entrypoint": [""], "cmd": ["sh"]}, None, ["sh"]),
     ],
 )
-def test_entrypoint_and_command(fields: dict[str, Any], entrypoint: list[str] | None, cmd: list[str] | None) -> None:
+def test_entrypoint_and_command_are_merged_with_those_of_the_image(
+    fields: dict[str, Any], entrypoint: list[str] | None, cmd: list[str] | None
+) -> None:
     config = merged(**fields)
     assert (config.entrypoint, config.cmd) == (entrypoint, cmd)
 
 
-def test_no_command_at_all() -> None:
+def test_a_container_without_a_command_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="no command specified"):
         check_command(merged({}))
 
 
-def test_the_image_fills_what_is_left_out() -> None:
+def test_unset_config_fields_come_from_the_image() -> None:
     config = merged(env=["A=own"], labels={"both": "own"}, volumes={"/more": {}}, exposed_ports={"53/udp": {}})
     assert config.env == ["A=own", "PATH=/bin"]
     assert config.labels == {"from": "image", "both": "own"}
@@ -150,7 +152,7 @@ def test_healthcheck_inherits_field_by_field() -> None:
 
 
 @pytest.mark.promise("containers.create.b16")
-def test_healthcheck_times() -> None:
+def test_a_healthcheck_interval_below_one_millisecond_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="Interval in Healthcheck cannot be less than 1ms"):
         merged(healthcheck=HealthConfig(interval=999_999))
 
@@ -260,7 +262,7 @@ def test_port_bindings_are_keyed_by_protocol() -> None:
     assert sorted(host.port_bindings or {}) == ["80/tcp", "90/udp", "91/udp"]
 
 
-def test_log_limits() -> None:
+def test_log_size_and_file_limits_are_parsed_and_validated() -> None:
     assert log_limits({"max-size": "10m", "max-file": "3", "compress": "true"}) == (10_000_000, 3)
     assert log_limits({"max-size": "1.5k"}) == (1500, 1)
     assert log_limits({"max-file": "3"}) == (0, 3)
@@ -331,7 +333,7 @@ def test_tmpfs_options_replace_their_opposites() -> None:
         tmpfs_options("odd=1")
 
 
-def test_update_keeps_what_it_does_not_name() -> None:
+def test_update_keeps_the_limits_that_it_does_not_name() -> None:
     host = HostConfig(memory=8 << 20, memory_swap=16 << 20, cpu_shares=5, restart_policy=RestartPolicy(name="always"))
     after = merge(host, UpdateBody(cpu_shares=9))
     assert (after.cpu_shares, after.memory, after.restart_policy.name) == (9, 8 << 20, "always")

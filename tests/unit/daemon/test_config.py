@@ -23,7 +23,7 @@ def test_hosts_may_be_repeated(tmp_path: Path) -> None:
     assert found.hosts == ("unix:///run/x.sock", "tcp://127.0.0.1:2375")
 
 
-def test_the_file_fills_in_what_flags_leave_out(tmp_path: Path) -> None:
+def test_the_config_file_supplies_settings_that_flags_omit(tmp_path: Path) -> None:
     settings = {"data-root": "/srv/shoal", "registry-mirrors": ["http://m:5000"], "live-restore": True, "mtu": 1400}
     found = load(tmp_path, settings, "--label", "a=b")
     assert found.data_root == Path("/srv/shoal")
@@ -91,7 +91,7 @@ def test_a_named_file_must_exist_and_be_json(tmp_path: Path) -> None:
         daemon_config.load(["--config-file", str(tmp_path / "bad.json")])
 
 
-def test_a_reload_takes_what_it_can_and_names_the_rest(tmp_path: Path) -> None:
+def test_a_reload_applies_reloadable_settings_and_lists_the_others(tmp_path: Path) -> None:
     before = load(tmp_path, {"labels": ["a=b"], "mtu": 1400})
     read = load(tmp_path, {"labels": ["c=d"], "debug": True, "insecure-registries": ["r:5000"], "mtu": 1300})
     after, waiting = daemon_config.merge_reloaded(before, read)

@@ -83,7 +83,7 @@ def test_unsupported_settings_are_refused(tmp_path: Path, settings: dict[str, An
     assert words in caught.value.message
 
 
-def test_options_of_new_networks(tmp_path: Path) -> None:
+def test_default_network_options_are_parsed(tmp_path: Path) -> None:
     wanted = {"bridge": {"com.docker.network.driver.mtu": "1400", "a": "b=c"}, "macvlan": {"x": ""}}
     assert load(tmp_path, {"default-network-opts": wanted}).default_network_opts == wanted
     flags = ("bridge=com.docker.network.driver.mtu=1400", "bridge=a=b=c", "macvlan=x=")
@@ -156,7 +156,7 @@ def test_a_syntax_error_names_its_line(tmp_path: Path, content: bytes, words: st
     assert words in caught.value.message
 
 
-def test_defaults_fill_in_what_a_container_leaves_open() -> None:
+def test_daemon_defaults_fill_unset_host_config_fields() -> None:
     limits = (Ulimit(name="nofile", soft=10, hard=20), Ulimit(name="nproc", soft=5, hard=5))
     chosen = Defaults(ulimits=limits, shm_size=1 << 20, ipc_mode="private", init=True, no_new_privileges=True)
     host = chosen.fill_in(HostConfig(ulimits=[Ulimit(name="nofile", soft=1, hard=1)]))
@@ -170,7 +170,7 @@ def test_defaults_fill_in_what_a_container_leaves_open() -> None:
     assert Defaults(seccomp="unconfined").fill_in(HostConfig(privileged=True)).security_opt is None
 
 
-def test_sockets_of_systemd(tmp_path: Path) -> None:
+def test_fd_hosts_are_accepted_only_without_a_socket_number(tmp_path: Path) -> None:
     assert load(tmp_path, {}, "-H", "fd://").hosts == ("fd://",)
     with pytest.raises(InvalidArgument, match="all of systemd's sockets"):
         load(tmp_path, {"hosts": ["fd://3"]})

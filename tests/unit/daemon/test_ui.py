@@ -219,7 +219,7 @@ async def test_a_users_name_is_one_field_of_the_log(world: World, caplog: pytest
         {"Host": "evil.example", "Sec-Fetch-Mode": "cors"},
     ],
 )
-async def test_scripts_of_other_pages_get_nothing(world: World, headers: dict[str, str]) -> None:
+async def test_cross_origin_requests_are_refused(world: World, headers: dict[str, str]) -> None:
     await world.enter()
     for method, path in (("GET", "/api/info"), ("GET", "/feed"), ("POST", "/api/services/web/update")):
         assert (await world.ask(method, path, headers=headers))[0] == 403
@@ -254,7 +254,7 @@ async def test_the_ui_backend_checks_every_request_of_the_web_server(
 
 
 @pytest.mark.parametrize("world", [True], indirect=True)
-async def test_read_only_changes_nothing(world: World) -> None:
+async def test_read_only_mode_refuses_changes_and_terminals(world: World) -> None:
     await world.enter()
     assert (await world.ask("GET", "/session"))[1] == {"ReadOnly": True, "Reader": False}
     assert (await world.ask("GET", "/api/info"))[0] == 200
@@ -273,7 +273,7 @@ async def test_read_only_shows_no_comments_of_silences(world: World, comment: st
 
 
 @pytest.mark.parametrize("body", [{"Revision": "last"}, {"Revision": 2**70}, {"Confirmed": 1}, {"Confirmed": "\0"}])
-async def test_a_rollback_needs_numbers(world: World, body: dict[str, object]) -> None:
+async def test_a_rollback_without_valid_revision_numbers_is_refused(world: World, body: dict[str, object]) -> None:
     await world.enter()
     assert (await world.ask("POST", "/stacks/shop/rollback", json=body))[0] == 400
 
@@ -349,7 +349,9 @@ async def test_the_feed_outlives_the_daemon(world: World, tmp_path: Path) -> Non
         ("127.0.0.1", ["shoal.example"], "127.0.0.1"),
     ],
 )
-def test_a_link_names_what_opens_from_elsewhere_without_a_warning(listening: str, names: list[str], found: str) -> None:
+def test_the_login_link_prefers_a_reachable_host_that_the_certificate_covers(
+    listening: str, names: list[str], found: str
+) -> None:
     assert choose_link_host(listening, "10.0.0.5", names) == found
 
 

@@ -86,7 +86,7 @@ def test_a_healthy_swarm_shows_no_problem() -> None:
     assert problems(BEGIN, {"Tasks": RUNNING}, {"Whole": True}) == []
 
 
-def test_what_managers_find_wrong_comes_first() -> None:
+def test_problems_from_managers_come_before_those_derived_from_tasks() -> None:
     starts = {"Tasks": [RUNNING[0], ["t2", "s", "n2", 2, "preparing", "running", 1115, "its image is being pulled"]]}
     on_its_way = ["busy", "web: 1 of 2 tasks running", "its image is being pulled"]
     assert problems(BEGIN, starts, {"Whole": True}) == [on_its_way]
@@ -175,7 +175,7 @@ def test_a_published_port_is_a_link_to_a_node_that_answers() -> None:
     assert found == ["http://10.0.0.1:8080/", "http://[fd00::2]:8081/", None]
 
 
-def test_what_an_update_changed_has_units() -> None:
+def test_spec_differences_are_shown_with_units() -> None:
     before = {"UpdateConfig": {"Delay": 0}, "Resources": {"MemoryBytes": 50_000_000}, "Image": "a"}
     now = {
         "UpdateConfig": {"Delay": 90 * 10**9},

@@ -257,7 +257,7 @@ def test_a_directory_that_is_being_removed_stays_abandoned(tmp_path: Path) -> No
     assert list(copies.every()) == []
 
 
-def test_a_file_says_in_plain_json_what_the_record_has(tmp_path: Path) -> None:
+def test_a_mirror_file_holds_its_record_as_json_and_is_private(tmp_path: Path) -> None:
     copies = Mirror(tmp_path)
     copies.put("things", "one", msgspec.msgpack.encode({"text": "x", "number": 7}))
     line = (tmp_path / "things/one.json").read_text().splitlines()[0]

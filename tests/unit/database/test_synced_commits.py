@@ -27,7 +27,7 @@ def test_the_raft_log_is_synced(tmp_path):
         require_synced_commits(storage._db)
 
 
-async def test_a_record_is_synced_also_after_a_fleeting_one(tmp_path):
+async def test_commits_are_synced_again_after_an_unsynced_write(tmp_path):
     records, change = Records(tmp_path / "engine.db"), Put(TABLE, "data", VolumeRecord(name="data"))
     await records.open()
     try:

@@ -147,7 +147,7 @@ def test_a_file_that_cannot_be_read_is_refused(text: str, tmp_path: Path) -> Non
         scenario.load(tmp_path)
 
 
-def test_there_are_scenarios_enough() -> None:
+def test_there_are_at_least_150_scenarios() -> None:
     assert len(scenario.load()) >= 150
     assert scenario.everywhere()
 

@@ -117,7 +117,7 @@ def test_names_of_the_run_are_filled_in_and_nothing_else_is() -> None:
     assert told.splitlines() == command.filled(values), "a shell reads the command as it was played"
 
 
-def test_what_a_container_sees_is_reported_by_topic_and_name() -> None:
+def test_container_probe_output_is_parsed_by_topic_and_name() -> None:
     text = "== mounts\n/\trw  overlay\n/data\tro\r\n/data\trw\n== links\n"
     assert parse_look_output(text) == {"mounts": {"/": "rw overlay", "/data": ["ro", "rw"]}, "links": {}}
 

@@ -26,7 +26,7 @@ def _renumbered(scenario: Scenario, tag: str) -> Scenario:
     return Scenario(scenario.name, scenario.group, tag, scenario.steps)
 
 
-def test_a_record_is_the_same_as_what_was_recorded() -> None:
+def test_saved_outcomes_load_unchanged() -> None:
     recorded.save("1.44", {LIST.id: OUTCOMES}, [LIST])
     (known,) = recorded.load("1.44", [LIST]).values()
     assert not compare.judge(LIST.steps, OUTCOMES, known, (), changed=()).bugs
@@ -44,7 +44,7 @@ def test_a_recording_depends_only_on_its_commands() -> None:
     assert recorded.load("1.44", [changed]) == {}
 
 
-def test_what_was_not_played_keeps_its_record_unless_the_scenario_is_gone() -> None:
+def test_a_skipped_scenario_keeps_its_record_and_a_deleted_one_loses_it() -> None:
     other = Scenario("another", "networks", "y018", (Step("docker network ls"),))
     gone = Scenario("gone", "networks", "y019", (Step("docker network ls"),))
     recorded.save("1.44", {LIST.id: OUTCOMES, other.id: OUTCOMES[:1], gone.id: OUTCOMES[:1]}, [LIST, other, gone])

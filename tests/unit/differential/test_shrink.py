@@ -25,7 +25,7 @@ def test_commands_far_apart_stay_in_their_order_with_the_flags_that_count() -> N
     assert cut(WHOLE, shows) == (command("a"), command("h", "--x", "--z"))
 
 
-def test_what_cannot_be_cut_stays() -> None:
+def test_a_minimal_scenario_is_not_shrunk() -> None:
     assert cut(WHOLE[:2], lambda part: part == WHOLE[:2]) == WHOLE[:2]
 
 

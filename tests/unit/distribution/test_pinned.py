@@ -178,7 +178,7 @@ async def test_a_cancelled_transfer_leaves_nothing(cluster: Cluster, monkeypatch
     assert await w1.files() == (set(), set())
 
 
-async def test_a_node_gets_only_what_its_own_tasks_need(cluster: Cluster) -> None:
+async def test_a_node_may_fetch_only_the_images_of_its_own_tasks(cluster: Cluster) -> None:
     m1, _, w1, w2 = await cluster.add("m1", "m2", "w1", "w2")
     private = TestImage([files({"private": b"1"})])
     await m1.build("private", private)

@@ -62,7 +62,9 @@ async def test_the_node_that_pushed_an_image_causes_no_failed_transfer(
     assert "failed to fetch" not in caplog.text
 
 
-async def test_the_registry_provides_what_a_node_sends_corrupted(cluster: Cluster, registry: RegistryServer) -> None:
+async def test_a_corrupt_layer_from_a_node_is_pulled_from_the_registry(
+    cluster: Cluster, registry: RegistryServer
+) -> None:
     m1, w1 = await cluster.add("m1", "w1")
     name = publish(registry, "tag")
     await m1.registries.pull(name)

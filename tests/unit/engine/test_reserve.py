@@ -53,7 +53,7 @@ async def test_a_lower_limit_of_the_administrator_stays(cgroup):
     assert await start(cgroup, 0) == ("", 500, 0)
 
 
-async def test_no_limit_is_set_below_what_containers_use(cgroup):
+async def test_no_memory_limit_is_set_below_current_container_usage(cgroup):
     (cgroup / "memory.current").write_text(str(800 * MIB))
     problem, memory_mib, _ = await start(cgroup, None)
     assert "containers already use 839MB" in problem

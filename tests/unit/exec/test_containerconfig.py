@@ -166,7 +166,7 @@ def test_a_check_without_a_command_leaves_it_to_the_image() -> None:
     assert body(ContainerSpec(image="i", healthcheck=HealthCheck(interval=1))).healthcheck == HealthConfig(interval=1)
 
 
-def test_an_image_is_needed() -> None:
+def test_a_spec_without_an_image_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="image reference"):
         body(ContainerSpec())
 

@@ -111,7 +111,7 @@ async def test_a_download_may_take_its_time(monkeypatch: pytest.MonkeyPatch) -> 
     assert loop.time() - began >= 0.3
 
 
-async def test_a_task_that_is_told_to_stop_is_not_held() -> None:
+async def test_waiting_for_a_pull_can_be_cancelled() -> None:
     store = Store("a")
     store.answers_after = 60
     found = TaskImages(store)

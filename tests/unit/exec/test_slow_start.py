@@ -102,7 +102,7 @@ def test_a_check_without_its_program_fails_as_early_as_in_a_swarm(start_checks, 
     ("exit_code", "output"),
     [(1, "plugin: executable file not found"), (-1, "Health check exceeded timeout (1s): no such file or directory")],
 )
-def test_what_a_check_prints_does_not_show_that_its_program_is_missing(exit_code, output):
+def test_health_check_output_alone_does_not_prove_a_missing_program(exit_code, output):
     assert not FailedChecks(exit_code=exit_code, output=output).cannot_run
 
 

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="ow
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-def test_nothing_is_written_outside(place: Place, name: str) -> None:
+def test_hostile_archives_write_nothing_outside_the_root(place: Place, name: str) -> None:
     """The check is the fixture's; whether the archive is refused or confined is up to the extractor."""
     with contextlib.suppress(InvalidArgument):
         place.extract(HOSTILE[name](place))
@@ -39,13 +39,13 @@ def test_a_path_that_escapes_the_root_is_refused_by_name(place: Place, name: str
         place.extract(HOSTILE[name](place))
 
 
-def test_links_are_resolved_inside(place: Place) -> None:
+def test_absolute_symlinks_resolve_inside_the_root(place: Place) -> None:
     place.extract(tar(member("real", type=DIRECTORY, mode=0o755), member("d", type=SYMLINK, linkname="/real"),
                       member("d/f", b"x")))  # fmt: skip
     assert (place.root / "real/f").read_bytes() == b"x"
 
 
-def test_attributes_are_kept(place: Place) -> None:
+def test_extraction_keeps_file_attributes_and_special_files(place: Place) -> None:
     capability = struct.pack("<IIIII", 0x02000001, 1 << 10, 0, 0, 0)
     archive = tar(
         member("dir", type=DIRECTORY, mode=0o1777, uid=7, gid=8),
@@ -88,7 +88,7 @@ class TestWhiteouts:
         assert os.listdir(place.root / "d") == ["f"]
 
     @pytest.mark.parametrize("first", [True, False])
-    def test_extracting_a_directory_that_replaces_what_it_hides(self, place: Place, first: bool) -> None:
+    def test_a_directory_with_a_whiteout_of_its_name_becomes_opaque(self, place: Place, first: bool) -> None:
         mark, new = member(".wh.d"), member("d", type=DIRECTORY, mode=0o755)
         place.extract(tar(*((mark, new) if first else (new, mark))))
         assert self.opaque(place.root / "d")
@@ -224,7 +224,7 @@ class TestDamage:
 
 
 @pytest.mark.parametrize("format_", [tarfile.USTAR_FORMAT, tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
-def test_what_tarfile_writes_is_read_alike(format_: int) -> None:
+def test_the_reader_reads_archives_of_pythons_tarfile(format_: int) -> None:
     output = io.BytesIO()
     wanted = [
         "short",

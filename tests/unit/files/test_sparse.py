@@ -30,7 +30,7 @@ def sparse_member(size, text, data=b"", name="file"):
 
 
 @pytest.mark.parametrize("version", ["0.1", "1.0"])
-def test_what_gnu_tar_writes_is_read_alike(tmp_path, version):
+def test_the_reader_reads_sparse_archives_of_gnu_tar(tmp_path, version):
     offsets_by_name = {"empty": [], "many" * 30: range(0, 1 << 20, 16384), "last": [(1 << 20) - 4]}
     for name, offsets in offsets_by_name.items():
         with open(tmp_path / name, "wb") as file:

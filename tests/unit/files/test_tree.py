@@ -106,7 +106,7 @@ def test_a_copied_tree_equals_its_source(tmp_path: Path) -> None:
     assert target.stat().st_uid == 9
 
 
-def test_holes_stay_holes(tmp_path: Path) -> None:
+def test_copied_sparse_files_stay_sparse(tmp_path: Path) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     source.mkdir()
     for name, data in {"begun": b"at the beginning", "empty": b""}.items():
@@ -142,7 +142,7 @@ def test_files_that_vanish_during_a_copy_are_skipped(tmp_path: Path) -> None:
 
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="trusted attributes and devices need root")
-def test_what_a_container_deleted_stays_deleted(tmp_path: Path) -> None:
+def test_a_copy_keeps_overlay_whiteouts_and_opaque_directories(tmp_path: Path) -> None:
     """Overlayfs has a device 0:0 for a file, and an attribute for all that a directory hides."""
     source, target = tmp_path / "source", tmp_path / "target"
     (source / "anew").mkdir(parents=True)

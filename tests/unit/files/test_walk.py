@@ -192,7 +192,7 @@ def test_a_restored_layer_is_a_regular_file_of_the_restored_tree(top, kind):
         check_blob(blobs, f"sha256:{empty_digest}")
 
 
-def test_a_deep_context_loses_only_what_is_ignored(top):
+def test_only_ignored_paths_are_removed_from_a_deep_context(top):
     nest(top, 1100)
     (top / "ignored/empty").mkdir(parents=True)
     (top / "ignored/kept").touch()

@@ -18,7 +18,7 @@ from worker.tasklogs.search import LogSearcher
 
 
 @pytest.mark.parametrize("peer", [("w1", WORKER), ("demoted", MANAGER), ("m1", WORKER)])
-async def test_other_nodes_are_refused(peer, tmp_path):
+async def test_history_requests_from_non_managers_are_refused(peer, tmp_path):
     handlers, clock = asyncio.Queue(), SystemClock()
     member = SimpleNamespace(
         peers=SimpleNamespace(serve=lambda name, handler: handlers.put_nowait(handler)),

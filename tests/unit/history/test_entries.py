@@ -41,7 +41,7 @@ def texts(table, old, new):
     return [(entry.text, entry.reason, entry.severity) for entry in entries(table, old, new)]
 
 
-def test_an_update_names_what_it_changed_but_no_value():
+def test_an_update_entry_lists_changed_fields_without_variable_values():
     changes = "changed image from busybox to web:2, Placement, Resources, variable PASSWORD"
     assert texts("services", WEB, NEXT) == [("updated", changes, "")]
     assert texts("services", WEB, make.service(5)) == [("scaled from 2 to 5", "", "")]

@@ -101,7 +101,7 @@ async def read(store):
     return [entry.key for entry in (await store.read(HistoryQuery(timeline=TimelineQuery()))).entries]
 
 
-async def test_what_the_disk_refuses_is_written_later(store, tmp_path, caplog):
+async def test_entries_are_written_later_after_a_disk_error(store, tmp_path, caplog):
     (tmp_path / DIRECTORY).write_text("in the way")
     store.add_entries([failure(1)])
     with pytest.raises(Internal, match="cannot use the history"):

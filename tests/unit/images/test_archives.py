@@ -86,7 +86,7 @@ async def test_layers_may_be_links(host: Host, service: ImageService) -> None:
     assert len((await host.store.resolve("app:1")).layers) == 2
 
 
-async def test_what_is_saved_can_be_loaded_elsewhere(host: Host, service: ImageService, tmp_path: Any) -> None:
+async def test_saved_images_load_into_another_store(host: Host, service: ImageService, tmp_path: Any) -> None:
     image = two_layers()
     second = TestImage([image.layers[0], files({"c": b"3"})])
     await service.load(stream(docker_archive(image, "app:1", "other:x")), Messages().append)
@@ -196,7 +196,7 @@ class TestBadArchives:
         await self.refused(host, service, archive, "too many links")
 
 
-def test_progress_bar() -> None:
+def test_the_progress_bar_shows_share_and_sizes() -> None:
     assert format_bar(0, 100) == "[>" + " " * 49 + "]  0B/100B"
     assert format_bar(50, 100) == "[" + "=" * 25 + ">" + " " * 24 + "]  50B/100B"
     assert format_bar(100, 100) == "[" + "=" * 50 + "]  100B/100B"

@@ -44,7 +44,7 @@ def test_any_value_of_any_field_is_refused_or_makes_a_container_that_can_be_writ
 
 
 @pytest.mark.parametrize("field", [field.encode_name for field in msgspec.structs.fields(ImageConfig)])
-def test_the_other_fields_are_checked_as_well(field: str) -> None:
+def test_image_config_fields_of_the_wrong_type_are_refused(field: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid image configuration"):
         parse_config(json.dumps({field: 1.5}).encode())
 

@@ -21,7 +21,7 @@ ARCHIVES = Path(__file__).parent / "made_by"
 
 
 @pytest.mark.parametrize("archive", sorted(ARCHIVES.iterdir()), ids=lambda path: path.name)
-async def test_what_other_tools_wrote_loads(host: Host, archive: Path) -> None:
+async def test_image_archives_of_other_tools_load(host: Host, archive: Path) -> None:
     service = ImageService(host.store)
     (image,) = await service.load(stream(archive.read_bytes()), ignore_progress)
     view = await host.store.resolve(image)

@@ -38,6 +38,6 @@ def test_an_index_is_parsed(kind: str) -> None:
         (MANIFEST | {"schemaVersion": 1}, "", "schema version 1"),
     ],
 )
-def test_ambiguous_manifests(document: dict[str, Any], sent_as: str, told: str) -> None:
+def test_ambiguous_manifests_are_refused(document: dict[str, Any], sent_as: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=told):
         parse_manifest(json.dumps(document).encode(), sent_as)

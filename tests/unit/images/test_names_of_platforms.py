@@ -49,7 +49,7 @@ async def test_a_multi_platform_name_is_listed_once(app: ImageService) -> None:
     assert (await app.store.resolve("app")).id == OWN.id
 
 
-async def test_a_prune_spares_what_a_name_needs(app: ImageService) -> None:
+async def test_a_dangling_prune_keeps_all_platforms_of_a_tag(app: ImageService) -> None:
     assert (await app.prune({})).images_deleted is None
     assert (await app.prune({"dangling": ["false"]})).images_deleted is not None
     assert app.store.index.images == {}
@@ -78,7 +78,7 @@ async def test_a_platform_goes_with_its_name_only(app: ImageService) -> None:
     assert listed(app) == {OWN.id: ["app:latest"]}
 
 
-async def test_one_platform_is_chosen(app: ImageService) -> None:
+async def test_inspect_and_save_select_the_requested_platform(app: ImageService) -> None:
     assert app.inspect("app", "linux/s390x").id == OTHER.id
     assert app.inspect("app", "linux/s390x").repo_tags == ["app:latest"]
     assert app.history("app", "linux/s390x")[0].id == OTHER.id
@@ -129,7 +129,7 @@ async def test_the_hosts_own_platform_is_removed(app: ImageService) -> None:
     assert (await app.store.resolve(OWN.id)).id == OWN.id, "its container can still start"
 
 
-async def test_a_name_that_moves(app: ImageService) -> None:
+async def test_moving_a_tag_leaves_its_platform_images_dangling(app: ImageService) -> None:
     await put(app.store, TestImage([files({"new": b""})]), "app")
     assert app.store.index.platforms == {}
     assert len(listed(app, dangling=["true"])) == 2

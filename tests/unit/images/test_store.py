@@ -180,7 +180,7 @@ class TestTag:
 
 
 class TestCrash:
-    async def test_what_was_not_registered_is_removed_at_start(self, host: Host, store: ImageStore) -> None:
+    async def test_unregistered_blobs_and_layers_are_removed_at_start(self, host: Host, store: ImageStore) -> None:
         image = await put(store, two_layers(), "app")
         whole = await host.files()
         await host.shut()

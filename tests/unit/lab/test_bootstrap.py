@@ -37,7 +37,9 @@ PROGRAMS = ("bash", "cat", "cut", "dirname", "env", "grep", "mktemp", "rm", "sed
         ),
     ],
 )
-def test_what_is_missing_is_named(tmp_path: Path, there: dict[str, str], words: list[str], absent: str) -> None:
+def test_bootstrap_names_missing_prerequisites(
+    tmp_path: Path, there: dict[str, str], words: list[str], absent: str
+) -> None:
     programs = tmp_path / "bin"
     programs.mkdir()
     for name in PROGRAMS:

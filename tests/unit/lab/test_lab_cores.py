@@ -41,7 +41,7 @@ def test_a_host_with_only_cgroup_v2_uses_it() -> None:
     assert str(only.mount) == "/sys/fs/cgroup"
 
 
-def test_a_partition_cuts_both_ways_unless_told_otherwise() -> None:
+def test_a_partition_cuts_both_ways_by_default() -> None:
     assert cuts_between(["m1", "m2"], ["w1"]) == [Cut("m1", "w1"), Cut("m2", "w1"), Cut("w1", "m1"), Cut("w1", "m2")]
     assert cuts_between(["m1"], ["w1"], one_way=True) == [Cut("m1", "w1")]
     with pytest.raises(LabError, match="m1 is on both sides"):
@@ -56,7 +56,7 @@ def test_the_ruleset_replaces_what_was_there_and_drops_only_the_cuts() -> None:
     assert "drop" not in ruleset([])
 
 
-def test_hosts_of_two_sites_are_parted_too() -> None:
+def test_a_partition_between_sites_filters_by_mac_address() -> None:
     """No bridge sees the ports of both."""
     text = ruleset([Cut("w1", "m1")], {"w1": "10.99.0.101", "m1": "10.99.0.11"})
     assert 'iifname "w1" ether daddr 02:99:0a:63:00:0b drop' in text

@@ -37,7 +37,7 @@ def test_only_requests_after_the_last_failure_show_a_recovery():
     assert {request.row for request in since_last_failure(REQUESTS, 2.5)} == {4}
 
 
-def test_containers_must_not_overlap():
+def test_overlapping_container_runs_are_detected():
     old, new = Run("old", 0, 10), Run("new", 10, math.inf)
     assert overlaps([new, old]) == []
     assert overlaps([Run("new", 9, math.inf), old]) == ["new started while old was still running"]

@@ -112,11 +112,11 @@ def test_options_that_are_refused(kind: str, config: dict[str, str], words: str)
         ("none", {}),
     ],
 )
-def test_options_that_are_taken(kind: str, config: dict[str, str]) -> None:
+def test_valid_log_options_are_accepted(kind: str, config: dict[str, str]) -> None:
     assert options.log_config(LogConfig(type=kind, config=config)) == LogConfig(type=kind, config=config)
 
 
-def test_the_daemons_default() -> None:
+def test_default_log_options_apply_only_to_the_default_driver() -> None:
     default = LogConfig(type="syslog", config={"syslog-facility": "mail", "tag": "d"})
     assert options.log_config(LogConfig(), default) == default
     merged = options.log_config(LogConfig(type="syslog", config={"tag": "own"}), default)
@@ -124,7 +124,7 @@ def test_the_daemons_default() -> None:
     assert options.log_config(LogConfig(type="json-file"), default).config == {}
 
 
-def test_what_can_be_read_and_how_much_is_kept() -> None:
+def test_readability_and_file_limits_depend_on_driver_and_options() -> None:
     assert options.is_readable(LogConfig(type="syslog", config={}))
     assert not options.is_readable(LogConfig(type="syslog", config={"cache-disabled": "true"}))
     assert not options.is_readable(LogConfig(type="none"))
@@ -275,7 +275,7 @@ def test_journald_message_format() -> None:
 # --- connections -----------------------------------------------------------------------------------------------------
 
 
-async def test_tcp_counts_as_sent_what_the_receiver_has() -> None:
+async def test_a_tcp_send_completes_only_when_the_receiver_has_the_data() -> None:
     heard = bytearray()
     hold, over = asyncio.Event(), asyncio.Event()
 

@@ -47,7 +47,7 @@ async def test_a_follower_is_notified_of_new_lines(tmp_path: Path) -> None:
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-async def test_what_cannot_be_watched_is_reported(tmp_path: Path) -> None:
+async def test_watching_a_missing_directory_yields_no_event(tmp_path: Path) -> None:
     directories = Directories()
     with directories.watch(tmp_path / "absent") as event:
         assert event is None

@@ -108,7 +108,7 @@ async def test_damaged_lines_are_skipped(tmp_path: Path) -> None:
     assert await read(path) == [1, 2]
 
 
-async def test_follow_drains_what_came_before_the_end(tmp_path: Path) -> None:
+async def test_follow_returns_the_lines_written_before_the_end(tmp_path: Path) -> None:
     path = tmp_path / "log"
     ended = asyncio.Event()
     write(path, 1)

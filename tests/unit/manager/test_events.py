@@ -96,7 +96,7 @@ def test_an_empty_network_allocation_emits_no_event() -> None:
 Told = tuple[str, str, str, Mapping[str, str]]
 
 
-async def test_what_a_manager_hears_of_by_a_snapshot_is_reported_too() -> None:
+async def test_changes_that_arrive_in_a_snapshot_emit_events() -> None:
     ahead, _ = new_store()
     behind, _ = new_store()
 

@@ -198,7 +198,7 @@ async def test_the_next_leader_goes_on_where_the_last_one_stopped(tmp_path: Path
         assert worker.engine.reading
 
 
-async def test_what_is_missing_is_reported_and_not_waited_for(tmp_path: Path) -> None:
+async def test_logs_of_an_unavailable_node_are_reported_missing_without_a_wait(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         worker = await swarm.add_worker("w1")
         await swarm.add_worker("w2")

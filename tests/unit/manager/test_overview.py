@@ -76,7 +76,7 @@ class Reader:
         return {task.id: task.node_id for task in tasks if task.state == "running" and task.desired == "running"}
 
 
-async def test_readers_follow_the_swarm(tmp_path: Path) -> None:
+async def test_overview_readers_receive_swarm_changes(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm, asyncio.TaskGroup() as group:
         first, second = await swarm.add_worker("w1"), await swarm.add_worker("w2")
         control = swarm.first.control()

@@ -129,7 +129,7 @@ async def test_node_endpoints(world: World) -> None:
 
 
 @pytest.mark.promise("nodes.remove.b1", "nodes.remove.status.200", "nodes.remove.query.force")
-async def test_node_removal(world: World) -> None:
+async def test_removing_a_live_node_needs_force(world: World) -> None:
     status, _, body = await world.manager("DELETE", "/nodes/w1")
     assert status == 400
     assert "is not down" in body["message"]
@@ -199,7 +199,7 @@ async def test_services_and_their_fields(world: World) -> None:
 
 @pytest.mark.promise("services.update.b1", "services.update.b2", "services.update.b4", "services.update.status.200",
                      "services.update.query.version", "services.remove.b1", "services.remove.status.200")  # fmt: skip
-async def test_update_and_removal(world: World) -> None:
+async def test_a_service_is_updated_and_removed_over_http(world: World) -> None:
     service_id = await world.create()
     (task_before,) = await world.swarm.until_running("web", 1)
     _, _, one = await world.manager("GET", "/services/web")
@@ -227,7 +227,7 @@ async def test_update_and_removal(world: World) -> None:
 
 @pytest.mark.promise("services.create.b4", "services.create.status.409", "services.create.b5",
                      "services.create.status.403")  # fmt: skip
-async def test_refused_services(world: World) -> None:
+async def test_invalid_or_duplicate_services_are_not_created(world: World) -> None:
     await world.create()
     for change, status, words in [
         ({}, 409, "name conflicts with an existing object"),

@@ -166,7 +166,7 @@ def test_the_wait_for_a_backup_has_a_time_limit():
         back_up(Manager(), argparse.Namespace(check=False, timeout=-1))
 
 
-def test_readers_get_neither_the_location_nor_what_an_error_quotes():
+def test_repository_location_and_error_details_are_masked_for_readers():
     masks = FIELDS["site.SiteReport"].special
     assert "ann" not in masks["Repository"]("sftp:ann@host:/backups")
     for field in ("Error", "CheckError"):
@@ -413,7 +413,7 @@ async def test_a_file_that_cannot_be_downloaded_is_no_damage(reason, error, tmp_
 
 
 @pytest.mark.parametrize(("read_only", "unprotected"), [(True, []), (False, ["logs"])])
-def test_what_a_global_service_only_reads_needs_no_backup(read_only, unprotected):
+def test_a_read_only_bind_of_a_global_service_needs_no_backup(read_only, unprotected):
     service = named("logs", mounts=[Mount(type="bind", source="/var/log", target="/logs", read_only=read_only)])
     service = replace(service, spec=replace(service.spec, mode=ServiceMode(global_=GlobalService())))
     assert report(view_of(FRESH, service)).unprotected == unprotected

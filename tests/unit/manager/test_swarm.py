@@ -164,7 +164,7 @@ async def test_of_two_managers_one_is_demoted_and_one_goes_on(tmp_path: Path, wh
         await other.control().create_service(service_spec())
 
 
-async def test_a_manager_leaves_and_the_others_agree(tmp_path: Path) -> None:
+async def test_a_manager_that_leaves_is_removed_from_raft(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
         assert swarm.first.manager is not None

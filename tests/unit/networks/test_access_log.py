@@ -55,7 +55,7 @@ def test_files_are_rotated_and_read_in_order(tmp_path: Path) -> None:
     assert read(LogFiles(tmp_path / "absent"), tail=5) == []
 
 
-def test_a_damaged_line_costs_no_other(tmp_path: Path) -> None:
+def test_a_damaged_line_is_skipped_and_its_neighbors_are_read(tmp_path: Path) -> None:
     files = LogFiles(tmp_path)
     files.append(line(1) + b"\0\0\xff\n" + line(2)[:20])
     assert read(files) == [1]

@@ -54,7 +54,7 @@ def test_unknown_names_are_forwarded_with_servfail_as_fallback() -> None:
     assert isinstance(ask("9.9.9.9.in-addr.arpa", "PTR"), Forward)
 
 
-def test_reverse_lookups() -> None:
+def test_a_ptr_query_returns_container_and_network_name() -> None:
     assert texts(reply("2.0.0.10.in-addr.arpa", "PTR")) == ["web.blue."]
 
 
@@ -154,7 +154,7 @@ def test_names_are_seen_on_shared_networks_only() -> None:
 @pytest.mark.parametrize(
     ("text", "pair"), [("db:data", ("db", "data")), ("/db:/me/data", ("db", "data")), ("db", ("db", "db"))]
 )
-def test_link_aliases_resolve(text: str, pair: tuple[str, str]) -> None:
+def test_a_link_is_split_into_name_and_alias(text: str, pair: tuple[str, str]) -> None:
     assert split_link(text) == pair
 
 

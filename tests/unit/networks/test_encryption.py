@@ -63,7 +63,7 @@ def test_messages_are_those_of_iproute2(ours: bytes, theirs: str) -> None:
     assert ours.hex() == packed(theirs).hex()
 
 
-def test_what_the_kernel_lists_is_read_back() -> None:
+def test_xfrm_states_and_policies_survive_encoding_and_decoding() -> None:
     state = State(THERE, 0xFEDCBA98, HERE, b"k" * 20)
     assert xfrm.read_state(xfrm.new_state(state)) == state
     assert xfrm.read_state(xfrm.new_state(state).replace(b"aohS", b"\1\0\0\0")) is None, "another program's"
@@ -76,7 +76,7 @@ def test_what_the_kernel_lists_is_read_back() -> None:
     assert xfrm.read_policy(bytes(opened)) == Policy(intact=False)
 
 
-def test_no_key_is_shown() -> None:
+def test_repr_hides_keys_and_secrets() -> None:
     secret, key = b"S" * 32, b"K" * 20
     shown = [
         SendingKey(spi=7, secret=secret),

@@ -29,7 +29,7 @@ def test_settings_are_for_the_containers_own_link() -> None:
         "x",
     ],
 )
-def test_other_settings_are_refused(text: str) -> None:
+def test_invalid_endpoint_sysctls_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="sysctl"):
         parse_sysctls({OPTION_SYSCTLS: text}, "eth0")
 

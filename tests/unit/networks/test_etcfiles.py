@@ -53,7 +53,7 @@ def test_the_own_name_leads_to_where_others_find_the_container(tmp_path: Path) -
         assert named == [address]
 
 
-def test_extra_hosts() -> None:
+def test_extra_hosts_are_parsed_and_validated() -> None:
     assert parse_extra_host("db:192.0.2.1") == [("192.0.2.1", "db")]
     assert parse_extra_host("db=::1") == [("::1", "db")]
     both = ["172.17.0.1", "fd00::1"]
@@ -74,7 +74,7 @@ def test_servers_a_container_cannot_reach_are_left_out() -> None:
     assert usable_upstreams(HOST, ["127.0.0.1"]) == ("127.0.0.1",)
 
 
-def test_container_resolver() -> None:
+def test_resolv_conf_combines_host_and_container_dns_settings() -> None:
     plain = container_resolver(HOST, dns=[], search=[], options=[], embedded=False)
     assert plain.text() == "search a.test b.test\nnameserver 192.0.2.53\noptions ndots:2 edns0\n"
     own = container_resolver(HOST, dns=["192.0.2.9"], search=["."], options=["rotate"], embedded=False)

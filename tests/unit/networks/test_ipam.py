@@ -91,7 +91,7 @@ def test_range_gateway_and_auxiliary_addresses_are_kept() -> None:
         (("10.0.0.0/24", "10.0.0.1", "", {"a": "10.0.0.1"}), "it is the gateway"),
     ],
 )
-def test_bad_subnets_are_named(arguments: tuple[str, ...], text: str) -> None:
+def test_invalid_subnets_are_refused_with_a_reason(arguments: tuple[str, ...], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         make_subnet(*arguments)  # type: ignore[arg-type]
 

@@ -68,7 +68,7 @@ def test_a_range_of_ipv6_runs_out() -> None:
         (("fd00::/64", "", "fd01::/80"), "invalid ip-range"),
     ],
 )
-def test_bad_subnets_are_named(arguments: tuple[str, ...], text: str) -> None:
+def test_invalid_subnets_are_refused_with_a_reason(arguments: tuple[str, ...], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         make_subnet6(*arguments)  # type: ignore[arg-type]
 

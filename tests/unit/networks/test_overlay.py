@@ -164,7 +164,7 @@ def test_an_overlay_endpoint_gets_the_assigned_address() -> None:
             overlay_endpoint(record, settings, WEB)
 
 
-def test_ipv6_addresses_stand_beside_the_others() -> None:
+def test_ipv6_vips_and_backends_are_tracked_along_with_ipv4() -> None:
     six = OverlayPool(subnet="fd00:77::/64", gateway="fd00:77::1")
     here, there = (replace(task(n, node), address6=f"fd00:77::a01:{n}") for n, node in ((3, HERE), (4, THERE)))
     virtual = replace(service(here, there), vip6="fd00:77::a01:2")

@@ -96,7 +96,7 @@ def test_a_range_takes_its_first_free_port_and_protocols_are_apart(ports: HostPo
     ports.close()
 
 
-def test_ephemeral_ports(ports: HostPorts) -> None:
+def test_ephemeral_ports_are_allocated_in_order_without_immediate_reuse(ports: HostPorts) -> None:
     """In order, also when one was given back: whoever still calls the last container finds nobody, not another."""
     wish = PortRequest("udp", 53, "127.0.0.1", range(0))
     got = [ports.take(wish) for _ in range(20)]

@@ -228,7 +228,7 @@ LOST = replace(task(5, THIRD, serving=False), node_down=True, lost=True)
         ([task(4, THERE, serving=False)], {THERE: RESPONDS}, []),
     ],
 )
-def test_which_tasks_get_traffic(tasks, nodes, expected) -> None:
+def test_serving_tasks_are_chosen_by_node_reachability(tasks, nodes, expected) -> None:
     assert serving_addresses(choose_serving_tasks(service(*tasks), nodes)) == [
         f"10.1.0.{number}" for number in expected
     ]
@@ -260,7 +260,7 @@ def test_connections_end_once_when_managers_and_probes_have_given_a_task_up(task
     assert not state.set_reachability({THIRD: verdict, THERE: RESPONDS}).abandoned
 
 
-def test_verdicts_change_the_backends_but_not_what_is_stored() -> None:
+def test_reachability_changes_the_backends_but_not_the_stored_service() -> None:
     state, web = OverlayState(), service(task(3), task(4, THERE))
     state.apply(OverlayChange(index=1, complete=True, update=[overlay()], update_services=[web]))
     effect = state.set_reachability({THERE: SILENT})

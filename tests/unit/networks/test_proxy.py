@@ -25,7 +25,7 @@ def test_the_header_is_as_the_format_says() -> None:
     )  # fmt: skip
 
 
-def test_the_header_names_ipv6_clients_too() -> None:
+def test_the_proxy_header_encodes_ipv6_addresses() -> None:
     made = header(("2001:db8::1", 56324), ("2001:db8::9", 443))
     addresses = "20010db800000000000000000000000120010db8000000000000000000000009"
     assert made[12:] == bytes.fromhex(f"21 21 0024 {addresses} dc04 01bb")

@@ -70,7 +70,7 @@ def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_har
     assert (early.mac, late.mac[:6]) == ("02:00:00:00:00:aa", "02:42:")  # as with dockerd
 
 
-def test_what_a_running_container_cannot_join_or_leave(catalog: NetworkStore) -> None:
+def test_invalid_connects_and_disconnects_are_refused_without_leaking_addresses(catalog: NetworkStore) -> None:
     running = start(catalog, "one")
     before = used(catalog)
     with pytest.raises(Forbidden, match="already exists in network one"):
@@ -119,7 +119,7 @@ def test_a_container_of_an_earlier_release_starts_with_aliases_on_the_default_br
 
 
 @pytest.mark.parametrize("name", ["bridge", "host", "none"])
-def test_what_earlier_releases_took_is_refused_to_new_containers_alone(name: str) -> None:
+def test_settings_that_earlier_releases_accepted_are_refused_only_for_new_containers(name: str) -> None:
     made = NetworkStore()
     driver = {"none": "null"}.get(name, name)
     subnet, gateway = ("10.9.0.0/24", "10.9.0.1") if name == "bridge" else ("", "")

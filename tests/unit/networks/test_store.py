@@ -39,7 +39,7 @@ def catalog() -> NetworkStore:
 @pytest.mark.promise(
     "networks.create.b3", "networks.create.b4", "networks.create.body.Driver", "networks.create.body.IPAM.Driver"
 )
-def test_network_defaults(catalog: NetworkStore) -> None:
+def test_a_new_network_defaults_to_a_bridge_with_a_free_subnet(catalog: NetworkStore) -> None:
     made = plan(catalog)
     assert made.driver == "bridge"
     assert made.ipam_driver == "default"
@@ -161,7 +161,7 @@ def test_network_removal_is_refused(catalog: NetworkStore) -> None:
 
 
 @pytest.mark.promise("networks.inspect.b3", "networks.list.b9")
-def test_containers_are_shown(catalog: NetworkStore) -> None:
+def test_a_network_view_lists_its_container_endpoints(catalog: NetworkStore) -> None:
     bridge = catalog.resolve("bridge")
     there = EndpointRecord(
         id="e1", network_id=bridge.id, network_name="bridge", address="172.17.0.2", prefix_len=16, mac="02:42:ac:11:0:2"
@@ -193,7 +193,7 @@ def test_containers_are_shown(catalog: NetworkStore) -> None:
     "networks.list.query.filters.name",
     "networks.list.query.filters.type",
 )
-def test_network_filters(catalog: NetworkStore) -> None:
+def test_the_network_list_applies_filters_and_refuses_invalid_ones(catalog: NetworkStore) -> None:
     catalog.add(blue := plan(catalog, "blue", labels={"tier": "front"}))
     catalog.add(plan(catalog, "green"))
 

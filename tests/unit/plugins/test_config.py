@@ -72,7 +72,7 @@ def test_malformed_config_documents_are_refused(raw: bytes) -> None:
         parse(raw)
 
 
-def test_unsupported_plugins() -> None:
+def test_unsupported_plugin_interfaces_and_network_types_are_refused() -> None:
     check_supported("p", read(LEAST))
     with pytest.raises(NotSupported, match=r"plugin p: interface docker\.networkdriver/1\.0 is not supported"):
         check_supported("p", read(LEAST, interface={"types": ["docker.networkdriver/1.0"], "socket": "p.sock"}))

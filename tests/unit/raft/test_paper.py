@@ -371,7 +371,7 @@ def test_all_members_apply_the_same_in_the_same_order() -> None:
     assert [net.data(raft_id) for raft_id in (1, 2, 3)] == [["a", "b", "c"]] * 3
 
 
-def test_a_new_leader_commits_what_its_predecessor_left() -> None:
+def test_a_new_leader_commits_its_predecessors_entries() -> None:
     """§6.4: the no-op of its term does it without a client."""
     net = Net(1, 2, 3)
     net.elect(1)
@@ -497,7 +497,7 @@ def test_changes_that_make_no_sense_are_refused(change: AddLearner, error: type[
 # Snapshots, reads, transfer
 
 
-def test_a_snapshot_that_the_log_contains_keeps_what_follows() -> None:
+def test_a_snapshot_that_the_log_contains_keeps_later_entries() -> None:
     """§5.1: if the log has the snapshot's last entry, the entries after it stay."""
     net = Net(1, 2, 3)
     net.elect(1)
@@ -611,7 +611,9 @@ def test_limits_that_contradict_each_other_are_refused() -> None:
         ((1, 2, 3), {1: 7, 9: 7, 8: 7}, 0),
     ],
 )
-def test_majorities_are_computed(voters: tuple[int, ...], reached: dict[int, int], agreed: int) -> None:
+def test_the_agreed_index_is_the_highest_that_a_majority_has(
+    voters: tuple[int, ...], reached: dict[int, int], agreed: int
+) -> None:
     assert quorum.agreed_index(voters, reached) == agreed
 
 

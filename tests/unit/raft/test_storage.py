@@ -38,7 +38,7 @@ def spoil(path: Path, statement: str) -> None:
     database.close()
 
 
-def test_what_was_saved_is_loaded_by_the_next_process(tmp_path: Path) -> None:
+def test_saved_raft_state_loads_after_reopening(tmp_path: Path) -> None:
     path = tmp_path / "raft.db"
     storage = SqliteStorage(path)
     assert storage.raft_id() is None

@@ -120,7 +120,7 @@ async def test_an_index_of_several_platforms(
     assert await copied(registries, images, registry) == OWN.manifest()
 
 
-async def test_statements_of_one_platform(
+async def test_a_pull_keeps_only_the_attestations_of_its_platform(
     images: ImageService, registries: Registries, registry: RegistryServer
 ) -> None:
     index = json.loads(publish(registry, "app", OTHER, OWN))
@@ -158,7 +158,7 @@ async def test_an_image_comes_without_statements_that_are_gone(
     assert await copied(registries, images, registry) == OWN.manifest()
 
 
-async def test_statements_have_a_limit(
+async def test_attestations_beyond_the_limit_are_dropped(
     images: ImageService, registries: Registries, registry: RegistryServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     publish(registry, "app", OWN)
@@ -188,7 +188,9 @@ async def test_statements_of_a_build_in_an_archive(
     assert predicates(registry, written) == [(entry["digest"], {"builder": {"id": "us"}})]
 
 
-async def test_what_an_image_without_statements_costs(registries: Registries, registry: RegistryServer) -> None:
+async def test_pulling_an_image_without_attestations_takes_five_requests(
+    registries: Registries, registry: RegistryServer
+) -> None:
     publish(registry, "app", OWN, OTHER, told=False)
     registry.requests.clear()
     await registries.pull(f"{registry.host}/app:1")

@@ -85,7 +85,7 @@ async def test_an_unknown_authority_is_not_trusted(
     assert await host.files() == (set(), set())
 
 
-async def test_a_registry_without_tls_is_told_apart(registries: Registries, name: str) -> None:
+async def test_a_plain_http_registry_gives_a_specific_error(registries: Registries, name: str) -> None:
     async with RegistryServer() as plain:
         plain.name = name
         with pytest.raises(Upstream, match="http: server gave HTTP response to HTTPS client"):

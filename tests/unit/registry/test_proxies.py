@@ -88,7 +88,7 @@ async def test_addresses_are_sent_as_they_are_written(server: Server) -> None:
         ("a.test b.test, /8, :80", "", "http://a.test http://b.test"),
     ],
 )
-def test_hosts_without_a_proxy(no_proxy: str, straight: str, by_proxy: str) -> None:
+def test_no_proxy_patterns_decide_which_hosts_bypass_the_proxy(no_proxy: str, straight: str, by_proxy: str) -> None:
     assert [host for host in straight.split() if not bypasses_proxy(URL(host), no_proxy)] == []
     assert [host for host in by_proxy.split() if bypasses_proxy(URL(host), no_proxy)] == []
 
@@ -102,7 +102,9 @@ async def test_mirrors_are_reached_through_the_proxy(server: Server, monkeypatch
 
 
 @pytest.mark.parametrize(("login", "sent"), [("", None), ("me:pw@", "Basic bWU6cHc=")])
-async def test_proxies_are_used(server: Server, monkeypatch: pytest.MonkeyPatch, login: str, sent: str | None) -> None:
+async def test_requests_honor_http_proxy_and_no_proxy(
+    server: Server, monkeypatch: pytest.MonkeyPatch, login: str, sent: str | None
+) -> None:
     monkeypatch.setenv("HTTP_PROXY", f"http://{login}127.0.0.1:{server.port}")
     await ask("http://elsewhere.invalid")
     assert server.asked == [

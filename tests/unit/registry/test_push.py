@@ -31,7 +31,7 @@ async def load(images: ImageService, image: TestImage, *names: str) -> None:
 
 
 @pytest.mark.promise("images.push.b1", "images.push.b2", "images.push.b3", "images.push.b5", "images.push.query.tag")
-async def test_what_is_pushed_can_be_pulled(
+async def test_a_pushed_image_can_be_pulled(
     host: Host, images: ImageService, registries: Registries, registry: RegistryServer
 ) -> None:
     image = two_layers()

@@ -92,7 +92,7 @@ def read(config: bytes) -> None:
     steps_of(Manifest(), found, RegistryServer())  # type: ignore[arg-type]
 
 
-def test_broken_caches() -> None:
+def test_malformed_or_oversized_cache_configs_are_refused() -> None:
     read(b'{"records":[{"digest":"sha256:2","inputs":[[{"link":0}]]}]}')
     for wrong in (
         b"[]",

@@ -22,7 +22,7 @@ def test_either_cache_key_gives_a_hit() -> None:
     assert cache.find(content) is None, "it has no files"
 
 
-def test_the_newest_files_win() -> None:
+def test_the_newest_result_of_a_cache_key_is_used() -> None:
     key = Key("sha256:step")
     assert Records([Record(key.digest, [NEW]), Record(key.digest, [OLD])]).find(key) == NEW
 

@@ -99,7 +99,7 @@ async def test_an_index_of_another_build_that_never_came(
 
 
 @pytest.mark.parametrize("status", [401, 503])
-async def test_a_failing_cache_service(
+async def test_cache_service_errors_hide_the_token_and_503_is_retried(
     host: Host, registries: Registries, service: tuple[ActionsService, str], stack: AsyncExitStack, status: int
 ) -> None:
     state, address = service
@@ -110,7 +110,7 @@ async def test_a_failing_cache_service(
     assert settings(address)["token"][:20] not in refused.value.message
 
 
-async def test_addresses_that_have_expired(
+async def test_an_expired_signed_url_fails_without_showing_its_signature(
     host: Host, registries: Registries, service: tuple[ActionsService, str], stack: AsyncExitStack
 ) -> None:
     state, address = service
@@ -135,7 +135,7 @@ def test_cache_options_of_clients_are_parsed() -> None:
         service_of({**given, "version": "1", "url": "http://b/"})
 
 
-def test_numbers_of_indexes() -> None:
+def test_the_next_index_key_increments_its_number() -> None:
     assert next_key("index", "") == "index#1"
     assert next_key("index", "index#9") == "index#10"
     with pytest.raises(InvalidArgument):

@@ -31,7 +31,7 @@ def test_a_full_clone_unpacks_the_release(release, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("checkout", ["shallow clone", "archive", "archive on a machine without git"])
-def test_any_other_checkout_skips_the_test(release, tmp_path, monkeypatch, checkout):
+def test_a_checkout_without_the_release_commit_skips_the_test(release, tmp_path, monkeypatch, checkout):
     run_git(tmp_path, "clone", "--depth=1", (tmp_path / "full").as_uri(), "copy")
     assert (tmp_path / "copy/file").exists()
     if checkout != "shallow clone":

@@ -33,7 +33,7 @@ PINNED = compare(roots(), set()).lines
 LEVEL = {"level": {"gate": 1}}
 
 
-def test_python_names_are_free():
+def test_renaming_python_identifiers_keeps_the_wire_schema():
     field = ("ingress", str, msgspec.field(default="", name="gate"))
     renamed = struct("Renamed", field, namespace={"level": {"ingress": 1}})
     found = compare(

@@ -121,7 +121,7 @@ def test_missing_and_outdated_records_are_hints():
     assert hints_for(slower_machine) == []
 
 
-def test_recording_replaces_what_ran_and_drops_what_is_gone():
+def test_recording_updates_costs_of_tests_that_ran_and_drops_deleted_tests():
     old = dict.fromkeys([CORE, UNIT, f"{OTHER}[kept]", f"{OTHER}[gone]", f"{FILE}::test_gone"], Cost(9, 9))
     suite = suite_of(CORE, OTHER, UNIT, costs=old, default=(CORE,))
     results = [

@@ -47,5 +47,5 @@ def test_a_private_limit_is_found(source):
         "# duration: a grace period\nstop(timeout=5)",
     ],
 )
-def test_other_numbers_are_allowed(source):
+def test_numbers_that_are_not_private_time_limits_are_allowed(source):
     assert private_limits(source) == []

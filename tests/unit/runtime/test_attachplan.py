@@ -42,7 +42,7 @@ def test_the_devices_that_a_bind_covers(destination, covered):
     assert find_covered_devices(specification, divide_mounts(specification)[1]) == covered
 
 
-def test_the_hosts_sysfs_stays_below_the_cgroups():
+def test_with_a_user_namespace_the_sysfs_bind_is_left_to_crun():
     for_crun, attachments = divide_mounts(build(userns=Path("/userns")))
     assert [mount["destination"] for mount in for_crun if mount["type"] == "bind"] == ["/sys"]
     assert attachments == []

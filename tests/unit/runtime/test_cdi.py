@@ -86,7 +86,7 @@ def test_cdi_devices_are_resolved(tmp_path: Path) -> None:
             asked("acme.org/dev=x")
 
 
-def test_a_specification_with_changes() -> None:
+def test_cdi_edits_are_applied_to_the_oci_spec() -> None:
     spec: dict[str, Any] = {
         "process": {"env": ["A=1", "B=2"], "user": {"uid": 0}},
         "linux": {"devices": [], "resources": {"devices": []}},

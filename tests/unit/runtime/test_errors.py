@@ -102,7 +102,9 @@ def test_error_for_a_workdir_that_is_not_a_directory(words: str) -> None:
         ("container `x` already exists", Internal),
     ],
 )
-def test_other_errors_keep_their_text_except_for_capitalization(words: str, kind: type[ShoalError]) -> None:
+def test_unrecognized_runtime_errors_keep_their_text_except_for_capitalization(
+    words: str, kind: type[ShoalError]
+) -> None:
     error = to_docker_error("create", words, {"args": ["true"], "cwd": "/"})
     reason = words.rfind(": ") + 2 if ": " in words else 0
     told = f"OCI runtime create failed: {words[:reason]}{words[reason].lower()}{words[reason + 1 :]}: unknown"

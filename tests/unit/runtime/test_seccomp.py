@@ -95,7 +95,7 @@ def test_keyring_calls_are_always_denied() -> None:
         ("CAP_BPF", "bpf"),
     ],
 )
-def test_capabilities_open_their_calls(capability: str, call: str) -> None:
+def test_a_capability_allows_its_system_calls(capability: str, call: str) -> None:
     assert call in allowed((capability,))
     assert call not in allowed(())
 

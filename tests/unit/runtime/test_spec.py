@@ -33,7 +33,7 @@ def namespaces(built: dict[str, Any]) -> dict[str, str | None]:
     return {item["type"]: item.get("path") for item in built["linux"]["namespaces"]}
 
 
-def test_defaults_are_dockers() -> None:
+def test_the_default_oci_spec_matches_dockers() -> None:
     built = build()
     assert built["root"] == {"path": "/r", "readonly": False}
     assert built["hostname"] == "box"
@@ -192,7 +192,7 @@ def test_resource_limits_reach_the_spec() -> None:
     assert spec.resource_warnings(spec.Resources(), host) == []
 
 
-def test_what_only_cgroups_of_version_1_have_is_left_out_of_version_2_with_a_warning() -> None:
+def test_cgroup_v1_options_are_dropped_on_v2_with_a_warning() -> None:
     wanted = spec.Resources(memory=100, memory_swappiness=0, oom_kill_disable=True)
     first, second = Host(cgroup_version=1), Host(cgroup_version=2)
     assert spec.oci_resources(wanted, first)["memory"] == {
@@ -232,7 +232,9 @@ def test_environment_has_dockers_defaults_which_entries_replace_or_remove() -> N
         ([], ["chown"], ["CAP_KILL"], ["CAP_CHOWN"]),
     ],
 )
-def test_choose_capabilities(add: list[str], drop: list[str], present: list[str], absent: list[str]) -> None:
+def test_capabilities_are_added_and_dropped(
+    add: list[str], drop: list[str], present: list[str], absent: list[str]
+) -> None:
     chosen = capabilities.choose(add=add, drop=drop)
     assert set(present) <= set(chosen)
     assert not set(absent) & set(chosen)

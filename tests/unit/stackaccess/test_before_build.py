@@ -58,7 +58,7 @@ async def test_one_refusal_has_the_grants_of_builds_services_and_networks(tmp_pa
         await world.refuses("POST", CHECK, {"Builds": [build("blog-web")]}, saying="tag:blog-web may belong")
 
 
-async def test_what_runs_already_or_fails_in_the_build_needs_no_grant(tmp_path):
+async def test_running_settings_and_invalid_dockerfiles_need_no_grant(tmp_path):
     builds = [build("shop-web", dockerfile_inline=text) for text in ("FROM busybox", "FROM", "FROM $A\nFROM scratch")]
     builds.append(build("shop-web", context="https://git.test/a.git"))
     async with world_in(tmp_path) as world:

@@ -453,7 +453,7 @@ async def test_a_plan_does_not_touch_another_stacks_service(tmp_path):
         await world.refuses("POST", "/swarm/plan", {"Changes": [change]})
 
 
-async def test_what_would_stall_the_leader_needs_a_grant(tmp_path):
+async def test_a_spec_that_would_stall_the_leader_needs_a_grant(tmp_path):
     def routes(hosts, paths):
         return site(",".join(f"h{n}.example.com" for n in range(hosts)), ",".join(f"/p{n}" for n in range(paths)))
 

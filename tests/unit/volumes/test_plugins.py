@@ -160,7 +160,7 @@ async def test_users_outlive_the_daemon_and_a_plugin_that_is_gone(bench: Bench) 
     await second.close()
 
 
-async def test_what_a_crash_left_mounted_is_unmounted(bench: Bench) -> None:
+async def test_plugin_volumes_left_mounted_by_a_crash_are_unmounted(bench: Bench) -> None:
     async with bench.plugin() as root:
         await bench.store.create(VolumeCreate(name="far", driver="little", driver_opts={"slow": "1"}))
         user = root / "volumes/far/user-c1"

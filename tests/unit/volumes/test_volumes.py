@@ -158,7 +158,7 @@ async def test_a_volume_set_aside_whose_record_did_not_go_is_whole_again(records
     "volumes.list.query.filters.dangling",
     "volumes.list.query.filters.driver",
 )
-async def test_volume_filters(store: VolumeStore) -> None:
+async def test_the_volume_list_applies_filters_and_refuses_invalid_ones(store: VolumeStore) -> None:
     for name in ("alpha", "beta", "gamma"):
         await store.create(VolumeCreate(name=name, labels={"tier": name[0]}))
     await store.hold("beta", "c1")
@@ -226,7 +226,7 @@ def test_invalid_options_are_refused(options: dict[str, str], text: str) -> None
         check_options("v", options)
 
 
-async def test_volume_events(records: Records, tmp_path: Path) -> None:
+async def test_create_mount_unmount_and_remove_emit_events(records: Records, tmp_path: Path) -> None:
     heard = EventRecorder()
     store = VolumeStore(records, tmp_path, heard)
     await store.start_up()
@@ -256,7 +256,7 @@ async def test_reconcile_releases_volumes_that_a_crash_left_in_use(store: Volume
     await store.remove("data")
 
 
-async def test_reconcile_unmounts_what_nobody_uses(records: Records, tmp_path: Path) -> None:
+async def test_reconcile_unmounts_unused_volumes(records: Records, tmp_path: Path) -> None:
     store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     await store.create(VolumeCreate(name="data", driver_opts={"type": "none", "device": str(tmp_path), "o": "bind"}))

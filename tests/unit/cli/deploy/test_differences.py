@@ -179,7 +179,7 @@ def test_detects_a_subnet_that_hides_the_gateway(subnet: str, refused: int, warn
     assert [len(found) for found in hostnetworks.check_subnets(stack, [bridge])] == [refused, warned]
 
 
-def test_detects_what_no_node_can_run() -> None:
+def test_a_spec_that_no_node_can_run_gets_a_reason() -> None:
     nodes, plain = [make.node("n1")], spec_of()
 
     def with_task(**parts):

@@ -45,7 +45,7 @@ def test_a_deployment_waits_for_the_task_of_a_service_that_is_scaled_to_0() -> N
 
 
 @pytest.mark.parametrize(("keys", "source"), [({"services": ["old"]}, "v"), ({"node": "down"}, "v"), ({}, "other")])
-def test_other_tasks_do_not_hold_a_deployment_up(keys, source) -> None:
+def test_only_removed_writers_of_the_same_volume_on_live_nodes_are_waited_for(keys, source) -> None:
     manager = Manager("running", "unread", **keys)
     handover.wait_for_removed_writers(manager, {source}, -1)
     assert manager.states == ["unread"]

@@ -48,7 +48,7 @@ def test_a_second_server_gets_the_data_read_only(command) -> None:
         "sh -c \\'",
     ],
 )
-def test_other_commands_of_a_database_get_a_warning(command) -> None:
+def test_a_non_server_command_on_live_database_files_gets_a_warning(command) -> None:
     assert outcome("postgres", command) == "warning"
 
 
@@ -68,7 +68,7 @@ def test_the_entrypoint_and_the_image_count() -> None:
         ("serve", "--migrate"),
     ],
 )
-def test_a_migration_can_write(own, command) -> None:
+def test_a_migration_on_live_data_gets_a_warning_only_with_a_backup_label(own, command) -> None:
     assert outcome(own, command) == "nothing"
     assert outcome(own, command, labels=BACKUP) == "warning"
 

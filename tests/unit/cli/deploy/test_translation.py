@@ -71,7 +71,7 @@ def test_the_restart_key_becomes_a_restart_policy(restart: str | None, expected:
     assert (policy.condition, policy.max_attempts) == expected
 
 
-def test_options_of_docker_run() -> None:
+def test_compose_keys_for_docker_run_options_are_translated() -> None:
     spec = spec_of(
         devices=[{"source": "/dev/a", "target": "/dev/b", "permissions": "r"}, "/dev/c"],
         privileged=True,

@@ -47,7 +47,7 @@ def taken_away(before, after):
         (BACKUP, DATA, "s_a will no longer be backed up"),
     ],
 )
-def test_what_goes_away_is_named_unless_another_service_gets_it(before, after, line):
+def test_dropped_hosts_ports_and_backups_are_reported_unless_another_service_takes_them(before, after, line):
     assert taken_away({"a": before}, {"a": after}) == [line]
     assert taken_away({"a": before}, {"renamed": before}) == []
     assert taken_away({"a": after}, {"a": before}) == []

@@ -155,7 +155,7 @@ def test_a_failed_import_leaves_no_incomplete_object(engine: Engine, source: Dat
     assert engine.containers == {}
 
 
-def test_a_failure_does_not_end_the_rest(engine: Engine, source: DataRoot, tmp_path: Path) -> None:
+def test_the_import_continues_after_one_object_fails(engine: Engine, source: DataRoot, tmp_path: Path) -> None:
     for file in tmp_path.glob("overlay2/*/diff/big"):
         file.unlink()
     carrier = carried(engine, source)

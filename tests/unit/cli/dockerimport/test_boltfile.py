@@ -22,7 +22,7 @@ def test_a_value_may_span_pages() -> None:
     assert dict(parse_file(large_bolt(b"things", large)).at(b"things").values()) == large
 
 
-def test_buckets_lie_in_buckets() -> None:
+def test_nested_buckets_are_read() -> None:
     top = parse_file(bolt({b"a": {b"b": {b"c": b"deep"}, b"d": b"value"}}))
     assert list(top.at(b"a", b"b").values()) == [(b"c", b"deep")]
     assert [key for key, _ in top.at(b"a").buckets()] == [b"b"]

@@ -15,7 +15,7 @@ from cli.host.dockerimport.source import MountPoint
 from tests.unit.cli.dockerimport import root as docker
 
 
-def test_all_kinds_are_read(tmp_path: Path) -> None:
+def test_images_volumes_networks_and_containers_are_read(tmp_path: Path) -> None:
     image = docker.image(tmp_path, ["app:1", "registry.example:5000/team/app:2"])
     docker.volumes(
         tmp_path, db={"Labels": {"a": "b"}}, far={"Options": {"type": "nfs", "device": ":/x", "o": "addr=h"}}

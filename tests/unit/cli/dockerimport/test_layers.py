@@ -41,7 +41,7 @@ def test_a_layer_that_is_known_is_not_sent(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("harm", ["missing", "short", "record", "cut", "link"])
-def test_damage_is_reported(tmp_path: Path, harm: str) -> None:
+def test_a_damaged_layer_file_is_refused(tmp_path: Path, harm: str) -> None:
     docker.image(tmp_path, ["app:1"])
     (file,) = tmp_path.glob("overlay2/*/diff/big")
     (around,) = tmp_path.glob("image/overlay2/layerdb/sha256/*/tar-split.json.gz")

@@ -53,7 +53,7 @@ def test_a_kernel_with_unknown_configuration_is_no_fault() -> None:
 
 
 @pytest.mark.parametrize(("in_swarm", "level"), [(True, Level.FAULT), (False, Level.WARNING)])
-def test_what_only_swarms_need_is_no_fault_without_one(in_swarm: bool, level: Level) -> None:
+def test_missing_vxlan_is_a_fault_only_in_a_swarm(in_swarm: bool, level: Level) -> None:
     (only,) = judge(kernel(BUILT_IN | {"VXLAN": "n"}), in_swarm=in_swarm, encrypted=False)
     assert only.level == level
     assert "VXLAN" in only.what
@@ -77,7 +77,7 @@ def test_a_kernel_without_seccomp_is_a_fault() -> None:
     assert "seccomp" in only.what
 
 
-def test_listings_are_read() -> None:
+def test_kernel_config_and_module_lists_are_parsed() -> None:
     assert read_options("CONFIG_VETH=m\n# CONFIG_X is not set\nCONFIG_BRIDGE=y\n") == {"VETH": "m", "BRIDGE": "y"}
     dep = "kernel/net/nf-x.ko.xz: kernel/a.ko\nkernel/fs/overlayfs/overlay.ko:\n"
     assert read_modules(dep, "kernel/drivers/net/veth.ko\n") == {"nf_x", "overlay", "veth"}

@@ -106,7 +106,7 @@ async def emptied() -> tuple[World, list[Task]]:
     return world, tasks
 
 
-async def test_a_node_that_is_down_reserves_only_what_it_knew() -> None:
+async def test_a_down_node_blocks_reuse_only_of_addresses_that_it_knew() -> None:
     world = World()
     await world.begin()
     known = [await world.start() for _ in range(6)]

@@ -87,7 +87,7 @@ async def test_tasks_become_pending_with_their_services_endpoint() -> None:
     assert sorted(ports) == [[DYNAMIC_MIN], [DYNAMIC_MIN + 1]]
 
 
-async def test_a_task_says_what_its_service_cannot_get() -> None:
+async def test_a_task_reports_the_allocation_error_of_its_service() -> None:
     store, _ = new_store()
     every = [PortConfig(target_port=80, published_port=number) for number in range(DYNAMIC_MIN, DYNAMIC_MAX + 1)]
 

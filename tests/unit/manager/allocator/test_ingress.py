@@ -159,7 +159,7 @@ async def test_nodes_receive_the_ingress_settings() -> None:
     assert [gate.node for gate in told.ingress_endpoints] == ["192.168.0.2"]
 
 
-def test_a_task_shows_what_its_user_chose() -> None:
+def test_a_task_shows_ingress_subnets_only_if_the_user_chose_them() -> None:
     place = NetworkAttachment(network_id="n", addresses=["10.11.0.3/16"])
     for network, subnets in ((OWN, ["10.11.0.0/16"]), (INGRESS, None)):
         made = SwarmNetwork(id="n", spec=network, vni=300, pools=network.ipam_options.configs)

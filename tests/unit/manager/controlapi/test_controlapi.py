@@ -119,7 +119,7 @@ def test_bad_services_are_refused_by_name(bad: ServiceSpec, words: str) -> None:
 
 
 @pytest.mark.parametrize("image", GOOD_IMAGES)
-def test_images_by_any_name(image: str) -> None:
+def test_all_forms_of_image_reference_are_accepted(image: str) -> None:
     validate.service_spec(spec(image=image))
 
 
@@ -202,7 +202,7 @@ def test_an_empty_string_equals_an_omitted_field() -> None:
         ),
     ],
 )
-def test_bad_swarm_specs(bad: SwarmSpec, kind: type[errors.ShoalError], words: str) -> None:
+def test_bad_swarm_specs_are_refused(bad: SwarmSpec, kind: type[errors.ShoalError], words: str) -> None:
     with pytest.raises(kind, match=words):
         validate.swarm_spec(bad)
 
@@ -299,7 +299,7 @@ async def test_a_published_port_has_one_owner() -> None:
     ],
 )
 @pytest.mark.promise("nodes.update.b2", "nodes.update.b3", "nodes.update.b6", "nodes.update.b7")
-async def test_bad_node_specs(given: NodeSpec, words: str) -> None:
+async def test_bad_node_specs_are_refused(given: NodeSpec, words: str) -> None:
     _, writes, _ = await api(make.node("n1"))
     with pytest.raises(errors.InvalidArgument, match=words):
         await writes.update_node(ops.UpdateNode(ref="n1", spec=given, version=1))
@@ -412,7 +412,7 @@ async def test_filters_of_nodes_and_services() -> None:
     "tasks.list.query.filters.id", "tasks.list.query.filters.name", "tasks.list.query.filters.service",
     "tasks.list.query.filters.node", "tasks.list.query.filters.label", "tasks.list.query.filters.desired-state",
 )  # fmt: skip
-async def test_filters_of_tasks() -> None:
+async def test_the_task_list_applies_filters_and_refuses_invalid_ones() -> None:
     store, writes, _ = await api(make.node("n1"), make.node("n2"))
     await writes.create_service(ops.CreateService(spec=spec("web")))
     service = find_service(store.view(), "web")
@@ -460,7 +460,7 @@ async def test_ambiguous_references_are_refused() -> None:
             find_node(store.view(), ref)
 
 
-def test_reachability_is_what_the_leader_says() -> None:
+def test_manager_reachability_comes_from_the_leader() -> None:
     node = make.node("m", manager_status=ManagerStatus(raft_id=5, addr="a"))
 
     def status(members: ops.Members) -> tuple[bool, str]:

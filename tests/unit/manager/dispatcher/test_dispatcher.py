@@ -149,7 +149,7 @@ def test_the_time_of_the_first_run_is_kept() -> None:
         ("unix:", ""),
     ],
 )
-def test_peer_addresses(peer: str, host: str) -> None:
+def test_the_host_is_extracted_from_a_peer_address(peer: str, host: str) -> None:
     assert host_of(peer) == host
 
 

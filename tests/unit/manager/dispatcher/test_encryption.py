@@ -62,7 +62,7 @@ async def test_a_node_of_an_older_version_is_not_informed_of_the_network() -> No
 
 
 @pytest.mark.parametrize(("driver", "heard"), [(ENCRYPTED, True), (Driver(), False)])
-async def test_a_new_key_is_told_to_all_where_there_are_encrypted_networks(driver: Driver, heard: bool) -> None:
+async def test_a_new_key_reaches_all_nodes_if_a_network_is_encrypted(driver: Driver, heard: bool) -> None:
     store, truth = await swarm(able(1, 11, 12), able(2, 21, 22), driver=driver)
     before = truth.version
     async with store.watch(("nodes",)) as changes:

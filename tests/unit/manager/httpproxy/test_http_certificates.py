@@ -255,7 +255,7 @@ def test_retry_after_has_seconds_or_a_date() -> None:
     ("refused", "delays_s", "url"),
     [(True, [60, 180, 540, 1620, 4860, 14580, 21600], ""), (False, [5, 15, 45, 135, 405, 900, 900], "open")],
 )
-def test_failures_back_off(refused: bool, delays_s: list[int], url: str) -> None:
+def test_failed_acme_orders_are_retried_with_growing_delays(refused: bool, delays_s: list[int], url: str) -> None:
     order = AcmeOrder(directory="https://a.test/", url="open")
     for delay_s in delays_s:
         order = renewal.record_order_failure(order, "failed", 0, refused=refused)

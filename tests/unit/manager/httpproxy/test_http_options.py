@@ -134,7 +134,7 @@ def test_dns_credentials_cannot_run_programs_or_read_files(line: str) -> None:
     ],
     ids=["users", "dns", "page"],
 )
-async def test_what_a_route_names_must_be_usable_and_stays(
+async def test_secrets_and_configs_of_a_route_must_be_valid_and_cannot_be_removed(
     kind: Kind, option: str, value: str, good: str, bad: str
 ) -> None:
     store, writes, _ = await api()

@@ -40,7 +40,7 @@ def publishing(service: ServiceSpec, port: int, mode: str = "ingress") -> Servic
     return replace(service, endpoint_spec=EndpointSpec(ports=ports))
 
 
-def test_labels_are_normalized() -> None:
+def test_route_hosts_and_paths_are_normalized() -> None:
     labels = httplabels.parse_main_route(
         routed(host="Shop.test, *.b.test,shop.test", path="/api, /a/b/", tls="off").labels
     )

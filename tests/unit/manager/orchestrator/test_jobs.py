@@ -65,7 +65,7 @@ async def test_a_leader_lost_after_any_step_costs_no_completion_and_adds_none(in
     assert {task.desired_label for task in tasks(model)} == {"complete"}
 
 
-async def test_what_a_lost_node_has_not_finished_runs_elsewhere() -> None:
+async def test_unfinished_job_tasks_of_a_lost_node_run_elsewhere() -> None:
     model = Model()
     await model.begin(3)
     await execute(model, job(6, concurrent=3))

@@ -67,7 +67,7 @@ def test_other_tasks_resolve_the_kept_host_name():
 
 
 @pytest.mark.parametrize("entry", [{"image": "app"}, at("data", replicas=2)])
-def test_other_tasks_use_their_container_id_as_host_name(entry):
+def test_stateless_or_multi_replica_tasks_use_their_container_id_as_host_name(entry):
     assert next_task(service_of(entry)).hostname == ""
 
 

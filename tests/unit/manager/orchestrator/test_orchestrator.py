@@ -152,7 +152,9 @@ def test_failures_in_a_row_are_counted_until_a_task_has_run_for_a_while() -> Non
         ("none", S.FAILED, False),
     ],
 )
-def test_restart_conditions(condition: str, state: TaskState, restarts: bool) -> None:
+def test_the_restart_condition_decides_whether_an_ended_task_is_replaced(
+    condition: str, state: TaskState, restarts: bool
+) -> None:
     service = make.service(task=make.template(restart=RestartPolicy(condition=condition)))
     ended = make.task(service, 1, state=state)
     found = plan(service, [ended])
@@ -356,7 +358,7 @@ def test_the_update_of_a_global_service_waits_for_no_lost_node() -> None:
     assert [task.node_id for task in made] == ["n2"]
 
 
-def test_a_global_service_is_updated_too() -> None:
+def test_a_global_service_is_updated_one_node_at_a_time() -> None:
     mode = ServiceMode(global_=GlobalService())
     old = make.service(mode=mode)
     service = make.service(mode=mode, task=make.template("busybox:2"), version=2, update=UpdateConfig(parallelism=1))

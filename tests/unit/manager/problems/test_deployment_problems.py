@@ -69,5 +69,5 @@ def test_a_problem_during_or_just_after_a_deployment_names_it(after_s):
         "no change",
     ],
 )
-def test_any_other_problem_stays_as_it_is(problem, revisions):
+def test_problems_unrelated_to_a_deployment_are_unchanged(problem, revisions):
     assert with_deployments(view(WEB, *revisions), [problem]) == [problem]

@@ -221,7 +221,7 @@ ORDINARY = {
 
 
 @pytest.mark.parametrize("clients", ORDINARY.values(), ids=ORDINARY)
-def test_ordinary_traffic_sends_nothing(clients):
+def test_ordinary_traffic_raises_no_alert(clients):
     assert Site().run(650, *clients) == {}
 
 

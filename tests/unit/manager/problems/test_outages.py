@@ -329,7 +329,7 @@ def test_a_node_that_is_joining_is_no_fault_at_first():
     assert (len(after(50, N1, new)), len(after(65, N1, new))) == (0, 1)
 
 
-def test_a_flapping_node_with_a_standby_copy_is_not_told_to_give_it_up():
+def test_the_hint_for_a_flapping_node_with_a_standby_copy_suggests_a_move():
     service, node = labelled(DATABASE, "move"), make.node("n2", losses=[NOW - NS] * 3)
     (problem,) = [
         problem for problem in listed(node, service, make.task(service, on="n2")) if problem.key == "flapping/n2"

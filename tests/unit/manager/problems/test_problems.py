@@ -151,7 +151,7 @@ def nodes(*items: Node, **observations: Any) -> list[Problem]:
     return judge(view(*items), [], Observations("n1", **observations), NOW)
 
 
-def test_nodes_tell_what_is_wrong_with_them() -> None:
+def test_unhealthy_nodes_and_a_missing_leader_are_problems() -> None:
     well, down = make.node("n1"), changed(make.node("n2", state=NodeState.DOWN), message="heartbeat failure")
     assert nodes(well) == []
     (found,) = nodes(well, down, silent=["n2"])

@@ -34,7 +34,7 @@ def given(decisions: list[Decision]) -> list[tuple[str, list[str]]]:
     return [(decision.node_id, to_environment(decision.task.generic_resources)) for decision in decisions]
 
 
-def test_what_a_node_offers_is_counted_or_named() -> None:
+def test_generic_resources_are_parsed_as_counted_or_named() -> None:
     assert parse(["ssd=3", "gpu=UUID1", "gpu = UUID2"]) == [
         counted_resource("ssd", 3),
         named_resource("gpu", "UUID1"),

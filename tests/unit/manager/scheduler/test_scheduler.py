@@ -110,7 +110,7 @@ def test_ended_and_unwanted_tasks_do_not_count() -> None:
          "no suitable node (scheduling constraints not satisfied on 2 nodes; 1 node not available for new tasks)"),
     ],
 )  # fmt: skip
-def test_the_reason_counts_nodes_by_what_they_lack(nodes: list, arguments: dict, reason: str) -> None:  # type: ignore[type-arg]
+def test_the_pending_reason_counts_nodes_by_failed_filter(nodes: list, arguments: dict, reason: str) -> None:  # type: ignore[type-arg]
     decision = decide(pending(1, **arguments), nodes, [])[0]
     assert (decision.node_id, decision.reason) == ("", reason)
 
@@ -263,6 +263,6 @@ def test_constraints_select_nodes(expression: str, met: bool) -> None:
 @pytest.mark.parametrize(
     "expression", ["node.role", "node.role = a", " == a", "node.role == ", "node role == a", "node.id == é"]
 )
-def test_malformed_constraints_are_named(expression: str) -> None:
+def test_malformed_constraints_are_refused(expression: str) -> None:
     with pytest.raises(InvalidArgument):
         constraints.parse([expression])

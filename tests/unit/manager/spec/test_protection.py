@@ -123,7 +123,7 @@ async def test_new_host_names_and_paths_do_not_bypass_a_protection() -> None:
         assert [site.policy(path, host).users_secret for path in ("/", "/api/", "/pub/")] == ["users", "users", ""]
 
 
-async def test_other_values_apply_at_once_unless_they_only_admit_more() -> None:
+async def test_protection_changes_apply_at_once_unless_they_only_admit_more() -> None:
     site = await Site().create(release("1", LOGIN | {"allow": "10.0.0.0/24"}))
     await site.update(release("2", {"basic-auth": "secret:others", "allow": "10.0.0.0/8, ::/0"}))
     assert (site.policy().users_secret, site.policy().allow) == ("others", ("10.0.0.0/24",))
@@ -298,7 +298,7 @@ async def test_only_a_named_prefix_is_stripped_in_place_of_the_own() -> None:
 
 
 @pytest.mark.parametrize("name", ["shoal.env.ALLOW", "shoal.ssh.allow", "shoal.smtp.basic-auth"])
-async def test_other_labels_are_no_misspelled_protection(name: str) -> None:
+async def test_unrelated_labels_are_not_taken_for_misspelled_protection_labels(name: str) -> None:
     site = await Site().create(release("1", {}, **{name: "users"}))
     assert site.service.spec.labels[name] == "users"
 

@@ -158,7 +158,7 @@ async def test_dropped_proposal_fails_dependent_transactions() -> None:
     assert writers.store.view().all(Service)[1].meta.version == 2
 
 
-async def test_what_a_cancelled_writer_sent_is_seen_by_the_next() -> None:
+async def test_the_next_writer_sees_the_transaction_of_a_cancelled_writer() -> None:
     writers = Writers()
     first = await writers.write(create("a", "web"))
     first.cancel()

@@ -51,7 +51,7 @@ async def test_update_of_an_old_version_is_refused_whole() -> None:
     assert current.registry_auth == "1"
 
 
-async def test_creating_what_exists_is_refused() -> None:
+async def test_creating_an_object_with_an_existing_id_is_refused() -> None:
     store, _ = new_store()
     await put(store, a_service("a", "web"))
     with pytest.raises(errors.OutOfSequence):
