@@ -27,14 +27,14 @@ class Merged(Generic[K, V]):
             self._parts[owner] = part
         for key in before.keys() - part.keys():
             self._owners[key].remove(owner)
-            self._update(key)
+            self._recompute_value(key)
         for key, value in part.items():
             if key not in before:
                 self._owners.setdefault(key, []).append(owner)
             if key not in before or before[key] != value:
-                self._update(key)
+                self._recompute_value(key)
 
-    def _update(self, key: K) -> None:
+    def _recompute_value(self, key: K) -> None:
         self._changed.add(key)
         if owners := self._owners[key]:
             self.values[key] = self._parts[owners[-1]][key]

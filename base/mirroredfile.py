@@ -37,7 +37,7 @@ class MirroredFile(NamedTuple):
     def contents(self) -> Iterator[bytes]:
         """The contents of the existing copies, the first copy's first."""
         for path in self:
-            content = _read(path)
+            content = _read_if_present(path)
             if content is not None:
                 yield content
 
@@ -50,17 +50,17 @@ class MirroredFile(NamedTuple):
         """Give both copies the good content. A bad first copy is set aside, unless it is a secret (`keep=False`), which
         must not lie about. A full disk is no obstacle: a good copy exists."""
         try:
-            self._repair(content, mode, keep=keep)
+            self._repair_copies(content, mode, keep=keep)
         except OSError as error:
             log.warning("failed to write mirror copy file=%s reason=%s", self.first, error)
 
-    def _repair(self, content: bytes, mode: int, *, keep: bool) -> None:
-        before = _read(self.first)
+    def _repair_copies(self, content: bytes, mode: int, *, keep: bool) -> None:
+        before = _read_if_present(self.first)
         if before != content:
             aside = set_aside(self.first).name if keep and before else "nothing"
             write_durably(self.first, content, mode)
             log.warning("restored a lost or damaged file from its mirror copy file=%s kept=%s", self.first, aside)
-        if _read(self.second) != content:
+        if _read_if_present(self.second) != content:
             write_durably(self.second, content, mode)
 
     def remove(self) -> None:
@@ -85,7 +85,7 @@ def aside_name(path: Path, why: str) -> Path:
     return aside
 
 
-def _read(path: Path) -> bytes | None:
+def _read_if_present(path: Path) -> bytes | None:
     try:
         return path.read_bytes()
     except (FileNotFoundError, NotADirectoryError):

@@ -43,7 +43,7 @@ class Pool:
         future: asyncio.Future[R] = asyncio.get_running_loop().create_future()
         self._open += 1
         if len(self._threads) < min(self._open, self._most):
-            self._begin()
+            self._start_thread()
         self._jobs.put((future, lambda: function(*args, **kwargs)))
         return await future
 
@@ -52,7 +52,7 @@ class Pool:
         await to_its_end(self.run(function, *args, **kwargs))
         await asyncio.sleep(0)  # raises a cancellation that `to_its_end` has put off
 
-    def _begin(self) -> None:
+    def _start_thread(self) -> None:
         # A process that ends without `close` waits for no daemon thread.
         thread = threading.Thread(target=self._run_jobs, name=f"{self._name}_{len(self._threads)}", daemon=True)
         thread.start()
@@ -68,10 +68,10 @@ class Pool:
                 except BaseException as error:  # noqa: BLE001 - handed to the caller, whatever the error is
                     failure = error
             with contextlib.suppress(RuntimeError):  # the loop is closed, and nobody waits
-                future.get_loop().call_soon_threadsafe(self._deliver, future, result, failure)
+                future.get_loop().call_soon_threadsafe(self._deliver_result, future, result, failure)
             del job, future, call, result, failure  # a waiting thread holds nothing
 
-    def _deliver(self, future: asyncio.Future[Any], result: Any, failure: BaseException | None) -> None:
+    def _deliver_result(self, future: asyncio.Future[Any], result: Any, failure: BaseException | None) -> None:
         self._open -= 1
         if future.done():
             return

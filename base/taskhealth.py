@@ -97,7 +97,7 @@ class Health:
     def record_failure(self, error: BaseException, object_id: str = "", *, expected: bool = False) -> int:
         """Record and log a failure. Returns the length of its series."""
         now, text = time.monotonic(), describe(error)
-        self._expire(now)
+        self._expire_failures(now)
         series = self.failures.get(object_id)
         known = series is not None and series.error == text
         if series is None:
@@ -125,7 +125,7 @@ class Health:
 
     def problems(self) -> list[Problem]:
         now = time.monotonic()
-        self._expire(now)
+        self._expire_failures(now)
         problems = [
             Problem(self.name, State.FAILING, series.error, series.last_s - series.first_s, series.count, object_id)
             for object_id, series in self.failures.items()
@@ -134,7 +134,7 @@ class Health:
         busy_s = now - min(self.busy_since.values(), default=now)
         return [*problems, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else problems
 
-    def _expire(self, now: float) -> None:
+    def _expire_failures(self, now: float) -> None:
         self.failures = {key: failure for key, failure in self.failures.items() if now - failure.last_s < STEADY_S}
 
 

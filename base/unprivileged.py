@@ -111,13 +111,13 @@ class Unprivileged:
         while True:
             began_s = loop.time()
             try:
-                await self._run(sockets, options)
+                await self._run_process(sockets, options)
             except OSError as error:
                 log.error("failed to start helper process name=%s error=%s", self._name, error)
             if loop.time() - began_s < SOON_S:
                 await asyncio.sleep(AGAIN_S)
 
-    async def _run(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
+    async def _run_process(self, sockets: Sequence[socket.socket], options: Mapping[str, Any]) -> None:
         """Until the process has ended. Raises OSError."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         errors, their_errors = socket.socketpair()
@@ -152,7 +152,7 @@ class Unprivileged:
                 errors.setblocking(False)
                 self._connected(ours)
                 while text := await loop.sock_recv(errors, READ_BYTES):
-                    self._log(text.decode(errors="replace"))
+                    self._log_process_output(text.decode(errors="replace"))
                 status = await asyncio.to_thread(process.wait)
                 log.error("helper process exited, restarting name=%s status=%d", self._name, status)
             finally:
@@ -164,7 +164,7 @@ class Unprivileged:
                     process.kill()
                     await asyncio.to_thread(process.wait)
 
-    def _log(self, text: str) -> None:
+    def _log_process_output(self, text: str) -> None:
         """Lines begin with their level. Lines of a traceback don't."""
         levels = logging.getLevelNamesMapping()
         for line in text.splitlines():

@@ -69,7 +69,7 @@ async def join(addr: str, token: str, clock: Clock, availability: str = "") -> I
     parsed = parse_token(token)
     for attempt in range(1, ATTEMPTS + 1):
         try:
-            return await _join(addr, parsed, clock, availability)
+            return await _join_through_manager(addr, parsed, clock, availability)
         except _Broken:
             if attempt == ATTEMPTS:
                 raise
@@ -77,7 +77,7 @@ async def join(addr: str, token: str, clock: Clock, availability: str = "") -> I
     raise AssertionError("the last attempt returns or raises")
 
 
-async def _join(addr: str, token: Token, clock: Clock, availability: str) -> Identity:
+async def _join_through_manager(addr: str, token: Token, clock: Clock, availability: str) -> Identity:
     pool = Pool("ca-join", 1)
     try:
         root_pem = await pool.run(fetch_root, addr, token.digest)
@@ -88,7 +88,7 @@ async def _join(addr: str, token: Token, clock: Clock, availability: str) -> Ide
     try:
         async with asyncio.timeout(HANDSHAKE_S):
             await connection.channel_ready()  # until then, failing handshakes are repeated
-        return await _obtain(connection, root_pem, availability)
+        return await _obtain_identity(connection, root_pem, availability)
     except TimeoutError:
         raise _Broken(f"{addr}: the connection was closed during the handshake") from None
     except Unauthorized:  # the token was rotated after its acceptance
@@ -110,7 +110,7 @@ async def renew(addr: str, identity: Identity, now_ns: int = 0) -> Identity:
         proof = KeyPair(identity.renewal_pem + identity.intermediates_pem, identity.key_pem)
     connection = open_channel(addr, proof, identity.root_pem)
     try:
-        fresh = await _obtain(connection, identity.root_pem)
+        fresh = await _obtain_identity(connection, identity.root_pem)
     finally:
         await connection.close(None)
     if (fresh.node_id, fresh.cluster_id) != (identity.node_id, identity.cluster_id):
@@ -130,7 +130,7 @@ async def renew_any(addrs: Sequence[str], identity: Identity, now_ns: int = 0) -
     raise last
 
 
-async def _obtain(connection: grpc.aio.Channel, root_pem: bytes, availability: str = "") -> Identity:
+async def _obtain_identity(connection: grpc.aio.Channel, root_pem: bytes, availability: str = "") -> Identity:
     key = new_key()
     message = IssueCertificateRequest(csr_pem=request(key), availability=availability)
     response = await call(connection, CA_ISSUE, message, timeout=ISSUE_S)

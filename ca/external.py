@@ -59,7 +59,7 @@ async def sign(
         profile = {"profile": authority.options["profile"]} if "profile" in authority.options else {}
         try:
             pem = await _request_signature(authority.url, request | profile)
-            _check(pem, csr_pem, [node_id, unit, cluster_id], root_pem)
+            _check_issued_certificate(pem, csr_pem, [node_id, unit, cluster_id], root_pem)
             return pem
         except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError, ValueError) as error:
             # The text goes to the node that asked, and to its log. The URL can hold a login or a token.
@@ -88,7 +88,7 @@ async def _request_signature(url: str, request: dict[str, Any]) -> bytes:
     return reply.result.certificate.encode()
 
 
-def _check(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) -> None:
+def _check_issued_certificate(pem: bytes, csr_pem: bytes, names: Sequence[str], root_pem: bytes) -> None:
     """Raises ValueError."""
     certificate, request = x509.load_pem_x509_certificate(pem), x509.load_pem_x509_csr(csr_pem)
     try:

@@ -96,18 +96,18 @@ class Identity:
         return int(certificate.not_valid_after_utc.timestamp()) * NS
 
 
-def _split(pem: bytes) -> list[bytes]:
+def _split_pem_blocks(pem: bytes) -> list[bytes]:
     return [part.lstrip(b"\n") + _PEM_END + b"\n" for part in pem.split(_PEM_END)[:-1]]
 
 
 def split_bundle(pem: bytes) -> frozenset[bytes]:
     """The certificates of a bundle, each in PEM, to compare bundles."""
-    return frozenset(_split(pem))
+    return frozenset(_split_pem_blocks(pem))
 
 
 def _split_identity_pem(pem: bytes) -> tuple[bytes, bytes, bytes]:
     """The node's certificate, the certificate for renewal, and the intermediate certificates (both maybe empty)."""
-    parts = _split(pem)
+    parts = _split_pem_blocks(pem)
     kinds = [is_authority(x509.load_pem_x509_certificate(part)) for part in parts]
     renewal = [part for part, above in zip(parts[1:], kinds[1:], strict=True) if not above]
     intermediates = [part for part, above in zip(parts[1:], kinds[1:], strict=True) if above]

@@ -55,7 +55,7 @@ class Renewer:
         self._rng = rng
         self._wanted_role = identity.role
         self._wake = asyncio.Event()
-        self._due_ns = self._plan()
+        self._due_ns = self._plan_renewal_time()
 
     def role_wanted(self, role: str) -> None:
         """The node's desired role (`SessionMessage.role`)."""
@@ -71,7 +71,7 @@ class Renewer:
     async def run(self) -> None:
         failures = 0
         while True:
-            await self._sleep(retry_after_s(failures) if failures else self._seconds_until_due())
+            await self._sleep_until_woken(retry_after_s(failures) if failures else self._seconds_until_due())
             if not failures and self._seconds_until_due() > 0:
                 continue
             try:
@@ -80,7 +80,7 @@ class Renewer:
                 failures += 1
                 log.warning("failed to renew the certificate failures=%d error=%s", failures, error)
                 continue
-            self._due_ns = self._plan()
+            self._due_ns = self._plan_renewal_time()
             try:
                 await self._renewed(self.identity)
             except Exception:
@@ -90,7 +90,7 @@ class Renewer:
             # A lagging manager may still give the old role: ask again, but not in a tight loop.
             failures = 0 if self.identity.role == self._wanted_role else failures + 1
 
-    def _plan(self) -> int:
+    def _plan_renewal_time(self) -> int:
         return renewal_at(self.identity.issued_ns, self.identity.expires_ns, self._rng.random())
 
     def _seconds_until_due(self) -> float:
@@ -98,7 +98,7 @@ class Renewer:
             return 0.0
         return max(0.0, (self._due_ns - self._clock.now_ns()) / NS)
 
-    async def _sleep(self, seconds: float) -> None:
+    async def _sleep_until_woken(self, seconds: float) -> None:
         try:
             async with asyncio.timeout(min(seconds, SLEEP_MAX_S)):
                 await self._wake.wait()

@@ -53,17 +53,17 @@ class CaServer:
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.make_service_handler`."""
-        return {CA_GET_ROOT: (ANYONE, self._get_root), CA_ISSUE: (ANYONE, self._issue)}
+        return {CA_GET_ROOT: (ANYONE, self._get_root), CA_ISSUE: (ANYONE, self._issue_certificate)}
 
     async def _get_root(self, message: GetRootCARequest, peer: Peer) -> GetRootCAResponse:
         return GetRootCAResponse(root_ca_pem=rotation.trusted_roots_pem(self._registry.cluster()))
 
-    async def _issue(self, message: IssueCertificateRequest, peer: Peer) -> IssueCertificateResponse:
+    async def _issue_certificate(self, message: IssueCertificateRequest, peer: Peer) -> IssueCertificateResponse:
         public_key = requested_key(message.csr_pem)
         cluster = self._registry.cluster()
         if not cluster.root_ca.key_pem:
             raise Unavailable("this manager holds no signing key")
-        node_id, role = await self._decide(peer)
+        node_id, role = await self._decide_id_and_role(peer)
         if cluster.spec.ca_config.external_cas:
             certificate = await external.sign(
                 cluster.spec.ca_config.external_cas,
@@ -101,7 +101,7 @@ class CaServer:
             ),
         )
 
-    async def _decide(self, peer: Peer) -> tuple[str, str]:
+    async def _decide_id_and_role(self, peer: Peer) -> tuple[str, str]:
         """Node id and role of the new certificate; `peer` was verified against the authority of its role."""
         if peer.role.startswith(JOIN_PREFIX):
             return swarm_id(), peer.role.removeprefix(JOIN_PREFIX)

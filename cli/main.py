@@ -25,7 +25,7 @@ def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
     if isinstance(sys.stdout, io.TextIOWrapper):  # users' text may not fit the locale's encoding
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        return _dispatch(words)
+        return _dispatch_command(words)
     except ShoalError as error:
         output.print_error(error.message)
         return 1
@@ -33,7 +33,7 @@ def main(argv: Sequence[str] | None = None, program: str = "shoal") -> int:
         return INTERRUPTED_STATUS
 
 
-def _dispatch(words: list[str]) -> int:
+def _dispatch_command(words: list[str]) -> int:
     if output.program == "shoald" and words[0].startswith("-"):
         return _daemon_help()
     if words[:1] == ["__complete"]:

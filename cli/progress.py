@@ -28,7 +28,7 @@ class Progress:
         self._drawn = 0
         self._began = time.monotonic()
         self._lock, self._ended = threading.Lock(), threading.Event()
-        self._ticker = threading.Thread(target=self._tick, name="progress", daemon=True)
+        self._ticker = threading.Thread(target=self._redraw_periodically, name="progress", daemon=True)
 
     def __enter__(self) -> Self:
         if self._live:
@@ -50,7 +50,7 @@ class Progress:
         if changed and line and not self._live:
             output.write(self._stream, f"{line}\n")
 
-    def _tick(self) -> None:
+    def _redraw_periodically(self) -> None:
         while not self._ended.wait(TICK_S):
             self._draw()
 

@@ -43,7 +43,7 @@ class Snapshot:
         for package in packages:
             for name, path in _modules_of(package, os.path.join(root, package)):
                 if name not in sys.modules:
-                    self._modules[name] = path, isal_zlib.compress(_read(path))
+                    self._modules[name] = path, isal_zlib.compress(_read_bytes(path))
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         """None leaves the module to Python's own finder, which uses cached bytecode."""
@@ -77,13 +77,13 @@ def _modules_of(package: str, directory: str) -> Iterator[tuple[str, str]]:
             yield from _modules_of(f"{package}.{entry.name}", entry.path)
 
 
-def _read(path: str) -> bytes:
+def _read_bytes(path: str) -> bytes:
     with open(path, "rb", buffering=0) as file:
         return file.read()
 
 
 def _has_content(path: str, content: bytes) -> bool:
     try:
-        return _read(path) == content
+        return _read_bytes(path) == content
     except OSError:
         return False

@@ -171,7 +171,7 @@ class Daemon:
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
         )
-        self._engine.networks.follow(self._swarm, self._swarm.refresh_description)
+        self._engine.networks.use_managers(self._swarm, self._swarm.refresh_description)
         self._engine.networks.share_ports(self._swarm.release_port)
         self._called = _local_host_names() | {split_host(host)[1] for host in config.hosts}
         self._ui = EmbeddedUi(config, self._called)
@@ -210,7 +210,7 @@ class Daemon:
             *access.routes(
                 lambda: self._swarm.manager().access,
                 self._access_port.apply_now,
-                lambda stacks: self._gate.needs(stacks),
+                lambda stacks: self._gate.required_grants(stacks),
             ),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),

@@ -113,7 +113,7 @@ class Engine:
             api_socket=api_socket,
             own_sockets=own_sockets,
             plugins=self.finder,
-            keep_log=self.task_logs.keep,
+            keep_log=self.task_logs.archive_log,
         )
         self.containers = Containers(deps)
         self.plugins.volumes_of, self.plugins.logged_by = (
@@ -173,10 +173,10 @@ class Engine:
                 await ensure_busybox(self.store, BUSYBOX)
             self._open = stack.pop_all()
 
-    async def settle(self) -> None:
+    async def accept_record_loss(self) -> None:
         """An operator has looked at the unknown objects: the next start removes objects without a record."""
-        await self.records.settle()
-        await self.plugins.settle()
+        await self.records.accept_record_loss()
+        await self.plugins.accept_record_loss()
 
     async def close(self) -> None:
         """Let go of everything; containers run on."""

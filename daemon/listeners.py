@@ -137,10 +137,10 @@ async def listen_for_readers(main: App, swarm_wide: App, config: Config, stack: 
         except (OSError, Conflict) as error:
             log.warning("failed to open the readers' socket path=%s error=%s", path, error)
         else:
-            stack.callback(_remove, path)
+            stack.callback(_remove_socket_file, path)
 
 
-def _remove(path: Path) -> None:
+def _remove_socket_file(path: Path) -> None:
     with contextlib.suppress(OSError):
         path.unlink()
 
@@ -158,14 +158,14 @@ async def open_sockets(address: str, port: int) -> list[socket.socket]:
     deadline = time.monotonic() + LEAVING_S
     while True:
         try:
-            return await asyncio.to_thread(_open, address, port)
+            return await asyncio.to_thread(_open_tcp_listener, address, port)
         except OSError as error:
             if error.errno != errno.EADDRINUSE or time.monotonic() > deadline:
                 raise Conflict(f"failed to listen on tcp://{address}:{port}: {error.strerror or error}") from None
         await asyncio.sleep(0.05)
 
 
-def _open(address: str, port: int) -> list[socket.socket]:
+def _open_tcp_listener(address: str, port: int) -> list[socket.socket]:
     """Raises OSError."""
     address_infos = dict.fromkeys(
         socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)

@@ -86,7 +86,7 @@ def run(words: Sequence[str]) -> int:
         with _sole_owner(config):
             enter_private_mount_namespace(config.exec_root)
             privileges.keep_only_capabilities(USED, for_good=False)
-            uvloop.run(_serve(config, words, manager))
+            uvloop.run(_run_daemon(config, words, manager))
     except ShoalError as error:
         log.critical("the daemon failed: %s", error.message)
         return 1
@@ -125,7 +125,7 @@ def _without_collections() -> Iterator[None]:
         gc.enable()
 
 
-async def _serve(config: daemon_config.Config, words: Sequence[str], manager: ServiceManager) -> None:
+async def _run_daemon(config: daemon_config.Config, words: Sequence[str], manager: ServiceManager) -> None:
     # Late: these imports start threads, and the namespace comes first.
     with _without_collections():
         with tlsclient.without_authorities():
@@ -165,14 +165,14 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         manager.notify("STOPPING=1")
     finally:
         try:
-            await _end(daemon, manager)
+            await _shut_down(daemon, manager)
         finally:
             await watchdog.close()
     if fatal:
         raise Internal(fatal[0])
 
 
-async def _end(daemon: Daemon, manager: ServiceManager) -> None:
+async def _shut_down(daemon: Daemon, manager: ServiceManager) -> None:
     daemon.host_ends = await is_host_shutting_down()
     asking = TaskOwner("end")
     if daemon.host_ends:

@@ -35,12 +35,12 @@ class Recovery:
 
     async def remove_unknown(self, ids: Sequence[str], *, everything: bool) -> Losses:
         unknown = self._engine.containers.unknown
-        chosen = sorted(unknown.ids) if everything else unknown.select(ids)
+        chosen = sorted(unknown.ids) if everything else unknown.resolve_ids(ids)
         before = await self.losses()
         for container_id in chosen:
             await unknown.remove(container_id)
         if everything:
-            await self._engine.settle()
+            await self._engine.accept_record_loss()
         return before
 
 

@@ -54,7 +54,7 @@ class SelfTest:
                 result.step = "network"
                 await engine.networks.create(NetworkCreate(name=name, internal=True, labels=_LABELS))
                 result.step = "container"
-                status, output = await self._resolve(name, image)
+                status, output = await self._run_nslookup(name, image)
             if status == 0:
                 return SelfTestResult()
             result.step = "dns" if status == _NOT_RESOLVED else "container"
@@ -69,7 +69,7 @@ class SelfTest:
             await self.clean_up()
         return result
 
-    async def _resolve(self, name: str, image: str) -> tuple[int, str]:
+    async def _run_nslookup(self, name: str, image: str) -> tuple[int, str]:
         """Exit code and output. nslookup asks the DNS server, and never /etc/hosts."""
         containers = self._engine.containers
         body = CreateBody(

@@ -157,7 +157,7 @@ class System:
             system_time=rfc3339nano(self._clock.now_ns()),
             logging_driver=self._config.log_driver,
             kernel_version=platform.release(),
-            operating_system=_release().get("PRETTY_NAME", "Linux"),
+            operating_system=_read_os_release().get("PRETTY_NAME", "Linux"),
             architecture=platform.machine(),
             registry_config=_describe_registries(self._config),
             ncpu=len(cpus.cpus_for_containers()),
@@ -184,7 +184,7 @@ class System:
             kernel_memory_tcp=self._host.kernel_tcp,
             cgroup_driver=self._config.cgroup_driver if scopes.is_systemd_running() else "cgroupfs",
             cgroup_version=str(self._host.cgroup_version),
-            os_version=_release().get("VERSION_ID", ""),
+            os_version=_read_os_release().get("VERSION_ID", ""),
             warnings=[
                 *_find_warnings(self._config, self._host),
                 *(swarm.warnings or ()),
@@ -300,7 +300,7 @@ def _engine_id(data_root: Path) -> str:
     return ":".join(letters[at : at + 4] for at in range(0, 48, 4))
 
 
-def _release() -> dict[str, str]:
+def _read_os_release() -> dict[str, str]:
     try:
         return platform.freedesktop_os_release()
     except OSError:

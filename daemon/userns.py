@@ -35,7 +35,7 @@ def apply_remapping(config: Config) -> Config:
     if number == 0:
         log.warning("userns-remap: root cannot be mapped to itself; containers use the host's user namespace")
         return config
-    uids, gids = (ranges_of(_read(path), name, number) for path in (SUBUID, SUBGID))
+    uids, gids = (ranges_of(_read_or_empty(path), name, number) for path in (SUBUID, SUBGID))
     for ranges, path in ((uids, SUBUID), (gids, SUBGID)):
         if not ranges:
             raise InvalidArgument(f"userns-remap: {path} has no range for the user {name}")
@@ -67,7 +67,7 @@ def _parse_ranges(text: str) -> list[tuple[str, int, int]]:
     return ranges
 
 
-def _read(path: Path) -> str:
+def _read_or_empty(path: Path) -> str:
     try:
         return path.read_text()
     except FileNotFoundError:
@@ -97,17 +97,17 @@ def _make_own_user() -> None:
     try:
         pwd.getpwnam(OWN_USER)
     except KeyError:
-        _run(["useradd", "--system", "--user-group", "--no-create-home", "--shell", "/bin/false", OWN_USER])
+        _run_command(["useradd", "--system", "--user-group", "--no-create-home", "--shell", "/bin/false", OWN_USER])
         log.info("created the user for userns-remap name=%s", OWN_USER)
     number = pwd.getpwnam(OWN_USER).pw_uid
-    texts = [_read(SUBUID), _read(SUBGID)]
+    texts = [_read_or_empty(SUBUID), _read_or_empty(SUBGID)]
     first = free_range(*texts)
     for text, flag in zip(texts, ("--add-subuids", "--add-subgids"), strict=True):
         if not ranges_of(text, OWN_USER, number):
-            _run(["usermod", flag, f"{first}-{first + SIZE - 1}", OWN_USER])
+            _run_command(["usermod", flag, f"{first}-{first + SIZE - 1}", OWN_USER])
 
 
-def _run(command: Sequence[str]) -> None:
+def _run_command(command: Sequence[str]) -> None:
     try:
         run_program(command, timeout_s=30)
     except ProgramError as error:

@@ -38,7 +38,7 @@ class Stamp(NamedTuple):
 
 def read_stamp(root: Path) -> Stamp | None:
     """None if the file is missing or holds the placeholder."""
-    match = re.fullmatch(rf"({_HASH}) (\d+)(?: (\d+))?( dirty)?", _read(root / STAMP))
+    match = re.fullmatch(rf"({_HASH}) (\d+)(?: (\d+))?( dirty)?", _read_or_empty(root / STAMP))
     return Stamp(match[1], int(match[2]), int(match[3] or 0), bool(match[4])) if match else None
 
 
@@ -76,11 +76,11 @@ def _head_from_files(root: Path) -> str:
     """Empty if the repository stores its references in another format (reftable)."""
     directory = root / ".git"
     if directory.is_file():  # a worktree or a submodule
-        directory = root / _read(directory).removeprefix("gitdir: ")
-    head = _read(directory / "HEAD")
+        directory = root / _read_or_empty(directory).removeprefix("gitdir: ")
+    head = _read_or_empty(directory / "HEAD")
     if head.startswith("ref: "):
-        name, shared = head.removeprefix("ref: "), directory / _read(directory / "commondir")
-        head = _read(shared / name) or _find_packed_ref(_read(shared / "packed-refs"), name)
+        name, shared = head.removeprefix("ref: "), directory / _read_or_empty(directory / "commondir")
+        head = _read_or_empty(shared / name) or _find_packed_ref(_read_or_empty(shared / "packed-refs"), name)
     return head if re.fullmatch(_HASH, head) else ""
 
 
@@ -88,7 +88,7 @@ def _find_packed_ref(references: str, name: str) -> str:
     return next((line.partition(" ")[0] for line in references.splitlines() if line.endswith(f" {name}")), "")
 
 
-def _read(path: Path) -> str:
+def _read_or_empty(path: Path) -> str:
     try:
         return path.read_text(errors="replace").strip()
     except OSError:

@@ -97,7 +97,7 @@ def new_attachment(view: View, network: SwarmNetwork, request: AttachRequest, no
     if request.address:
         address: str | Exhausted = addresses.take_this(network.id, request.address)
     else:
-        address = addresses.take(network.id)
+        address = addresses.allocate(network.id)
     if isinstance(address, Exhausted):
         raise Unavailable(address.message)
     if known is not None:

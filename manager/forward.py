@@ -107,7 +107,7 @@ class LeaderLink:
         self._way: tuple[str, Exchanges[ForwardRequest, ForwardResponse]] | None = None
         self._closing = TaskOwner("leader-link")
 
-    def bind(self, handlers: ops.Handlers) -> None:
+    def set_handlers(self, handlers: ops.Handlers) -> None:
         """Set the handlers for operations here."""
         missing = set(ops.OPERATIONS) - set(handlers)
         assert not missing, f"no handler for {missing}"
@@ -135,9 +135,9 @@ class LeaderLink:
             Unavailable: no leader was found in time, or the leader was lost on the way and the outcome is unknown.
             ShoalError: the operation's own error, of the same kind on every manager.
         """
-        return await execute_in_scope(self._execute, operation)
+        return await execute_in_scope(self._execute_on_leader, operation)
 
-    async def _execute(self, operation: ops.Operation) -> Any:
+    async def _execute_on_leader(self, operation: ops.Operation) -> Any:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + LEADER_WAIT_S
         while True:
@@ -164,7 +164,7 @@ class LeaderLink:
                 return True
             except errors.ShoalError:
                 return False
-        request = _request(operation)
+        request = _encode_request(operation)
         for addr in addrs:
             way = Exchanges(self._channels(addr), CONTROL_CALL)
             try:
@@ -194,7 +194,7 @@ class LeaderLink:
     def on_certificate_renewed(self) -> None:
         """This node has another certificate. Connections with the old certificate get no new calls, for it will expire.
         Their present calls come to their end."""
-        self._retire()
+        self._retire_connection()
 
     async def close(self) -> None:
         way, self._way = self._way, None
@@ -203,23 +203,23 @@ class LeaderLink:
         await self._closing.close()
 
     async def _forward(self, addr: str, operation: ops.Operation) -> Any:
-        request = _request(operation)
+        request = _encode_request(operation)
         response = await self._exchanges_with(addr).call(request, timeout=FORWARD_TIMEOUT_S)
         return msgspec.msgpack.decode(response.result, type=ops.OPERATIONS[type(operation)])
 
     def _exchanges_with(self, addr: str) -> Exchanges[ForwardRequest, ForwardResponse]:
         if self._way is None or self._way[0] != addr:
-            self._retire()
+            self._retire_connection()
             self._way = addr, Exchanges(self._channels(addr), CONTROL_CALL)
         return self._way[1]
 
-    def _retire(self) -> None:
+    def _retire_connection(self) -> None:
         old, self._way = self._way, None
         if old is not None:
             self._closing.spawn(old[1].close(FORWARD_TIMEOUT_S), name="close")
 
 
-def _request(operation: ops.Operation) -> ForwardRequest:
+def _encode_request(operation: ops.Operation) -> ForwardRequest:
     return ForwardRequest(method=ops.WIRE_NAMES[type(operation)], arguments=msgspec.msgpack.encode(operation))
 
 

@@ -75,12 +75,12 @@ class Leadership:
         while True:
             await asyncio.sleep(CHECK_S)
             stuck = [problem for problem in taskhealth.list_problems() if _makes_no_progress(problem)]
-            if stuck and not await self._hand_over(stuck[0]):
+            if stuck and not await self._transfer_leadership(stuck[0]):
                 for problem in stuck:
                     if problem.state is State.STALLED:
                         taskhealth.interrupt(problem.task, TimeoutError(f"no progress for {problem.seconds:.0f} s"))
 
-    async def _hand_over(self, cause: Problem) -> bool:
+    async def _transfer_leadership(self, cause: Problem) -> bool:
         now = asyncio.get_running_loop().time()
         if now < self._next_handover_s:
             return False

@@ -274,7 +274,7 @@ class Manager:
             )
             parts = self._parts = self._build_parts(raft_id, storage)
             server.open(self._handlers(parts))
-            await self._serve(parts, ready, new)
+            await self._run_components(parts, ready, new)
         except LogRolledBack:
             mark_as_rolled_back(storage.path)
             raise
@@ -333,11 +333,11 @@ class Manager:
         """The benchmark of commits adds a method here."""
         return parts.rpc_handlers()
 
-    async def _serve(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
+    async def _run_components(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
         leader_loops = rehearsal.gate_loops(self.store, parts.leader_loops(), self.repository_read)
         leader_loops = releasegate.gate_loops(self.store, leader_loops)
-        leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
+        leadership = Leadership(parts.raft, lambda: self._initialize_or_migrate_store(parts.raft), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,
             "cluster": lambda: self._follow_cluster(parts.raft),
@@ -375,7 +375,7 @@ class Manager:
                 return
             raise next(error for error in group_error.exceptions if not isinstance(error, _Removed)) from group_error
 
-    async def _prepare(self, raft: RaftNode) -> None:
+    async def _initialize_or_migrate_store(self, raft: RaftNode) -> None:
         """A new leader's first act: migrate the store, or write the first objects of a new swarm."""
         await migrate(self.store)
         if self._founding is None or self.store.view().cluster() is not None:

@@ -114,7 +114,7 @@ class Parts:
             partial(ask_managers, store, node_id, channel),
             local_usage,
         )
-        link.bind(with_scoped(store, self._operation_handlers()))
+        link.set_handlers(with_scoped(store, self._operation_handlers()))
         logs = ServiceLogs(store, raft, channel, dispatcher.logs.subscribe)
         self.overview_watch = OverviewWatch(store, self.problem_list, self.node_health)
         self.tunnels = Tunnels(advertise_addr, link.execute, store.view)

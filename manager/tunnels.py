@@ -53,12 +53,12 @@ class Tunnel:
     def close(self) -> None:
         self._closed.set()
 
-    async def give(self, data: bytes) -> None:
+    async def feed_from_node(self, data: bytes) -> None:
         """Bytes from the node. Returns once the buffer can take more."""
         if not self._closed.is_set():
             await self._run_until_closed(self._pending.put(data))
 
-    async def take(self) -> TunnelReceived:
+    async def next_for_node(self) -> TunnelReceived:
         """For the node, which always waits here: so its end is noticed."""
         self.called.set()
         try:
@@ -84,7 +84,7 @@ async def _await_work(work: Awaitable[Any]) -> Any:
     return await work
 
 
-async def _copy(source: Tunnel, target: Tunnel) -> None:
+async def _copy_stream(source: Tunnel, target: Tunnel) -> None:
     while data := await source.read():
         await target.write(data)
     await target.write(b"")  # returns once the node has taken the last data
@@ -151,15 +151,15 @@ class Tunnels:
         async with self._to_node(node, "") as far:
             with self._register_tunnel(peer.node_id) as (tunnel_id, near):
                 yield RelayResponse(tunnel_id=tunnel_id)
-                async with run_alongside(_copy(near, far)) as up, run_alongside(_copy(far, near)) as down:
+                async with run_alongside(_copy_stream(near, far)) as up, run_alongside(_copy_stream(far, near)) as down:
                     await asyncio.wait((up, down), return_when=asyncio.FIRST_COMPLETED)
 
     async def _handle_send(self, message: TunnelSend, peer: Peer) -> TunnelSent:
-        await self._get_tunnel(message.id, peer).give(message.data)
+        await self._get_tunnel(message.id, peer).feed_from_node(message.data)
         return TunnelSent()
 
     async def _handle_receive(self, message: TunnelReceive, peer: Peer) -> TunnelReceived:
-        return await self._get_tunnel(message.id, peer).take()
+        return await self._get_tunnel(message.id, peer).next_for_node()
 
     def _get_tunnel(self, tunnel_id: str, peer: Peer) -> Tunnel:
         tunnel = self._tunnels.get(tunnel_id)

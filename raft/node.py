@@ -155,7 +155,7 @@ class RaftNode:
         self._applied = stored.snapshot.index
         self._core = Raft(raft_id=self.raft_id, limits=self._config.limits, rng=self._rng, stored=stored)
         self._running = True
-        self._pump()
+        self._flush_core_output()
 
     async def _wait_until_broken(self) -> None:
         """Raise errors of callbacks in `run`."""
@@ -186,7 +186,7 @@ class RaftNode:
             if stall_s := self.disk_stall_s():
                 self._slow_write = loop.time(), stall_s
             self._maybe_yield_leadership()
-            self._pump()
+            self._flush_core_output()
             if not self._core.needs_ticks():
                 self._ticks_needed.clear()
                 await self._ticks_needed.wait()
@@ -223,7 +223,7 @@ class RaftNode:
         is_recent = asyncio.get_running_loop().time() - ended < SLOW_WRITE_MEMORY_S
         return self.disk_stall_s() or (waited_s if is_recent else 0.0)
 
-    def _pump(self) -> None:
+    def _flush_core_output(self) -> None:
         """After every input: send early messages, and wake the worker for the rest."""
         with self._stop_on_error():
             self._flush_output()
@@ -252,7 +252,7 @@ class RaftNode:
             self._wake.clear()
             while self._core.has_ready():
                 await self._process_ready(self._core.ready())
-                self._pump()
+                self._flush_core_output()
                 await asyncio.sleep(0)
 
     async def _process_ready(self, ready: Ready) -> None:
@@ -268,7 +268,7 @@ class RaftNode:
             self._machine.restore(ready.snapshot.index, ready.snapshot.data)
             self._applied, self._applied_bytes = ready.snapshot.index, 0
         for entry in ready.committed:
-            self._apply(entry)
+            self._apply_entry(entry)
         for read in ready.reads:
             self._reads.on_answer(read)
         if ready.snapshot is not None or ready.committed:
@@ -294,7 +294,7 @@ class RaftNode:
         finally:
             self._writing_since = None  # here: a late loop must not be taken for a hanging disk
 
-    def _apply(self, entry: Entry) -> None:
+    def _apply_entry(self, entry: Entry) -> None:
         assert entry.index == self._applied + 1, f"entry {entry.index} after {self._applied}"
         result = self._machine.apply(entry.index, entry.data) if entry.kind is EntryKind.DATA else None
         self._applied = entry.index
@@ -342,7 +342,7 @@ class RaftNode:
         if self._core.rolled_back:
             self._failure = LogRolledBack()
             self._broken.set()
-        self._pump()
+        self._flush_core_output()
 
     def connection_lost(self, peer: int) -> None:
         self._core.connection_lost(peer)
@@ -352,7 +352,7 @@ class RaftNode:
 
     def snapshot_done(self, peer: int, *, delivered: bool) -> None:
         self._core.report_snapshot(peer, delivered=delivered)
-        self._pump()
+        self._flush_core_output()
 
     # Proposals
 
@@ -397,7 +397,7 @@ class RaftNode:
         self._gathering = False
         self._crowd = len(self._proposals)
         if self._running:
-            self._pump()
+            self._flush_core_output()
 
     def _fail_proposals(self, *, everything: bool) -> None:
         """Leadership is gone: notify the proposers, except for those with a committed entry about to be applied."""
@@ -409,7 +409,7 @@ class RaftNode:
 
     async def add_learner(self, raft_id: int, addr: str) -> None:
         """Let a new member follow the log without a vote. Leader only; raises as `propose`, and Conflict."""
-        await self._change(AddLearner(raft_id=raft_id, addr=addr))
+        await self._change_membership(AddLearner(raft_id=raft_id, addr=addr))
 
     async def promote(self, raft_id: int) -> None:
         """Give a learner its vote, once it has caught up. Leader only.
@@ -420,7 +420,7 @@ class RaftNode:
         deadline = loop.time() + self._config.catch_up_timeout_s
         while True:
             try:
-                return await self._change(Promote(raft_id=raft_id))
+                return await self._change_membership(Promote(raft_id=raft_id))
             except (NotLeader, LeadershipLost):
                 raise
             except Unavailable:
@@ -431,13 +431,13 @@ class RaftNode:
     async def remove(self, raft_id: int) -> None:
         """Remove a member for good (a removed leader steps down). Raises as `propose`; NotFound; Conflict if the
         reachable rest would be no majority."""
-        await self._change(Remove(raft_id=raft_id))
+        await self._change_membership(Remove(raft_id=raft_id))
 
     async def update_addr(self, raft_id: int, addr: str) -> None:
         """A member listens elsewhere now. Raises as `propose`, and NotFound."""
-        await self._change(UpdateAddr(raft_id=raft_id, addr=addr))
+        await self._change_membership(UpdateAddr(raft_id=raft_id, addr=addr))
 
-    async def _change(self, change: Change) -> None:
+    async def _change_membership(self, change: Change) -> None:
         self._must_run()
         await self._watch_commit(self._core.propose_change(change))
 
@@ -450,7 +450,7 @@ class RaftNode:
         if to == self.raft_id:
             return
         self._core.transfer(to)
-        self._pump()
+        self._flush_core_output()
         limit_s = (self._config.limits.election_tick + 1) * self._config.tick_s
         try:
             async with asyncio.timeout(limit_s):
@@ -480,7 +480,7 @@ class RaftNode:
 
     def _ask_read_point(self, context: int) -> None:
         self._core.read_index(context)
-        self._pump()
+        self._flush_core_output()
 
     # State
 

@@ -66,7 +66,7 @@ def _program(name: str, parser: argparse.ArgumentParser) -> Program:
 
 
 def daemon() -> Program:
-    return _program("shoald", settings._parser())
+    return _program("shoald", settings._build_parser())
 
 
 def commands() -> list[Program]:

@@ -22,7 +22,7 @@ async def open_relay_socket(transport: Transport) -> AsyncIterator[str]:
     owner = TaskOwner("relay")
 
     def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        owner.spawn(_relay(transport, reader, writer), name="connection")
+        owner.spawn(_relay_connection(transport, reader, writer), name="connection")
 
     with tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp") as directory:  # a socket's path must be short
         path = f"{directory}/api.sock"
@@ -33,7 +33,7 @@ async def open_relay_socket(transport: Transport) -> AsyncIterator[str]:
             await owner.close()
 
 
-async def _relay(transport: Transport, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _relay_connection(transport: Transport, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with closing(writer):
         try:
             far_reader, far_writer = await asyncio.open_connection(sock=await asyncio.to_thread(transport.connect))
@@ -41,11 +41,11 @@ async def _relay(transport: Transport, reader: asyncio.StreamReader, writer: asy
             log.warning("cannot reach the daemon error=%s", error)
             return
         with closing(far_writer):
-            async with run_alongside(_copy(reader, far_writer)):
-                await _copy(far_reader, writer)
+            async with run_alongside(_copy_stream(reader, far_writer)):
+                await _copy_stream(far_reader, writer)
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with suppress(OSError):
         while data := await reader.read(READ_BYTES):
             writer.write(data)

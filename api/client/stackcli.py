@@ -57,14 +57,14 @@ def run_docker_stack(
     Cancelled.
     """
     command = _command_as_user(user, [docker_program(), "stack", *arguments])
-    return _run(f"docker stack {arguments[0]}", command, socket, text, user, cancelled)[0]
+    return _run_command(f"docker stack {arguments[0]}", command, socket, text, user, cancelled)[0]
 
 
 def has_compose(socket: Path, user: int | None, cancelled: threading.Event | None = None) -> bool:
     """Whether `shoal deploy` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
     command = _command_as_user(user, ["/usr/bin/env", "docker", "compose", "version"])
     try:
-        _run("docker compose version", command, socket, "", user, cancelled)
+        _run_command("docker compose version", command, socket, "", user, cancelled)
     except InvalidArgument:
         return False
     return True
@@ -84,7 +84,7 @@ def run_shoal(
     program = ["cli"] if user is None else ["cli.host.deployas", str(user)]
     command = [sys.executable, "-I", "-m", *program, words[0], f"--timeout={WAIT_S}", *words[1:]]
     variables = {"LOGNAME": author} | ({} if plan is None else {confirmedplan.VARIABLE: plan})
-    output, warnings = _run(f"shoal {words[0]}", command, socket, text, user, cancelled, variables)
+    output, warnings = _run_command(f"shoal {words[0]}", command, socket, text, user, cancelled, variables)
     return [*warnings.splitlines(), *output.splitlines()]
 
 
@@ -92,7 +92,7 @@ def _command_as_user(user: int | None, command: list[str]) -> list[str]:
     return command if user is None else [sys.executable, "-I", "-S", str(BECOME), str(user), *command]
 
 
-def _run(
+def _run_command(
     name: str,
     command: Sequence[str],
     socket: Path,
@@ -126,7 +126,7 @@ def _run(
             start_new_session=foreign,
         ) as process:
             try:
-                output, errors = _wait(process, name, cancelled)
+                output, errors = _wait_for_output(process, name, cancelled)
             finally:
                 if foreign and process.returncode is None:
                     os.killpg(process.pid, signal.SIGKILL)  # with Compose, which may be the one that blocks
@@ -144,7 +144,7 @@ def _configure_docker(directory: Path, headers: Mapping[str, str], user: int | N
             os.chown(path, user, user)
 
 
-def _wait(process: subprocess.Popen[str], name: str, cancelled: threading.Event | None) -> tuple[str, str]:
+def _wait_for_output(process: subprocess.Popen[str], name: str, cancelled: threading.Event | None) -> tuple[str, str]:
     """The stdout and stderr of the process, once it has exited."""
     deadline = time.monotonic() + DEPLOY_S
     while time.monotonic() < deadline:

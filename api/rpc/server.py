@@ -118,7 +118,10 @@ def make_service_handler(
         verify: on a manager's port always `ca.tls.ServerTls.verify`.
     """
     return _Service(
-        {method.path: _bind(method, roles, handler, verify) for method, (roles, handler) in handlers.items()}
+        {
+            method.path: _make_rpc_handler(method, roles, handler, verify)
+            for method, (roles, handler) in handlers.items()
+        }
     )
 
 
@@ -136,7 +139,9 @@ def new_server() -> grpc.aio.Server:
     return grpc.aio.server(options=SERVER_OPTIONS)
 
 
-def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, verify: Verify) -> grpc.RpcMethodHandler:
+def _make_rpc_handler(
+    method: Method[Any, Any], roles: frozenset[str], handler: Handler, verify: Verify
+) -> grpc.RpcMethodHandler:
     def begin(data: Any, caller: _Shown) -> Any:
         """The caller's identity is believed only after `verify`, and again for each request of a stream."""
         verify(caller.certificate, caller.chain_pem)
@@ -149,7 +154,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
         try:
             return method.encode(await begin(data, _read_peer_certificate(context)))
         except Exception as error:
-            await _abort(context, method, error)
+            await _abort_with_error(context, method, error)
             raise
 
     async def respond_stream(data: Any, context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
@@ -159,7 +164,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
                 async for message in messages:
                     yield method.encode(message)
         except Exception as error:
-            await _abort(context, method, error)
+            await _abort_with_error(context, method, error)
             raise
 
     async def respond_each(data: AsyncIterator[bytes], context: grpc.aio.ServicerContext) -> AsyncIterator[bytes]:
@@ -168,7 +173,7 @@ def _bind(method: Method[Any, Any], roles: frozenset[str], handler: Handler, ver
             async for request in data:
                 yield method.encode(await begin(request, caller))
         except Exception as error:
-            await _abort(context, method, error)
+            await _abort_with_error(context, method, error)
             raise
 
     match method.shape:
@@ -187,7 +192,7 @@ async def _decode_requests(method: Method[Any, Any], data: AsyncIterator[bytes])
         yield method.decode_request(item)
 
 
-async def _abort(context: grpc.aio.ServicerContext, method: Method[Any, Any], error: Exception) -> None:
+async def _abort_with_error(context: grpc.aio.ServicerContext, method: Method[Any, Any], error: Exception) -> None:
     if isinstance(error, grpc.aio.BaseError):
         raise error  # the response was given already, or the server has stopped, and there is nobody to notify
     if isinstance(error, msgspec.ValidationError | msgspec.DecodeError):

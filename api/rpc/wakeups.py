@@ -42,7 +42,7 @@ def prepare() -> None:
     global _installed
     with _lock:
         if _installed is None:
-            _installed = _begin()
+            _installed = _install_socket_pair()
     if not _installed:
         raise Internal(
             f"grpcio {grpc.__version__} did not take shoald's wake-up socket, so a busy leader could mark healthy "
@@ -50,7 +50,7 @@ def prepare() -> None:
         )
 
 
-def _begin() -> bool:
+def _install_socket_pair() -> bool:
     """gRPC takes the pair from the socket module. For this moment and this thread, the module returns our pair.
 
     Returns whether gRPC asked for the pair and kept our reader.

@@ -95,7 +95,7 @@ def parse_credentials(content: bytes) -> Credentials:
     except ValueError:
         raise InvalidArgument("the backup credentials are not UTF-8 text") from None
     try:
-        return _parse(text.replace("\r", "\n"))
+        return _parse_credentials(text.replace("\r", "\n"))
     except InvalidArgument:
         if (earlier := earlier_reading(content)) is None:
             raise
@@ -107,7 +107,7 @@ def earlier_reading(content: bytes) -> Credentials | None:
     None if that makes no difference."""
     try:
         text = decode_text_file(content).replace("\r\n", "\n")
-        return _parse(text) if "\r" in text.strip() else None
+        return _parse_credentials(text) if "\r" in text.strip() else None
     except (ValueError, InvalidArgument):
         return None
 
@@ -135,7 +135,7 @@ def _unquote(value: str) -> str:
     return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"" else value
 
 
-def _parse(text: str) -> Credentials:
+def _parse_credentials(text: str) -> Credentials:
     blocks = [(match[1], f"{match[0]}\n") for match in _PEM.finditer(text)]
     variables, hosts = {}, []
     for number, line in enumerate(_PEM.sub(lambda match: "\n" * match[0].count("\n"), text).split("\n"), 1):

@@ -101,7 +101,7 @@ def routes(labels: Mapping[str, str]) -> tuple[HttpLabels, ...]:
     if HOST not in labels:
         return ()
     try:
-        return _parse(_select_http_labels(labels))
+        return _parse_route_labels(_select_http_labels(labels))
     except InvalidArgument:
         return ()
 
@@ -192,7 +192,7 @@ def check(spec: ServiceSpec) -> None:
     if not label_names:
         return
     for name in label_names:
-        if not _is_option(_split(name)[1]):
+        if not _is_option(_split_route_and_option(name)[1]):
             options = ", ".join(label.removeprefix(PREFIX) for label in NAMES)
             raise InvalidArgument(
                 f"unknown label {name[:300]!r}: the labels of the HTTP proxy are {PREFIX}OPTION and "
@@ -200,7 +200,7 @@ def check(spec: ServiceSpec) -> None:
             )
     if HOST not in spec.labels:
         raise InvalidArgument(f"label {label_names[0]} needs the label {HOST} (example: shop.example.com)")
-    _parse(_select_http_labels(spec.labels))
+    _parse_route_labels(_select_http_labels(spec.labels))
     networks = [*spec.task_template.networks, *spec.networks]
     if any((network if isinstance(network, str) else network.target) == "host" for network in networks):
         raise InvalidArgument(
@@ -212,7 +212,7 @@ def _select_http_labels(labels: Mapping[str, str]) -> tuple[tuple[str, str], ...
     return tuple(item for item in labels.items() if item[0].startswith(PREFIX))
 
 
-def _split(label: str) -> tuple[str | None, str]:
+def _split_route_and_option(label: str) -> tuple[str | None, str]:
     """(the name of the route, or None for the main one; the option)"""
     if not label.startswith(ROUTE):
         return None, label.removeprefix(PREFIX)
@@ -225,11 +225,11 @@ def _is_option(option: str) -> bool:
 
 
 @lru_cache(maxsize=4096)
-def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
+def _parse_route_labels(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
     """A further route has the options of the main route, except those that it sets."""
     options_by_route: dict[str | None, dict[str, tuple[str, str]]] = {None: {}}
     for label, value in sorted(labels):
-        name, option = _split(label)
+        name, option = _split_route_and_option(label)
         if name is not None and not ROUTE_PATTERN.fullmatch(name):
             raise InvalidArgument(f"invalid label {label[:300]!r}: a route's name has up to 32 of a-z, 0-9 and -")
         options_by_route.setdefault(name, {})[option] = (label, value)

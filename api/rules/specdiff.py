@@ -62,7 +62,7 @@ def _image_change(before: ServiceSpec, after: ServiceSpec, *, has_other_name: bo
     names = [image.partition("@")[0] for image in images]
     shortened = [_DIGEST.sub(r"\1", image) for image in images]
     # The shortest form in which they differ.
-    return _change(*next((texts for texts in (names, shortened) if texts[0] != texts[1]), images))
+    return _describe_change(*next((texts for texts in (names, shortened) if texts[0] != texts[1]), images))
 
 
 def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: bool) -> Iterator[str]:
@@ -75,7 +75,7 @@ def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: boo
             texts = [_source_text(mount) for mount in pair]
             if texts[0] == texts[1]:  # only options differ
                 texts = [_format_value(mount, show_values) for mount in pair]
-            yield f"{target}: {_change(*texts) if texts[0] != texts[1] else 'changed'}"
+            yield f"{target}: {_describe_change(*texts) if texts[0] != texts[1] else 'changed'}"
 
 
 def _source_text(mount: Mount | None) -> str:
@@ -87,7 +87,7 @@ def _source_text(mount: Mount | None) -> str:
 def _iter_differences(before: Spec, after: Spec, *, show_values: bool) -> Iterator[tuple[str, str, str]]:
     """The name, what has happened to it, and the same with the values that may be shown."""
     old, new = _entries_by_name(before), _entries_by_name(after)
-    normal_old, normal_new = _entries_by_name(_normalize(before)), _entries_by_name(_normalize(after))
+    normal_old, normal_new = _entries_by_name(_normalize_spec(before)), _entries_by_name(_normalize_spec(after))
     for name in sorted(old.keys() | new.keys()):
         if old.get(name) == new.get(name) or normal_old.get(name) == normal_new.get(name):
             continue
@@ -96,7 +96,7 @@ def _iter_differences(before: Spec, after: Spec, *, show_values: bool) -> Iterat
         if texts[0] == texts[1] or (not show_values and _HIDDEN.fullmatch(name)):
             yield name, verb, verb
         else:
-            yield name, verb, _change(*texts)
+            yield name, verb, _describe_change(*texts)
 
 
 def logged_differences(before: Spec, after: Spec) -> Iterator[str]:
@@ -108,7 +108,7 @@ def logged_differences(before: Spec, after: Spec) -> Iterator[str]:
     old, new = (_mounts_by_target(spec) for spec in (before, after))
     for target in sorted(old.keys() | new.keys()):
         if old.get(target) != new.get(target):
-            yield f"Mounts.{target}: {_change(*(_mount_text(mounts.get(target)) for mounts in (old, new)))}"
+            yield f"Mounts.{target}: {_describe_change(*(_mount_text(mounts.get(target)) for mounts in (old, new)))}"
     for name, verb, change in _iter_differences(before, after, show_values=False):
         if name != "Mounts":
             yield f"{name}: {verb if _FOREIGN_LABEL.match(name) else change}"
@@ -131,11 +131,11 @@ def _mount_text(mount: Mount | None) -> str:
     return " ".join(filter(None, words))
 
 
-def _normalize(spec: Spec) -> Spec:
+def _normalize_spec(spec: Spec) -> Spec:
     return normal_service(spec) if isinstance(spec, ServiceSpec) else spec
 
 
-def _flatten(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
+def _flatten_spec(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
     """A spec's values other than defaults, by path; lists and maps are whole."""
     flat: dict[str, Any] = {}
     for field in fields_of(type(spec)):
@@ -144,7 +144,7 @@ def _flatten(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
         if isinstance(value, PinnedImage):
             flat[name] = value.id
         elif isinstance(value, msgspec.Struct):
-            flat |= _flatten(value, name)
+            flat |= _flatten_spec(value, name)
         elif (value or (value == 0 and field.name in _ZERO_COUNTS)) and value != field.default:
             flat[name] = value
     return flat
@@ -155,7 +155,7 @@ def _entries_by_name(spec: Spec) -> dict[str, Any]:
         labels = {f"Labels.{key}": text for key, text in spec.labels.items()}
         return {"Name": spec.name or None, "Role": spec.role, "Availability": spec.availability} | labels
     entries: dict[str, Any] = {}
-    for path, value in _flatten(spec).items():
+    for path, value in _flatten_spec(spec).items():
         name = path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.")
         name = "ContainerLabels" if path == f"{_CONTAINER}Labels" else name
         pin = spec.task_template.pinned_image if isinstance(spec, ServiceSpec) else None
@@ -214,7 +214,7 @@ def _mask_secrets(value: Any) -> Any:
     return value
 
 
-def _change(*texts: str) -> str:
+def _describe_change(*texts: str) -> str:
     """Long values are shortened to the part where they begin to differ."""
     shortest = min(map(len, texts))
     same = next((at for at, (one, other) in enumerate(zip(*texts, strict=False)) if one != other), shortest)

@@ -82,7 +82,7 @@ def _normalize_container(container: ContainerSpec) -> ContainerSpec:
         image=normal_image(container.image),
         # The last value of a variable counts, and the sort keeps the order of equal names.
         env=sorted(container.env, key=lambda variable: variable.partition("=")[0]),
-        mounts=sorted(map(_mount, container.mounts), key=lambda mount: mount.target),
+        mounts=sorted(map(_normalize_mount, container.mounts), key=lambda mount: mount.target),
         secrets=sorted(container.secrets, key=_file_name),
         configs=sorted(container.configs, key=_file_name),
         ulimits=sorted(container.ulimits, key=lambda limit: limit.name),
@@ -97,7 +97,7 @@ def _file_name(reference: SecretReference | ConfigReference) -> str:
     return reference.file.name if reference.file is not None else ""
 
 
-def _mount(mount: Mount) -> Mount:
+def _normalize_mount(mount: Mount) -> Mount:
     """Clients of later versions are not shown the consistency, and are shown the propagation in any case."""
     bind = mount.bind_options
     if bind is not None and bind.propagation == "rprivate":

@@ -76,11 +76,11 @@ def expand_container(spec: ContainerSpec, known: Record) -> ContainerSpec:
         name, equals, value = variable.partition("=")
         env.append(f"{name}{equals}{expand_text(value, f'ContainerSpec.Env {name}')}")
     hostname = expand_text(spec.hostname, "ContainerSpec.Hostname")
-    mounts = [_mount(mount, expand_text) for mount in spec.mounts]
+    mounts = [_expand_mount(mount, expand_text) for mount in spec.mounts]
     return msgspec.structs.replace(spec, env=env, hostname=hostname, mounts=mounts)
 
 
-def _mount(mount: Mount, expanded: Callable[[str, str], str]) -> Mount:
+def _expand_mount(mount: Mount, expanded: Callable[[str, str], str]) -> Mount:
     def expand_values(values: Mapping[str, str]) -> dict[str, str]:
         return {key: expanded(value, f"ContainerSpec.Mounts {mount.target}: {key}") for key, value in values.items()}
 
@@ -117,7 +117,7 @@ def expand(
     """
     if OPEN not in text:
         return text
-    offered = {name: _lookup(name, function) for name, function in (functions or {}).items()}
+    offered = {name: _make_lookup_function(name, function) for name, function in (functions or {}).items()}
     try:
         return fill(text, known, {"join": _join, **offered}, budget)
     except TemplateError as error:
@@ -126,7 +126,7 @@ def expand(
         raise InvalidArgument(f"{what}: {why} cannot be expanded: {error.reason}") from None
 
 
-def _lookup(name: str, function: Lookup) -> Lookup:
+def _make_lookup_function(name: str, function: Lookup) -> Lookup:
     def look_up(wanted: str) -> str:
         try:
             return function(wanted)

@@ -140,7 +140,7 @@ class App:
         assert role is Role.ADMIN or self._access is not None
         if self._server is None:
             self._server = ConnectionServer(
-                cast(Any, self._handle),
+                cast(Any, self._handle_request),
                 request_factory=cast(Any, self._make_request),
                 handler_cancellation=True,
                 access_log=None,
@@ -149,7 +149,11 @@ class App:
                 max_field_size=LINE_BYTES_MAX,
                 lingering_time=LINGER_S,
             )
-        return self._server if self._access is None else partial(self._server, partial(self._access.connect, role))
+        return (
+            self._server
+            if self._access is None
+            else partial(self._server, partial(self._access.register_connection, role))
+        )
 
     def add_listener(self, listener: asyncio.Server) -> None:
         """Own a listening server made with `protocol_factory`."""
@@ -173,11 +177,11 @@ class App:
         request[HEADERS] = self._headers | {"Api-Version": versions.format_version(versions.NEWEST)}
         return request
 
-    async def _handle(self, request: web.Request) -> web.StreamResponse:
+    async def _handle_request(self, request: web.Request) -> web.StreamResponse:
         try:
             if self._access is not None:
                 await self._access.admit(request)
-            response = await self._run(request)
+            response = await self._route_request(request)
         except (ConnectionError, TimeoutError) as error:
             if request.transport is None or request.transport.is_closing():
                 return web.Response()  # the client is gone, and nobody reads this
@@ -190,7 +194,7 @@ class App:
             response.headers.update(request[HEADERS])
         return response
 
-    async def _run(self, request: web.Request) -> web.StreamResponse:
+    async def _route_request(self, request: web.Request) -> web.StreamResponse:
         self._refuse_pages(request)
         request[VERSION], path = versions.split(request.rel_url.raw_path)
         if request.method == "OPTIONS":

@@ -48,7 +48,7 @@ def apply_version_defaults(body: CreateBody, version: Version, platform: str = "
     ipc = host.ipc_mode or ("shareable" if version < (1, 40) else "")  # later the engine's own default counts
     mounts = host.mounts
     if isinstance(mounts, list):
-        mounts = [_mount(mount, version) for mount in mounts]
+        mounts = [_apply_mount_defaults(mount, version) for mount in mounts]
     volumes = [mount.volume_options for mount in host.mounts or [] if mount.type == "volume"]
     named = [
         volume is not None and volume.driver_config is not None and volume.driver_config.name for volume in volumes
@@ -153,7 +153,7 @@ def _is_shared(mode: str) -> bool:
 _OPTIONS = {"bind": "bind_options", "volume": "volume_options", "tmpfs": "tmpfs_options", "image": "image_options"}
 
 
-def _mount(mount: Mount, version: Version) -> Mount:
+def _apply_mount_defaults(mount: Mount, version: Version) -> Mount:
     """Options for a different type of mount are errors since 1.42. Before, they were ignored."""
     if mount.type == "image" and version < (1, 48):
         raise InvalidArgument('Mount type "Image" needs API v1.48 or newer')

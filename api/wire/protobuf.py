@@ -71,12 +71,12 @@ def encode(message: Message) -> bytes:
 def decode(kind: type[M], data: bytes) -> M:
     """Decode a message. Raises InvalidArgument for invalid data."""
     try:
-        return _decode(kind, data)
+        return _decode_message(kind, data)
     except (IndexError, ValueError) as error:
         raise InvalidArgument(f"invalid {kind.__name__}: {error}") from None
 
 
-def _decode(cls: type[M], data: bytes) -> M:
+def _decode_message(cls: type[M], data: bytes) -> M:
     """Decode a message. Plain fields are decoded in this function for speed: a build context has tens of thousands of
     small messages."""
     plain, at, end = _plain_field_decoders(cls), 0, len(data)
@@ -206,7 +206,7 @@ _KINDS = {
 
 
 def _kind_of(of: Any) -> _Kind:
-    return _KINDS.get(of) or _Kind(_BYTES, encode, lambda data: _decode(of, data))
+    return _KINDS.get(of) or _Kind(_BYTES, encode, lambda data: _decode_message(of, data))
 
 
 @cache

@@ -66,7 +66,7 @@ def turned_down(value: Any, version: Version | None) -> Any:
     """A struct, or a list of structs, in the shape of a version (None: a path without a version), ready for JSON."""
     if isinstance(value, list | tuple):
         return [turned_down(item, version) for item in value]
-    cut = _plan(cast(Hashable, type(value)), version) if isinstance(value, msgspec.Struct) else None
+    cut = _plan_conversion(cast(Hashable, type(value)), version) if isinstance(value, msgspec.Struct) else None
     if cut is None:
         return value
     plain = msgspec.to_builtins(value)
@@ -75,7 +75,7 @@ def turned_down(value: Any, version: Version | None) -> Any:
 
 
 @cache
-def _plan(kind: Hashable, version: Version | None) -> Cut | None:
+def _plan_conversion(kind: Hashable, version: Version | None) -> Cut | None:
     """None if the version knows all fields."""
     return _make_converter(inspect.type_info(kind), version)
 

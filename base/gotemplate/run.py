@@ -114,7 +114,7 @@ class _Run:
             has_entries = True
             self._count_step()
             for name, assigned in zip(names, (key, value)[-len(names) :] if names else (), strict=True):
-                self._assign(name, assigned, new=new)
+                self._assign_variable(name, assigned, new=new)
             try:
                 self._execute_nodes(node.body, value)
             except _Left as left:
@@ -130,7 +130,7 @@ class _Run:
     def _evaluate_pipe(self, pipe: tree.Pipe, dot: object) -> object:
         value = self._command_line(pipe, dot)
         for name in pipe.variables:
-            self._assign(name, value, new=pipe.new)
+            self._assign_variable(name, value, new=pipe.new)
         return value
 
     def _command_line(self, pipe: tree.Pipe, dot: object) -> object:
@@ -144,14 +144,14 @@ class _Run:
         if isinstance(first, tree.Function):
             if first.name in _LAZY:
                 return self._evaluate_short_circuit(first.name, rest, dot, last)
-            return self._call(
+            return self._call_function(
                 self._functions[first.name], [self._evaluate_operand(argument, dot) for argument in rest] + last
             )
         if first == tree.Constant(None):
             raise Failed("nil is not a command")
         value = self._evaluate_operand(first, dot, called=True)
         if callable(value):
-            return self._call(value, [self._evaluate_operand(argument, dot) for argument in rest] + last)
+            return self._call_function(value, [self._evaluate_operand(argument, dot) for argument in rest] + last)
         if rest or last:
             raise Failed("only functions take arguments")
         return value
@@ -169,7 +169,7 @@ class _Run:
                 return value
         return last[0] if last else value
 
-    def _call(self, function: Function, arguments: list[object]) -> object:
+    def _call_function(self, function: Function, arguments: list[object]) -> object:
         self._count_step()
         if function not in self._signatures:
             self._signatures[function] = inspect.signature(function)
@@ -202,10 +202,10 @@ class _Run:
         for number, name in enumerate(operand.names, 1):
             value = _get_field(value, name)
             if callable(value) and not (called and number == len(operand.names)):
-                value = self._call(value, [])
+                value = self._call_function(value, [])
         return value
 
-    def _assign(self, name: str, value: object, *, new: bool) -> None:
+    def _assign_variable(self, name: str, value: object, *, new: bool) -> None:
         if new:
             self._variables.append((name, value))
             return

@@ -44,8 +44,8 @@ async def connect(connection: socket.socket, proxy: URL, host: str, port: int) -
     _, reply, _, kind = await _send_and_receive(connection, b"\5\1\0" + _encode_address(host) + port.to_bytes(2), 4)
     if reply != 0:
         raise SocksError(f"cannot connect to {host}:{port}: {_REPLIES.get(reply, f'error {reply}')}")
-    size = {_IPV4: 4, _IPV6: 16}.get(kind) or (await _receive(connection, 1))[0]
-    await _receive(connection, size + 2)  # the proxy's own address and port
+    size = {_IPV4: 4, _IPV6: 16}.get(kind) or (await _receive_exactly(connection, 1))[0]
+    await _receive_exactly(connection, size + 2)  # the proxy's own address and port
 
 
 def _encode_address(host: str) -> bytes:
@@ -64,10 +64,10 @@ def _with_length_prefix(field: bytes) -> bytes:
 
 async def _send_and_receive(connection: socket.socket, request: bytes, size: int) -> bytes:
     await asyncio.get_running_loop().sock_sendall(connection, request)
-    return await _receive(connection, size)
+    return await _receive_exactly(connection, size)
 
 
-async def _receive(connection: socket.socket, size: int) -> bytes:
+async def _receive_exactly(connection: socket.socket, size: int) -> bytes:
     """Never reads ahead: what follows belongs to the server."""
     data = b""
     while len(data) < size:

@@ -78,7 +78,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 def run_backup(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises ShoalError."""
-    parser = _parser("backup", "Copy a manager's state into an encrypted file.")
+    parser = _build_parser("backup", "Copy a manager's state into an encrypted file.")
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="the manager's API (a unix socket)")
     parser.add_argument("--offline", action="store_true", help="back up the files of a daemon that is not running")
     args = parser.parse(words)
@@ -92,7 +92,7 @@ def run_backup(words: Sequence[str]) -> str:
 
 def run_restore(words: Sequence[str]) -> str:
     """Returns the text for the user. Raises ShoalError."""
-    parser = _parser("restore", "Restore a swarm from a backup, with this host as its only manager.")
+    parser = _build_parser("restore", "Restore a swarm from a backup, with this host as its only manager.")
     parser.add_argument("--advertise-addr", default="", help="address:port of this manager, if it has changed")
     parser.add_argument("--force", action="store_true", help="restore even if the old swarm still has a leader")
     parser.add_argument(
@@ -117,7 +117,7 @@ def run_restore(words: Sequence[str]) -> str:
     )
 
 
-def _parser(name: str, what: str) -> Parser:
+def _build_parser(name: str, what: str) -> Parser:
     parser = Parser(name, what, ["swarm.backup --key-file backup.key"])
     parser.add_argument("file", type=Path, help="the backup")
     parser.add_argument("--key-file", type=Path, required=True, help="file whose content is the passphrase or key")
@@ -303,11 +303,11 @@ def _put_in_place(
                 "For each that should still work, run shoal access resume NAME"
             )
         for path in [*fresh.rglob("*"), fresh]:
-            _sync(path)
+            _fsync_path(path)
         if state_dir.exists():  # the remains of a state without its state.json
             state_dir.rename(aside_name(state_dir, "replaced"))
         fresh.rename(state_dir)
-        _sync(data_root)
+        _fsync_path(data_root)
     finally:
         shutil.rmtree(fresh, ignore_errors=True)
 
@@ -339,7 +339,7 @@ def _with_advertise_address(state: NodeState, advertise_addr: str) -> NodeState:
     )
 
 
-def _sync(path: Path) -> None:
+def _fsync_path(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -58,20 +58,20 @@ def install(words: Sequence[str]) -> str:
         _need_no_dockerd()
         replacedocker.check()
     program = Path(sys.argv[0]).resolve().with_name("shoald")
-    _run("groupadd", "--system", "--force", GROUP)
+    _run_command("groupadd", "--system", "--force", GROUP)
     if program != PACKAGED:
         for unit in UNITS:
-            _write(DIRECTORY / unit, unit_text(unit, program))
+            _write_file(DIRECTORY / unit, unit_text(unit, program))
     if replaces:
         packaged = next((unit_path for unit_path in PACKAGED_UNITS if (unit_path / UNITS[0]).exists()), DIRECTORY)
         replacedocker.link(packaged if program == PACKAGED else DIRECTORY, config.data_root)
     if args.docker_socket or replaces:
-        _write(DROP_IN, f"[Socket]\nListenStream={DOCKER_SOCKET}\n")
-    _run("systemctl", "daemon-reload")
-    _run("systemctl", "enable", *UNITS)
-    _run("systemctl", "stop", *UNITS)  # sockets take up a new setting only without an open service
-    _run("systemctl", "start", "shoald.socket")
-    _run("systemctl", "start", "shoald.service")
+        _write_file(DROP_IN, f"[Socket]\nListenStream={DOCKER_SOCKET}\n")
+    _run_command("systemctl", "daemon-reload")
+    _run_command("systemctl", "enable", *UNITS)
+    _run_command("systemctl", "stop", *UNITS)  # sockets take up a new setting only without an open service
+    _run_command("systemctl", "start", "shoald.socket")
+    _run_command("systemctl", "start", "shoald.service")
     if path := writable_ancestor(program):
         sys.stderr.write(
             f"warning: other users than root may write to {path}, and so can have root run anything by this "
@@ -95,13 +95,13 @@ def uninstall(words: Sequence[str]) -> str:
     if args.purge:
         cleanup.end_containers(config)
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:
-        _run("systemctl", "disable", "--now", *installed)
+        _run_command("systemctl", "disable", "--now", *installed)
     replacedocker.unlink()
     for path in (DROP_IN, SYSCTL_FILE, *(DIRECTORY / unit for unit in UNITS)):
         path.unlink(missing_ok=True)
     if DROP_IN.parent.exists():
         DROP_IN.parent.rmdir()
-    _run("systemctl", "daemon-reload")
+    _run_command("systemctl", "daemon-reload")
     cleanup.stop_http_proxy(config)
     done = "shoald is stopped, and its service removed."
     if cleanup.containers_run(config):
@@ -177,7 +177,7 @@ def _need_no_dockerd() -> None:
             )
 
 
-def _write(path: Path, text: str) -> None:
+def _write_file(path: Path, text: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
 
@@ -186,7 +186,7 @@ def _is_known(unit: str) -> bool:
     return subprocess.run(["systemctl", "cat", unit], capture_output=True, check=False).returncode == 0
 
 
-def _run(*command: str) -> None:
+def _run_command(*command: str) -> None:
     """Raises Unavailable with the command's output."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:

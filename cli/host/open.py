@@ -57,7 +57,7 @@ def main(words: Sequence[str]) -> str:
             return _link_of_daemon(client, user, is_reader=args.reader or args.read_only)
         is_reader = _is_reader(client, wanted=args.reader)
         client.disconnect()
-        _open(client, args.port, user, Grant(is_reader=is_reader), read_only=args.read_only)
+        _open_web_ui(client, args.port, user, Grant(is_reader=is_reader), read_only=args.read_only)
     return ""
 
 
@@ -90,7 +90,7 @@ def _is_reader(client: Client, *, wanted: bool) -> bool:
     return is_reader
 
 
-def _open(client: Client, port: int, user: str, grant: Grant, *, read_only: bool) -> None:
+def _open_web_ui(client: Client, port: int, user: str, grant: Grant, *, read_only: bool) -> None:
     logsetup.set_up("info")
     try:
         listener = socket.create_server((ADDRESS, port))
@@ -101,7 +101,7 @@ def _open(client: Client, port: int, user: str, grant: Grant, *, read_only: bool
         async with (
             nullcontext(client.target.path) if client.target.is_local else open_relay_socket(client.transport) as path
         ):
-            await _serve(path, listener, user, grant, read_only=read_only)
+            await _serve_web_ui(path, listener, user, grant, read_only=read_only)
 
     asyncio.run(serve())
 
@@ -111,7 +111,7 @@ def link(address: str, key: str) -> str:
     return f"{address}#key={key}"
 
 
-async def _serve(path: str, listener: socket.socket, user: str, grant: Grant, *, read_only: bool) -> None:
+async def _serve_web_ui(path: str, listener: socket.socket, user: str, grant: Grant, *, read_only: bool) -> None:
     from daemon.ui.backend import UiBackend  # late: `--key` and `--help` do without
     from daemon.ui.server import UiServer, read_files
 

@@ -41,7 +41,7 @@ def main() -> int:
     status = subprocess.run(["deb-systemd-invoke", "restart", UNIT], stdout=subprocess.DEVNULL, check=False).returncode
     if key and status == 0:
         try:
-            call_with_retries(lambda: _unlock(key))
+            call_with_retries(lambda: _unlock_swarm(key))
         except ShoalError as error:
             output.warn(f"failed to unlock this manager: {error.message}. Run docker swarm unlock")
     return status
@@ -54,7 +54,7 @@ def _unlock_key() -> str:
         return client.get("/swarm/unlockkey", dict[str, str]).get("UnlockKey", "")
 
 
-def _unlock(key: str) -> None:
+def _unlock_swarm(key: str) -> None:
     with Client(Target(DEFAULT_HOST)) as client:
         if client.get("/info", SystemInfo).swarm.local_node_state == "locked":
             client.request("POST", "/swarm/unlock", {"UnlockKey": key})

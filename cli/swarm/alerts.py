@@ -28,12 +28,12 @@ _FROM_INPUT: Final = "- reads it from standard input, which keeps it out of the 
 
 
 def main(words: Sequence[str]) -> str:
-    args = _parser().parse(words)
-    with connect(args, changes=args.run not in (_show, _send_test_alert)) as client:
+    args = _build_parser().parse(words)
+    with connect(args, changes=args.run not in (_show_alerts, _send_test_alert)) as client:
         return str(args.run(client, args))
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "alerts",
         "Show the swarm's problems, and configure the notifications about its faults.",
@@ -41,7 +41,7 @@ def _parser() -> Parser:
     )
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_target()
-    parser.set_defaults(run=_show)
+    parser.set_defaults(run=_show_alerts)
     commands = parser.add_subparsers(metavar="COMMAND")
 
     def command(name: str, run: Callable[[Client, argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
@@ -51,12 +51,12 @@ def _parser() -> Parser:
         subparser.set_defaults(run=run)
         return subparser
 
-    ls = command("ls", _show, "list problems, receivers and silences (the default)", "")
+    ls = command("ls", _show_alerts, "list problems, receivers and silences (the default)", "")
     ls.add_argument("--json", action="store_true", default=argparse.SUPPRESS, help="print JSON")
 
     add = command(
         "add",
-        _add,
+        _add_receiver,
         "add a receiver",
         "pager https://example.com/hook",
         "phone --type ntfy https://ntfy.sh/TOPIC",
@@ -70,14 +70,16 @@ def _parser() -> Parser:
     add.add_argument("--ca-file", metavar="FILE", help="trust these roots instead of the host's")
     add.add_argument("--replace", action="store_true", help="change the receiver if it exists")
 
-    command("rm", _remove, "remove a receiver", "pager").add_argument("name", help="the receiver")
+    command("rm", _remove_receiver, "remove a receiver", "pager").add_argument("name", help="the receiver")
 
     test = command(
         "test", _send_test_alert, "send a test message from this manager, and fail unless it is accepted", "", "pager"
     )
     test.add_argument("name", nargs="?", default="", help="only to this receiver")
 
-    settings = command("set", _set, "change settings", "--name production", "--heartbeat https://hc-ping.com/KEY")
+    settings = command(
+        "set", _change_settings, "change settings", "--name production", "--heartbeat https://hc-ping.com/KEY"
+    )
     settings.add_argument("--name", help="the swarm's name in messages")
     settings.add_argument("--delay", type=_parse_seconds, metavar="DURATION", help="how long a fault lasts first (30s)")
     settings.add_argument("--heartbeat", metavar="URL", help=f"for an outside monitor; '' for none; {_FROM_INPUT}")
@@ -86,13 +88,15 @@ def _parser() -> Parser:
     )
 
     target = f"{NODE}|{STACK}|{SERVICE}"
-    silence = command("silence", _silence, "send no faults of something for a time", "w1 --for 2h", f"{ALL} --for 20m")
+    silence = command(
+        "silence", _add_silence, "send no faults of something for a time", "w1 --for 2h", f"{ALL} --for 20m"
+    )
     silence.add_argument("target", metavar=target, help=f"also a check, a problem's key, or {ALL}")
     silence.add_argument(
         "--for", dest="seconds", type=_parse_seconds, default=3600, metavar="DURATION", help="default 1h"
     )
     silence.add_argument("--comment", default="", help="the reason, for others")
-    unsilence = command("unsilence", _unsilence, "end a silence early", "w1")
+    unsilence = command("unsilence", _remove_silence, "end a silence early", "w1")
     unsilence.add_argument("target", metavar=target, help="as given to silence")
     return parser
 
@@ -123,7 +127,7 @@ def _receiver_path(name: str) -> str:
     return f"/swarm/alerts/receivers/{segment(name)}"
 
 
-def _add(client: Client, args: argparse.Namespace) -> str:
+def _add_receiver(client: Client, args: argparse.Namespace) -> str:
     try:
         roots = Path(args.ca_file).read_text(errors="replace") if args.ca_file else ""
     except OSError as error:
@@ -141,7 +145,7 @@ def _add(client: Client, args: argparse.Namespace) -> str:
     return f"receiver {args.name} ({body.type}) is set; check it with {output.program} alerts test {args.name}"
 
 
-def _remove(client: Client, args: argparse.Namespace) -> str:
+def _remove_receiver(client: Client, args: argparse.Namespace) -> str:
     client.request("DELETE", _receiver_path(args.name))
     return f"receiver {args.name} removed"
 
@@ -156,7 +160,7 @@ def _send_test_alert(client: Client, args: argparse.Namespace) -> str:
     return ""
 
 
-def _set(client: Client, args: argparse.Namespace) -> str:
+def _change_settings(client: Client, args: argparse.Namespace) -> str:
     body = SettingsBody(
         name=args.name and make_printable(args.name),
         delay_seconds=args.delay,
@@ -169,18 +173,18 @@ def _set(client: Client, args: argparse.Namespace) -> str:
     return "\n".join(_format_settings(client.get("/swarm/alerts", AlertsReport)))
 
 
-def _silence(client: Client, args: argparse.Namespace) -> str:
+def _add_silence(client: Client, args: argparse.Namespace) -> str:
     body = SilenceBody(target=make_printable(args.target), seconds=args.seconds, comment=make_printable(args.comment))
     client.request("POST", "/swarm/alerts/silences", body)
     return "\n".join(_format_silences(client.get("/swarm/alerts", AlertsReport)))
 
 
-def _unsilence(client: Client, args: argparse.Namespace) -> str:
+def _remove_silence(client: Client, args: argparse.Namespace) -> str:
     client.request("DELETE", "/swarm/alerts/silences", target=make_printable(args.target))
     return f"the silence of {make_printable(args.target)} has ended"
 
 
-def _show(client: Client, args: argparse.Namespace) -> str:
+def _show_alerts(client: Client, args: argparse.Namespace) -> str:
     content, problems = client.request("GET", "/swarm/alerts"), client.request("GET", "/swarm/troubles", grouped=1)
     if args.json:
         return output.as_json(msgspec.json.decode(content) | {"Problems": msgspec.json.decode(problems)})

@@ -44,10 +44,10 @@ def main(words: Sequence[str]) -> NoReturn:
         parser.advice = f"Put -- before a command that has options: {output.program} exec db -- ls -l"
     args = parser.parse(words[:at])
     args.command += words[at + 1 :]
-    run_and_exit(_execute, args)
+    run_and_exit(_exec_in_task, args)
 
 
-def _execute(client: Client, args: argparse.Namespace) -> int:
+def _exec_in_task(client: Client, args: argparse.Namespace) -> int:
     task, tty = running_task(client, args), terminal.has_terminal() and not args.no_tty
     size = list(reversed(os.get_terminal_size(terminal.STDOUT))) if tty else None
     body = ExecBody(

@@ -79,7 +79,7 @@ class _Forwarder:
                     remote = self._connect()
                 with remote:
                     local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    _splice(local, remote)
+                    _copy_both_ways(local, remote)
             except ShoalError as error:
                 output.warn(error.message)
                 with contextlib.suppress(OSError):  # a reset, which no client takes for an empty response
@@ -99,7 +99,7 @@ class _Forwarder:
         return self._client.hijack(f"/containers/task/{self._task}/connect", port=self._port)
 
 
-def _splice(client: socket.socket, server: socket.socket) -> None:
+def _copy_both_ways(client: socket.socket, server: socket.socket) -> None:
     """Copy in both directions until the server's output ends. The end of one side's output is passed on.
 
     Raises OSError.

@@ -18,9 +18,9 @@ from cli.swarm.status import route_lines
 
 
 def main(words: Sequence[str]) -> str:
-    parser = _parser()
+    parser = _build_parser()
     args = parser.parse(words)
-    change = _change(args)
+    change = _settings_change_from_args(args)
     if (args.action == "set") == (change == HttpSettingsChange()):
         parser.error("set needs at least one setting" if args.action == "set" else "settings need the action set")
     if (args.action == "renew") == (args.name is None):
@@ -45,7 +45,7 @@ def main(words: Sequence[str]) -> str:
     return output.as_json(content) if args.json else "\n".join(map(make_printable, _format_report(report)))
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "http",
         "Show or configure the HTTP proxy for services with the label shoal.http.host.",
@@ -89,7 +89,7 @@ def _parser() -> Parser:
     return parser
 
 
-def _change(args: argparse.Namespace) -> HttpSettingsChange:
+def _settings_change_from_args(args: argparse.Namespace) -> HttpSettingsChange:
     try:
         roots = args.acme_ca_file and Path(args.acme_ca_file).read_text(errors="replace")
     except OSError as error:

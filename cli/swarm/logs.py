@@ -42,7 +42,7 @@ class Line(NamedTuple):
     data: bytes
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "logs",
         "Print the logs of all tasks of a stack or service, from all nodes, in the order of time. With --since or "
@@ -65,7 +65,7 @@ def _parser() -> Parser:
 
 def main(words: Sequence[str]) -> str:
     """Raises Unavailable, after the other lines, if some logs are missing."""
-    args = _parser().parse(words)
+    args = _build_parser().parse(words)
     since, pattern = since_of(args.since, time.time_ns()), pattern_of(args.grep)
     if args.json and not args.access:
         raise InvalidArgument("--json needs --access")
@@ -91,7 +91,7 @@ def main(words: Sequence[str]) -> str:
                 as_json=args.json,
             )
         else:
-            _print(client, services, args, since, pattern)
+            _print_logs(client, services, args, since, pattern)
     return ""
 
 
@@ -117,7 +117,7 @@ class _Found(NamedTuple):
     """The IDs of the nodes that cannot search."""
 
 
-def _search(client: Client, args: argparse.Namespace, since: int, **selection: object) -> _Found | None:
+def _search_logs(client: Client, args: argparse.Namespace, since: int, **selection: object) -> _Found | None:
     """None if the manager's release cannot search."""
     result = _Found([], set(), [], set())
     query = {"since": _format_seconds(since), "tail": args.tail, "grep": args.grep, **selection}
@@ -148,23 +148,23 @@ def _parse_line_time(text: str) -> int:
 
 def _print_removed(client: Client, args: argparse.Namespace, since: int) -> bool:
     """Returns whether a node has logs of a service or stack with this name."""
-    result = _search(client, args, since, services=args.name, stack=args.name)
+    result = _search_logs(client, args, since, services=args.name, stack=args.name)
     if result is None:
         return False
     if not result.tasks:
         output.warn(*(f"cannot look for kept logs on {missing}" for missing in result.missing))
         return False
     _Printer(timestamps=args.timestamps, slot=args.slot).print(result.lines)
-    _report(result.missing)
+    _raise_if_logs_missing(result.missing)
     return True
 
 
-def _report(missing: Sequence[str]) -> None:
+def _raise_if_logs_missing(missing: Sequence[str]) -> None:
     if missing:
         raise Unavailable("\n".join(["some logs are missing:", *missing]))
 
 
-def _print(
+def _print_logs(
     client: Client,
     services: Sequence[ServiceView],
     args: argparse.Namespace,
@@ -176,11 +176,11 @@ def _print(
         stack = args.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == args.name else ""
         stack = "" if any(service.spec["Name"] == args.name for service in services) else stack
         wanted = ",".join(str(service.spec["Name"]) for service in services)
-        result = _search(client, args, since, services=wanted, stack=stack, removed=args.follow)
+        result = _search_logs(client, args, since, services=wanted, stack=stack, removed=args.follow)
     held, missing = (result.lines, result.missing) if result else ([], [])
     if result and not args.follow and not result.outdated:
         printer.print(held)
-        _report(missing)
+        _raise_if_logs_missing(missing)
         return
     output.warn(*missing if args.follow else ())
     names, joiner = _Names(client, services), Joiner()
@@ -196,7 +196,7 @@ def _print(
         elif not result or batch.task_id not in result.tasks:
             held += _filter_lines(joiner.lines(batch, names.task_label(batch)), pattern)
     printer.print([*held, *_filter_lines(joiner.rest(), pattern)])
-    _report(missing)
+    _raise_if_logs_missing(missing)
 
 
 def _filter_lines(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:

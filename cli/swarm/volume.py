@@ -40,7 +40,7 @@ CREDENTIALS_MAX: Final = 500 << 10
 
 
 def main(words: Sequence[str]) -> str:
-    args = _parser().parse(words)
+    args = _build_parser().parse(words)
     run: Callable[[Client, argparse.Namespace], str] = args.run
     try:
         with connect(
@@ -56,7 +56,7 @@ def main(words: Sequence[str]) -> str:
         raise Unavailable(f"interrupted; {output.program} volume ls shows what continues in the background") from None
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "volume",
         "List, move, back up, restore and remove local volumes. On a manager this covers the whole swarm.",
@@ -80,11 +80,11 @@ def _parser() -> Parser:
     rm.add_argument("names", nargs="+", metavar="VOLUME", help="as listed by volume ls")
     rm.add_argument("--node", default="", metavar=NODE, help="only the copy on this node (default: all copies)")
     remove.add_consent(rm)
-    move = command("move", _move, "move a service's volumes to another node, with its task", "shop_db w2")
+    move = command("move", _move_volumes, "move a service's volumes to another node, with its task", "shop_db w2")
     failover = command(
         "failover", _run_failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db"
     )
-    adopt = command("adopt", _adopt, "make the volumes on a node the data of a service", "shop_db w2")
+    adopt = command("adopt", _adopt_volumes, "make the volumes on a node the data of a service", "shop_db w2")
     for verb in (move, failover, adopt):
         verb.add_argument("service", metavar=SERVICE, help="name or ID")
         verb.add_argument("--dry-run", action="store_true", help="only show what would happen")
@@ -101,7 +101,7 @@ def _parser() -> Parser:
     backups = command("backups", _list_backups, "list the backups in a repository", "shop_db")
     restore = command(
         "restore",
-        _restore,
+        _restore_volumes,
         "restore a backup into new volumes",
         "shop_db --to db-copy",
         "shop_db --snapshot 4f2a9c1e --replace",
@@ -168,7 +168,7 @@ def _list_volumes(client: Client, args: argparse.Namespace) -> str:
     return text.volume_table(listing.volumes, time.time_ns())
 
 
-def _move(client: Client, args: argparse.Namespace) -> str:
+def _move_volumes(client: Client, args: argparse.Namespace) -> str:
     body = TransferBody(service=args.service, slot=args.slot, node=args.node, dry_run=args.dry_run)
     started = _post(client, "/move", TransferView, body)
     what = f"{', '.join(started.volumes)} from {started.source} to {started.target}"
@@ -206,7 +206,7 @@ def _run_failover(client: Client, args: argparse.Namespace) -> str:
     return f"{args.service} starts on {started.target}. {old_copy_note}"
 
 
-def _adopt(client: Client, args: argparse.Namespace) -> str:
+def _adopt_volumes(client: Client, args: argparse.Namespace) -> str:
     body = TransferBody(
         service=args.service,
         slot=args.slot,
@@ -343,7 +343,7 @@ def _list_backups(client: Client, args: argparse.Namespace) -> str:
     return output.as_json(snapshots) if args.json else text.snapshot_table(snapshots)
 
 
-def _restore(client: Client, args: argparse.Namespace) -> str:
+def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
     with show_elapsed_time(f"restoring {args.name}"):
         restored = _post(client, "/restore", Restored, _backup_body(args))
     line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"

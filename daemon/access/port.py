@@ -72,17 +72,17 @@ class AccessPort:
                 await _wait_for_first_client(member)
                 async with run_alongside(self._keep_confirmed()):
                     while _has_clients(member):
-                        await self._apply()
+                        await self._reconcile_listener()
                         await asyncio.sleep(LOOK_S)
-                await self._apply()
+                await self._reconcile_listener()
         finally:
             self._member = None
             self._close()
 
     async def apply_now(self) -> list[str]:
         """After a change through this manager. Returns `problems`."""
-        await self._confirm()
-        await self._apply()
+        await self._confirm_with_leader()
+        await self._reconcile_listener()
         return self.problems()
 
     def problems(self) -> list[str]:
@@ -114,10 +114,10 @@ class AccessPort:
 
     async def _keep_confirmed(self) -> None:
         while True:
-            await self._confirm()
+            await self._confirm_with_leader()
             await asyncio.sleep(CONFIRM_S)
 
-    async def _confirm(self) -> None:
+    async def _confirm_with_leader(self) -> None:
         manager = self._member.manager if self._member is not None else None
         if manager is None:
             return
@@ -132,7 +132,7 @@ class AccessPort:
         if clients != list(self._clients.values()):
             self._clients = {ssl.PEM_cert_to_DER_cert(client.certificate_pem.decode()): client for client in clients}
 
-    async def _apply(self) -> None:
+    async def _reconcile_listener(self) -> None:
         async with self._applying:
             manager = self._member.manager if self._member is not None else None
             view = manager.store.view() if manager is not None else None

@@ -56,7 +56,7 @@ def _parse_level(text: Any) -> str:
     return str(text)
 
 
-def _format(text: Any) -> str:
+def _parse_log_format(text: Any) -> str:
     if text not in ("", "text", "json"):
         raise InvalidArgument(f"log-format: {text!r} is neither text nor json")
     return str(text) or "text"
@@ -194,7 +194,7 @@ READERS: Mapping[str, Callable[[Any], Any]] = {
     "host-gateway-ip": _parse_gateways,
     "hosts": _parse_hosts,
     "labels": _parse_labels,
-    "log-format": _format,
+    "log-format": _parse_log_format,
     "log-level": _parse_level,
     "log-opts": _log_options,
     "metrics-addr": _parse_listener,

@@ -137,7 +137,7 @@ def load(argv: Sequence[str]) -> Config:
         InvalidArgument: a line for each wrong flag or key.
         SystemExit: for --help, --version and unknown flags.
     """
-    parser = _parser()
+    parser = _build_parser()
     args = {key: value for key, value in vars(parser.parse_args(argv)).items() if value is not None}
     args.pop("validate", None)
     path = Path(args.pop("config_file", None) or DEFAULT_CONFIG_FILE)
@@ -151,7 +151,7 @@ def load(argv: Sequence[str]) -> Config:
     ignored: list[str] = []
     if settings.get(replacedocker.KEY, path == DEFAULT_CONFIG_FILE and replacedocker.MARKER.exists()):
         settings, ignored = replacedocker.merge_docker_settings(settings | {replacedocker.KEY: True}, refusals)
-    config = _read(settings, refusals)
+    config = _build_config(settings, refusals)
     if not config.ipv6:
         ignored += [
             f"{key}: needs ipv6"
@@ -197,7 +197,7 @@ def network_config(config: Config) -> NetworkConfig:
 
 
 def is_validate_only(argv: Sequence[str]) -> bool:
-    return bool(_parser().parse_args(argv).validate)
+    return bool(_build_parser().parse_args(argv).validate)
 
 
 def merge_reloaded(present: Config, read: Config) -> tuple[Config, list[str]]:
@@ -212,17 +212,17 @@ def changed_field_names(one: Config, other: Config) -> list[str]:
     return [name for name in names if getattr(one, name) != getattr(other, name)]
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="shoald", description="Container engine and swarm node.")
     parser.add_argument("-v", "--version", action="version", version=version.format_banner())
     parser.add_argument("--config-file", help=f"daemon configuration file (default {DEFAULT_CONFIG_FILE})")
     parser.add_argument("--validate", action="store_const", const=True, help="validate the configuration and exit")
     for option in ALL:
-        _add(parser, option)
+        _add_option(parser, option)
     return parser
 
 
-def _add(parser: argparse.ArgumentParser, option: Option | Foreign) -> None:
+def _add_option(parser: argparse.ArgumentParser, option: Option | Foreign) -> None:
     text = option.help if isinstance(option, Option) else argparse.SUPPRESS
     name = option.key.replace("-", "_")
     if option.kind == "switch":
@@ -242,7 +242,7 @@ def _parse_bool(text: str) -> bool:
     return words[text.lower()]
 
 
-def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
+def _build_config(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
     """The configuration from all accepted settings."""
     for option in ALL:
         if option.kind == "number":

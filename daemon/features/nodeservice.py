@@ -39,14 +39,14 @@ class NodeService:
     async def serve(self, member: SwarmMember, handlers: Mapping[str, Handler]) -> None:
         """Until cancelled, which happens when the node leaves the swarm. `handlers`: by the service's name."""
         for name, handler in handlers.items():
-            member.peers.serve(name, partial(self._handle, member, handler))
+            member.peers.serve(name, partial(self._handle_stream, member, handler))
         self._member = member
         try:
             await asyncio.Event().wait()
         finally:
             self._member = None
 
-    async def _handle(self, member: SwarmMember, handler: Handler, stream: PeerStream) -> None:
+    async def _handle_stream(self, member: SwarmMember, handler: Handler, stream: PeerStream) -> None:
         # A demoted manager's certificate stays valid, so the present list of managers counts too.
         peer = stream.peer
         if peer.role != MANAGER or peer.node_id not in dict(member.remote_managers()):

@@ -53,7 +53,7 @@ class Metrics:
         self._engine, self._system, self._swarm = engine, system, swarm
         self._containers = containers
         self._owner = TaskOwner("metrics")
-        self.answering = PairServer("metrics-readers", self._serve, READERS_MAX)
+        self.answering = PairServer("metrics-readers", self._serve_scrape, READERS_MAX)
         self._events: Counter[tuple[str, str]] = Counter()
         self._now = _Now()
         self._registry = CollectorRegistry()
@@ -70,7 +70,7 @@ class Metrics:
 
     def start(self) -> None:
         """Begin to count events."""
-        self._owner.supervise(self._count, name="events", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._count_events, name="events", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self.answering.close()
@@ -82,12 +82,12 @@ class Metrics:
         if action := ACTIONS.get((method, route)):
             self._actions[action].observe(seconds)
 
-    async def _count(self) -> None:
+    async def _count_events(self) -> None:
         with closing(self._engine.events.subscribe()) as events:
             async for event in events:
                 self._events[event.type, event.action.partition(":")[0]] += 1
 
-    async def _serve(self, connection: socket.socket) -> None:
+    async def _serve_scrape(self, connection: socket.socket) -> None:
         line = await Channel.over(connection)
         try:
             await line.send(await self._render_text())

@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 
 def http_proxy_metrics(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Metric]:
-    yield from _routes(view)
+    yield from _route_metrics(view)
     yield from _proxy_metrics(view, usages)
 
 
-def _routes(view: View) -> Iterator[Metric]:
+def _route_metrics(view: View) -> Iterator[Metric]:
     routes = GaugeMetricFamily(
         "shoal_proxy_route_info", "The routes of the HTTP proxy", labels=["service", "host", "path", "tls"]
     )

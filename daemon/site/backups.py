@@ -93,7 +93,7 @@ class SiteBackups:
         source = stored_repository(self._store.view(), backup.settings.location, backup.settings.credentials)
         return SiteRepository(source, self._host.cache, self._show_lock)
 
-    async def _change(self, change: Callable[[SiteBackup, int], SiteBackup]) -> None:
+    async def _update_record(self, change: Callable[[SiteBackup, int], SiteBackup]) -> None:
         """`change` gets the stored record and the time. It is not called if a user has turned the backups off."""
 
         def record(batch: Batch) -> None:
@@ -104,7 +104,7 @@ class SiteBackups:
         await self._store.update(Component.MANAGER, record)
 
     async def _show_lock(self, lock: str) -> None:
-        await self._change(lambda stored, _: replace(stored, waiting=lock))
+        await self._update_record(lambda stored, _: replace(stored, waiting=lock))
 
     async def _look_for_replacement(self, backup: SiteBackup) -> None:
         cluster = self._store.view().cluster()
@@ -116,12 +116,12 @@ class SiteBackups:
             log.info("failed to read the site's repository error=%s", _format_error(error))
             return
         if other := snapshots.find_replacing_swarm(listed, cluster.id, backup.ancestors, backup.term):
-            await self._change(
+            await self._update_record(
                 lambda stored, now: schedule.record_run_result(stored, backup, RunResult(replaced_by=other), now)
             )
 
     async def run_once(self) -> None:
-        await self._change(lambda stored, now: replace(stored, ready_at=stored.ready_at or now))
+        await self._update_record(lambda stored, now: replace(stored, ready_at=stored.ready_at or now))
         began = self._store.view().site_backup()
         # The run takes its turn at the repository among the backups of volumes.
         while began is not None and not is_turn_of_site(self._store.view(), began):
@@ -135,7 +135,7 @@ class SiteBackups:
             result = RunResult(error=_format_error(error))
         if result.error:
             log.warning("site backup failed error=%s", result.error)
-        await self._change(lambda stored, now: schedule.record_run_result(stored, began, result, now))
+        await self._update_record(lambda stored, now: schedule.record_run_result(stored, began, result, now))
 
     async def _back_up(self, backup: SiteBackup) -> RunResult:
         # One state for the whole run: a deployment in the meantime changes the digest, and gets the next backup.
@@ -179,7 +179,7 @@ class SiteBackups:
         if not schedule.is_check_due(backup, now):
             return result
         try:
-            await self._check(repository, snapshot, settings.key, size)
+            await self._verify_snapshot(repository, snapshot, settings.key, size)
             if schedule.reads_share(backup):
                 share = schedule.share_to_check(backup, await repository.count_packs())
                 result = result._replace(shares=share[1])
@@ -211,7 +211,7 @@ class SiteBackups:
                 log.warning("the site's repository lacks snapshots service=%s snapshots=%s", service_id, sorted(lost))
                 await self._store.update(Component.MANAGER, partial(drop, service_id, lost))
 
-    async def _check(self, repository: SiteRepository, snapshot: str, key: bytes, size: int) -> None:
+    async def _verify_snapshot(self, repository: SiteRepository, snapshot: str, key: bytes, size: int) -> None:
         """Read the snapshot as a restore does."""
         content = await repository.sealed_state(snapshot)
         saved, _ = await asyncio.to_thread(state.decrypt_state, content, key, self._store.clock)

@@ -34,13 +34,13 @@ class Host:
     async def directory(self, name: str) -> AsyncIterator[Path]:
         """An empty one. Each use of a name removes what a crash has left under it."""
         path = self._work / name
-        await to_its_end(asyncio.to_thread(_remove, path))
+        await to_its_end(asyncio.to_thread(_remove_tree_quietly, path))
         try:
             self._work.mkdir(mode=0o700, exist_ok=True)
             path.mkdir()
             yield path
         finally:
-            await to_its_end(asyncio.to_thread(_remove, path))
+            await to_its_end(asyncio.to_thread(_remove_tree_quietly, path))
 
     def has(self, image: str) -> bool:
         return has_image(self._images.index, image)
@@ -54,7 +54,9 @@ class Host:
         try:
             config = await self._images.config_bytes(image)
             for digest in layers:
-                await to_its_end(asyncio.to_thread(_link, self._images.blobs.path(digest), blob_path(blobs, digest)))
+                await to_its_end(
+                    asyncio.to_thread(_hard_link_file, self._images.blobs.path(digest), blob_path(blobs, digest))
+                )
         except FileNotFoundError:
             raise NotFound(f"image {image} was removed") from None
         return Build(config=config, layers=layers)
@@ -88,7 +90,7 @@ def _open_blob(blobs: Path, digest: str) -> BufferedReader:
     return Root(blobs.parent).open_file(str(blob_path(Path(blobs.name), digest)))
 
 
-def _remove(path: Path) -> None:
+def _remove_tree_quietly(path: Path) -> None:
     with suppress(OSError):  # the next use of the directory tries again
         remove_tree(path)
 
@@ -100,7 +102,7 @@ def check_blob(blobs: Path, digest: str) -> None:
             raise Internal(f"the layer {digest} is damaged")
 
 
-def _link(source: Path, target: Path) -> None:
+def _hard_link_file(source: Path, target: Path) -> None:
     """A hard link takes no space, and keeps the content if the image is removed during the backup."""
     if target.exists():
         return

@@ -27,7 +27,7 @@ class SiteRepository(Restic):
         tags = [TAG, f"owner={facts.owner}", f"key={facts.key}", f"term={facts.term}", f"services={facts.services}"]
         tags += [f"after={ancestor}" for ancestor in facts.ancestors]
         options = ["--json", "--quiet", "--force", "--host=site", f"--tag={','.join(tags)}"]
-        data = await self._run(["backup", *options, "--", STATE, BLOBS], directory)
+        data = await self._run_command(["backup", *options, "--", STATE, BLOBS], directory)
         summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
         if not summary.snapshot_id:
             raise Internal("restic did not report a snapshot")
@@ -35,22 +35,22 @@ class SiteRepository(Restic):
 
     async def site_snapshots(self) -> list[SiteSnapshot]:
         """Of all swarms, the oldest first."""
-        data = await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"])
+        data = await self._run_command(["snapshots", "--json", "--no-lock", f"--tag={TAG}"])
         return sorted(
             map(_to_site_snapshot, decoded_output(data, list[ListedSnapshot])), key=lambda snapshot: snapshot.time
         )
 
     async def newest_time(self, owner: str) -> int:
         """Of that swarm's snapshots, of the site or of a volume; 0 without any."""
-        data = await self._run(["snapshots", "--json", "--no-lock", f"--tag=owner={owner}"])
+        data = await self._run_command(["snapshots", "--json", "--no-lock", f"--tag=owner={owner}"])
         return max((parse_time(listed.time) for listed in decoded_output(data, list[ListedSnapshot])), default=0)
 
     async def count_packs(self) -> int:
-        return len((await self._run(["list", "--quiet", "--no-lock", "packs"])).splitlines())
+        return len((await self._run_command(["list", "--quiet", "--no-lock", "packs"])).splitlines())
 
     async def sealed_state(self, snapshot: str) -> bytes:
         """Past restic's cache, so that a check reads the storage."""
-        return await self._run(["dump", "--quiet", "--no-lock", "--no-cache", "--", snapshot, f"/{STATE}"])
+        return await self._run_command(["dump", "--quiet", "--no-lock", "--no-cache", "--", snapshot, f"/{STATE}"])
 
     async def download_blobs(self, snapshot: str, directory: Path) -> Path:
         await self.restore(snapshot, [BLOBS], directory)
@@ -60,11 +60,13 @@ class SiteRepository(Restic):
         """Only this swarm's own snapshots: those of a swarm from which it was restored stay."""
         rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in RETENTION_UNITS]
         if rules:
-            await self._run(["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules])
+            await self._run_command(
+                ["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules]
+            )
 
     async def remove(self, snapshots: Sequence[str]) -> None:
         if snapshots:
-            await self._run(["forget", "--quiet", "--prune", "--", *snapshots])
+            await self._run_command(["forget", "--quiet", "--prune", "--", *snapshots])
 
 
 def _to_site_snapshot(listed: ListedSnapshot) -> SiteSnapshot:

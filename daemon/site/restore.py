@@ -129,7 +129,7 @@ class Restore:
 
     async def _survey_data(self) -> None:
         """Raises InvalidArgument if only the user can tell which of two swarms has the site's data."""
-        await self._volumes.survey(self._waiting_services(), self._swarms)
+        await self._volumes.survey_restorable_data(self._waiting_services(), self._swarms)
         newer = self._volumes.newer_elsewhere
         if newer and not self._body.snapshot and self._manager.store.view().site_restore() is None:
             raise InvalidArgument(
@@ -230,7 +230,7 @@ class Restore:
                 blocked[service.spec.name] = reason
         for service in services:
             present = new.get(Service, service.id)
-            if present is not None and present.spec.task_template.pinned_image != _pin(old, service):
+            if present is not None and present.spec.task_template.pinned_image != _pinned_image_of(old, service):
                 continue  # it has been deployed again
             needed = contents.needed_builds(old, service)
             if not set(needed).issubset(self._saved.builds):
@@ -251,7 +251,7 @@ class Restore:
         )
 
 
-def _pin(old: View, service: Service) -> object:
+def _pinned_image_of(old: View, service: Service) -> object:
     return contents.proven_spec(old, service).task_template.pinned_image
 
 

@@ -75,7 +75,7 @@ class SiteVolumes:
 
     # --- the survey -----------------------------------------------------------------------------------------------
 
-    async def survey(self, waiting: Sequence[Service], swarms: Collection[str]) -> None:
+    async def survey_restorable_data(self, waiting: Sequence[Service], swarms: Collection[str]) -> None:
         """Find out what there is of the data of these services. Changes nothing. `swarms`: all of the site."""
         names = {service.spec.name for service in waiting}
         new = await self._manager.current_view()

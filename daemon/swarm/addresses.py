@@ -103,7 +103,7 @@ def _parse_ipv6_addresses(text: str) -> dict[str, tuple[str, ...]]:
 
 def resolve_listen(text: str, interfaces: Interfaces) -> str:
     """`host:port` to bind, from an address or interface with or without a port; the default when empty."""
-    host, port = _split(text or DEFAULT_LISTEN, "ListenAddr")
+    host, port = _split_host_port(text or DEFAULT_LISTEN, "ListenAddr")
     return join_host_port(_to_address(host, interfaces, "ListenAddr"), port)
 
 
@@ -113,10 +113,10 @@ def resolve_advertise(text: str, default: str, listen: str, interfaces: Interfac
     The request decides, then the daemon's setting, then a specific listening address, then this host's only address.
     Raises InvalidArgument when the host has several addresses, or none.
     """
-    listen_host, listen_port = _split(listen, "ListenAddr")
+    listen_host, listen_port = _split_host_port(listen, "ListenAddr")
     for setting in (text, default):
         if setting:
-            host, port = _split(setting, "AdvertiseAddr", listen_port)
+            host, port = _split_host_port(setting, "AdvertiseAddr", listen_port)
             address = _to_address(host, interfaces, "AdvertiseAddr")
             if ipaddress.ip_address(address).is_unspecified:
                 raise _invalid_address_error("AdvertiseAddr", _ADVERTISED)
@@ -148,12 +148,12 @@ def resolve_data_path(text: str, interfaces: Interfaces) -> str:
 
 def resolve_remote(text: str) -> str:
     """`host:port` of a manager to join through; the port may be left out."""
-    return join_host_port(*_split(text, "RemoteAddrs"))
+    return join_host_port(*_split_host_port(text, "RemoteAddrs"))
 
 
 def can_listen_on(address: str, interfaces: Interfaces) -> bool:
     """Whether this host can listen on the address part of `host:port`."""
-    host, _ = _split(address, "ListenAddr")
+    host, _ = _split_host_port(address, "ListenAddr")
     known = ipaddress.ip_address(host)
     return known.is_unspecified or known.is_loopback or interfaces.has(host)
 
@@ -169,7 +169,7 @@ def own_manager_address(listen: str, advertise: str, interfaces: Interfaces) -> 
 
 def address_towards(peer: str) -> str:
     """This host's address on the way to `host:port`; empty when there is no way. Nothing is sent."""
-    host, port = _split(peer, "RemoteAddrs")
+    host, port = _split_host_port(peer, "RemoteAddrs")
     for family in (socket.AF_INET, socket.AF_INET6):
         with socket.socket(family, socket.SOCK_DGRAM) as sock, contextlib.suppress(OSError):
             sock.connect((host, int(port)))
@@ -254,7 +254,7 @@ def refresh_addresses(state: NodeState, default: str, interfaces: Interfaces) ->
     )
 
 
-def _split(text: str, field: str, default_port: str = str(SWARM_PORT)) -> tuple[str, str]:
+def _split_host_port(text: str, field: str, default_port: str = str(SWARM_PORT)) -> tuple[str, str]:
     host, port = split(text, default_port)
     if not host or "[" in host or not port.isdecimal() or not 0 < int(port) < 65536:
         raise _invalid_address_error(field, f"{text!r} is not an IP address or interface with an optional port")

@@ -39,7 +39,7 @@ class Autolock:
         self._applied = False
         """Since the daemon's start. A crash may have left files in the state before a change."""
 
-    async def follow(self, manager: Manager, ready: asyncio.Event) -> None:
+    async def follow_swarm_setting(self, manager: Manager, ready: asyncio.Event) -> None:
         """Lock and unlock with the swarm, from the manager's start until cancelled."""
         await ready.wait()
         await _wait_until_current(manager)
@@ -47,14 +47,14 @@ class Autolock:
             while True:
                 cluster = manager.store.view().cluster()
                 if cluster is not None:
-                    self._apply(cluster.unlock_key, manager.reseal)
+                    self._apply_unlock_key(cluster.unlock_key, manager.reseal)
                 await watch.next()
 
     def release(self) -> None:
         """Unlock the files of a worker: autolock is for managers alone."""
-        self._apply("", lambda: None)
+        self._apply_unlock_key("", lambda: None)
 
-    def _apply(self, unlock_key: str, reseal: Callable[[], None]) -> None:
+    def _apply_unlock_key(self, unlock_key: str, reseal: Callable[[], None]) -> None:
         """After a crash in between, the unlock key opens the files, or no key is needed."""
         if unlock_key:
             if self._sealer.lock(unlock_key) or not self._applied:

@@ -147,7 +147,7 @@ class ImagePins:
         """Whether the registry's image is known to be another one. A loaded image is often the registry's own."""
         try:
             async with asyncio.timeout(REGISTRY_S):
-                config, _ = await self._registries.puller.look(name, decode_auth(auth), HOST)
+                config, _ = await self._registries.puller.fetch_config(name, decode_auth(auth), HOST)
         except (ShoalError, TimeoutError):
             return False
         return config != self._store.index.configs.get(build.id)
@@ -160,14 +160,14 @@ class ImagePins:
         for image in pin.images:
             record = self._store.index.images.get(image)
             if record is not None and not record.for_tasks:
-                await self._store.amend(image, pinned_as=tuple(dict.fromkeys([*record.pinned_as, pin.name])))
+                await self._store.update_record(image, pinned_as=tuple(dict.fromkeys([*record.pinned_as, pin.name])))
         nodes = placement.available_nodes(manager.store.view())
         keepers = placement.choose_keepers(pin, nodes)
         for node in nodes:
             if node.id in keepers and node.id != own_id:
-                self._owner.spawn(self._notify(address_of(node)), name="notify")
+                self._owner.spawn(self._notify_manager(address_of(node)), name="notify")
 
-    async def _notify(self, address: PeerAddress) -> None:
+    async def _notify_manager(self, address: PeerAddress) -> None:
         try:
             async with asyncio.timeout(NOTIFY_S), self._member.peers.connect(address, SYNC_SERVICE) as stream:
                 await stream.receive(ImageAck)

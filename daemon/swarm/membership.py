@@ -120,29 +120,29 @@ class Membership:
         if not files.holds_anything(self._directory):
             return
         try:
-            returning = await self._take_up()
+            returning = await self._resume_from_files()
         except Unauthorized:
             log.warning("this manager is locked: it waits for `docker swarm unlock`")
             self._apply_event(Event.FILES_LOCKED)
         except (ShoalError, OSError, ValueError) as error:
-            self._give_up(error)
+            self._enter_error_state(error)
         else:
             if self._member is not None and self._member.identity.role == "manager":
                 await asyncio.wait((returning,), timeout=ROLE_S)
 
-    async def _take_up(self) -> asyncio.Task[None]:
+    async def _resume_from_files(self) -> asyncio.Task[None]:
         """Go on as the member of the files; the task ends with the start. Raises as `load_membership`."""
         default = self._config.swarm_default_advertise_addr
-        return self._resume(*await load_membership(self._directory, self._sealer, self._clock, default))
+        return self._resume_member(*await load_membership(self._directory, self._sealer, self._clock, default))
 
-    def _give_up(self, reason: Exception) -> None:
+    def _enter_error_state(self, reason: Exception) -> None:
         """Nothing is removed: the user can put back the file, or a backup."""
         self._apply_event(Event.FILES_LOST, LOST.format(reason))
         log.error("failed to rejoin the swarm: %s", self._error)
 
-    def _resume(self, state: NodeState, identity: Identity) -> asyncio.Task[None]:
+    def _resume_member(self, state: NodeState, identity: Identity) -> asyncio.Task[None]:
         self._apply_event(Event.RETURN)
-        self._member = self._make(state, identity)
+        self._member = self._make_member(state, identity)
         return self._owner.spawn(self._come_back(self._member), name="come-back")
 
     async def _come_back(self, member: SwarmMember) -> None:
@@ -200,9 +200,9 @@ class Membership:
             raise Conflict("swarm is not locked") if self._member is not None else NotInSwarm(NOT_IN_SWARM)
         self._sealer.open(unlock_key)
         try:
-            returning = await self._take_up()
+            returning = await self._resume_from_files()
         except (Internal, InvalidArgument, OSError, ValueError) as error:
-            self._give_up(error)
+            self._enter_error_state(error)
             raise Internal(self._error) from None
         await asyncio.wait((returning,))
 
@@ -225,7 +225,7 @@ class Membership:
             if request.force_new_cluster and self._member is not None:
                 member = await self._force_new_cluster(self._member, request)
             else:
-                self._require(Event.ENTER)
+                self._require_phase(Event.ENTER)
                 member = await self._create_swarm(request)
         try:
             await member.wait_ready(OWN_MANAGER_S)
@@ -241,7 +241,9 @@ class Membership:
         state = self._choose_own_addresses(request, path=request.data_path_addr)
         root = read_root(self._config.swarm_root_ca) if self._config.swarm_root_ca is not None else None
         founding = init_cluster(request.spec, state.advertise_addr, self._clock, root, wire, availability)
-        return await self._start_member(self._make(state, founding.identity), lambda member: member.start(founding))
+        return await self._start_member(
+            self._make_member(state, founding.identity), lambda member: member.start(founding)
+        )
 
     async def _force_new_cluster(self, member: SwarmMember, request: SwarmInit) -> SwarmMember:
         """Make this manager the swarm's only manager. Nodes, services and networks stay as the manager knows them."""
@@ -257,14 +259,14 @@ class Membership:
         self._member = None
         try:
             await asyncio.to_thread(force_new_cluster, self._directory, state.advertise_addr, self._clock, self._sealer)
-            fresh = self._make(state, member.identity)
+            fresh = self._make_member(state, member.identity)
             try:
                 await fresh.start()
             except BaseException:
                 await fresh.stop()
                 raise
         except BaseException:
-            self._resume(member.state, member.identity)
+            self._resume_member(member.state, member.identity)
             raise
         fresh.commit()
         self._member = fresh
@@ -277,7 +279,7 @@ class Membership:
         Raises Unavailable when the time is up: the node goes on trying, and `docker info` shows the progress.
         """
         async with self._lock:
-            self._require(Event.ENTER)
+            self._require_phase(Event.ENTER)
             if not request.join_token:
                 raise InvalidArgument("JoinToken: a join token is required")
             remotes = [resolve_remote(addr) for addr in request.remote_addrs]
@@ -285,8 +287,8 @@ class Membership:
                 raise InvalidArgument("RemoteAddrs: the address of at least one manager is required")
             availability = _availability_or_default(request.availability)
             state = self._choose_own_addresses(request, path=request.data_path_addr, remotes=remotes)
-            identity = await self._obtain(remotes, request.join_token, availability)
-            member = await self._start_member(self._make(state, identity), lambda member: member.start())
+            identity = await self._obtain_identity(remotes, request.join_token, availability)
+            member = await self._start_member(self._make_member(state, identity), lambda member: member.start())
         await member.wait_ready()
         if member.manager is not None:
             await member.manager.wait_until_settled()
@@ -294,7 +296,7 @@ class Membership:
     async def leave(self, *, force: bool) -> None:
         """Leave the swarm, and remove the containers of the swarm's tasks from this node."""
         async with self._lock:
-            self._require(Event.LEAVE)
+            self._require_phase(Event.LEAVE)
             if self._member is not None:
                 is_manager = self._member.identity.role == "manager"
                 if is_manager and not force:
@@ -310,7 +312,7 @@ class Membership:
             self._wipe_state()
             await self._remove_tasks()
 
-    def _require(self, request: Event) -> None:
+    def _require_phase(self, request: Event) -> None:
         """Raises NotInSwarm when the request does not fit the phase."""
         next_phase(self._phase, request)
 
@@ -325,7 +327,7 @@ class Membership:
 
     # --- steps --------------------------------------------------------------------------------------------------
 
-    def _make(self, state: NodeState, identity: Identity) -> SwarmMember:
+    def _make_member(self, state: NodeState, identity: Identity) -> SwarmMember:
         return SwarmMember(
             self._directory,
             state,
@@ -354,7 +356,7 @@ class Membership:
 
     async def _start_member(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
         self._wipe_state()
-        files.begin(self._directory)
+        files.begin_membership(self._directory)
         self._apply_event(Event.ENTER)
         try:
             await start(member)
@@ -368,7 +370,7 @@ class Membership:
         self._apply_event(Event.STARTED)
         return member
 
-    async def _obtain(self, remotes: list[str], token: str, availability: str) -> Identity:
+    async def _obtain_identity(self, remotes: list[str], token: str, availability: str) -> Identity:
         last: ShoalError = Unavailable("no manager responded")
         for addr in remotes:
             try:

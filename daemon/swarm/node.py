@@ -160,7 +160,7 @@ class SwarmMember:
             lease_file=spare.with_name("lease"),
             accept_peer=self.peers.accept_relayed,
         )
-        self._renewer = Renewer(identity, self._renew, self._on_certificate_renewed, clock, rng)
+        self._renewer = Renewer(identity, self._renew_certificate, self._on_certificate_renewed, clock, rng)
 
     @property
     def manager(self) -> Manager | None:
@@ -365,7 +365,7 @@ class SwarmMember:
                 self.manager.set_identity(self.identity)
             log.info("the old root CA is no longer trusted")
 
-    async def _renew(self, identity: Identity) -> Identity:
+    async def _renew_certificate(self, identity: Identity) -> Identity:
         addrs = [self._dial_address_for(addr) for addr in self._manager_addrs()]
         try:
             fresh = await client.renew_any(addrs, identity, self._clock.now_ns())
@@ -388,13 +388,13 @@ class SwarmMember:
             self.manager.set_identity(identity)
         async with self._role_lock:
             if identity.role != "manager":
-                await self._carry_out(RoleEvent.DEMOTED)
+                await self._perform_actions_for(RoleEvent.DEMOTED)
                 self.error = ""
-            elif self.manager is None and not await self._carry_out(RoleEvent.PROMOTED):
+            elif self.manager is None and not await self._perform_actions_for(RoleEvent.PROMOTED):
                 self._keep_trying()
         self.agent.reconnect()
 
-    async def _carry_out(self, event: RoleEvent) -> bool:
+    async def _perform_actions_for(self, event: RoleEvent) -> bool:
         """Returns whether all actions for the event succeeded."""
         try:
             for action in manager_steps(event, self._log):
@@ -418,9 +418,11 @@ class SwarmMember:
 
     def _keep_trying(self) -> None:
         if self._promotion is None:
-            self._promotion = self._owner.supervise(self._promote, name="promotion", on_failure=OnFailure.RESTART)
+            self._promotion = self._owner.supervise(
+                self._start_manager_with_retries, name="promotion", on_failure=OnFailure.RESTART
+            )
 
-    async def _promote(self) -> None:
+    async def _start_manager_with_retries(self) -> None:
         """Try until the manager runs, or the node is demoted. A try fails without a leader, and while the managers
         promote or demote another node."""
         pause_s = 0.0 if self.has_lost_log else PROMOTION_RETRY_S
@@ -431,7 +433,7 @@ class SwarmMember:
                 async with self._role_lock:
                     if self.identity.role != "manager" or self.manager is not None:
                         return
-                    if await self._carry_out(RoleEvent.RETRY):
+                    if await self._perform_actions_for(RoleEvent.RETRY):
                         return
         finally:
             self._promotion = None
@@ -482,7 +484,7 @@ class SwarmMember:
             partial(self._emit_changes, manager, ready), name="events", on_failure=OnFailure.RESTART
         )
         locking = self._owner.supervise(
-            partial(self._autolock.follow, manager, ready), name="autolock", on_failure=OnFailure.RESTART
+            partial(self._autolock.follow_swarm_setting, manager, ready), name="autolock", on_failure=OnFailure.RESTART
         )
         try:
             await manager.run(ready)

@@ -30,16 +30,18 @@ def routes(inspect: Callable[[str], Awaitable[ContainerInspect]]) -> list[Route]
         port = query_integer(request, "port", 0) or 0
         if not 0 < port < 1 << 16:
             raise InvalidArgument(f"invalid port {port}: it must be between 1 and 65535")
-        reader, writer = await _open(await inspect(request.match_info["name"]), port)
+        reader, writer = await _connect_to_container(await inspect(request.match_info["name"]), port)
         with contextlib.closing(writer):
             connection = await hijack(request, framed=False)
-            await _copy(connection, reader, writer)
+            await _copy_to_client(connection, reader, writer)
         return connection.response
 
     return [Route("POST", "/containers/{name}/connect", connect)]
 
 
-async def _open(container: ContainerInspect, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _connect_to_container(
+    container: ContainerInspect, port: int
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Raises Conflict or Upstream."""
     if not container.state.running:
         raise Conflict("the container is not running")
@@ -61,7 +63,7 @@ async def _open(container: ContainerInspect, port: int) -> tuple[asyncio.StreamR
     raise Upstream(f"cannot connect to port {port} of {container.name.lstrip('/')}: {reason}")
 
 
-async def _copy(connection: RawStream, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _copy_to_client(connection: RawStream, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Until the container closes its side, or the client is gone."""
 
     async def up() -> None:

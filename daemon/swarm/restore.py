@@ -25,7 +25,7 @@ def was_completed(directory: Path, sealer: KeySealer) -> bool:
     """Whether a membership with the mark of a half-made membership was complete at the daemon's end. Removes the mark
     from a complete membership."""
     try:
-        whole = read_state(directory) is not None and _load(directory, sealer) is not None
+        whole = read_state(directory) is not None and _load_identity(directory, sealer) is not None
     except Unauthorized:
         whole = True
     except (ShoalError, ValueError):
@@ -40,7 +40,7 @@ async def load_membership(directory: Path, sealer: KeySealer, clock: Clock, defa
 
     Raises Unauthorized while the files are locked, ShoalError or ValueError with the name of a missing file.
     """
-    identity = _load(directory, sealer)
+    identity = _load_identity(directory, sealer)
     if identity is None:
         raise Internal(f"{directory / 'certificates' / CERTIFICATE} is missing")
     repair_state(directory)
@@ -58,7 +58,7 @@ async def load_membership(directory: Path, sealer: KeySealer, clock: Clock, defa
     return now, identity
 
 
-def _load(directory: Path, sealer: KeySealer) -> Identity | None:
+def _load_identity(directory: Path, sealer: KeySealer) -> Identity | None:
     return IdentityStore(directory / "certificates", sealer).load()
 
 

@@ -88,7 +88,7 @@ def holds_anything(directory: Path) -> bool:
     return any(not path.is_dir() for path in directory.rglob("*"))
 
 
-def begin(directory: Path) -> None:
+def begin_membership(directory: Path) -> None:
     """Make the directory of a new membership. Until `commit_membership` a restart removes it again."""
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_durably(directory / MARK, b"")
@@ -112,7 +112,7 @@ def remove(directory: Path, rescue: Callable[[Path], None] | None = None) -> Non
     if not directory.exists():
         return
     with suppress(OSError):  # a disk that is full is no reason to keep all of it
-        begin(directory)
+        begin_membership(directory)
     _state_file(directory).remove()
     if rescue is not None:
         rescue(directory)

@@ -60,7 +60,7 @@ class UiBackend:
         self._api = AsyncClient(path)
         self._stacks = Stacks(path, self._api, cli_user)
         self._read_only = read_only
-        self.answering = PairServer("page", self._serve, CONNECTIONS_MAX)
+        self.answering = PairServer("page", self._serve_connection, CONNECTIONS_MAX)
 
     async def dial(self) -> socket.socket:
         """A connection for a server in the same process."""
@@ -75,7 +75,7 @@ class UiBackend:
         await self._stacks.close()
         await self._api.close()
 
-    async def _serve(self, connection: socket.socket) -> None:
+    async def _serve_connection(self, connection: socket.socket) -> None:
         line = await Channel.over(connection)
         try:
             async with asyncio.timeout(ASK_S):
@@ -94,10 +94,10 @@ class UiBackend:
         what = request.what
         if isinstance(what, wire.Key):
             secret = self.sessions.open(what.key, request.host)
-            log.info("page opened %s", _describe_user(request, self._find(secret, request.host)))
+            log.info("page opened %s", _describe_user(request, self._find_session(secret, request.host)))
             await _reply(line, secret.encode())
             return
-        session = self._find(request.secret, request.host)
+        session = self._find_session(request.secret, request.host)
         # The API applies the role. A link cannot raise that of a browser's certificate, nor a certificate a link's.
         is_reader = session.grant.is_reader or request.is_reader
         uiuser.current.set(request.user or session.user)
@@ -120,7 +120,7 @@ class UiBackend:
         elif isinstance(what, wire.Feed):
             await _run_until_disconnect(line, self._serve_feed(line))
         elif isinstance(what, wire.Call) and _is_change(what):
-            await self._change(what, _describe_user(request, session), line)
+            await self._perform_change(what, _describe_user(request, session), line)
         elif isinstance(what, wire.Call):
             await _run_until_disconnect(line, self._read(what, line))
         elif isinstance(what, wire.Terminal):
@@ -147,7 +147,7 @@ class UiBackend:
                 log.info("page stack %s rollback=%s", who, name)
                 await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.confirmed, user))
         elif what.verb == "plan":
-            await _run_until_disconnect(line, _reply_with(line, partial(self._plan, what)))
+            await _run_until_disconnect(line, _reply_with(line, partial(self._plan_stack, what)))
         else:
             log.info("page stack %s %s=%s", who, what.verb, name)
             if what.verb == "remove":
@@ -157,11 +157,11 @@ class UiBackend:
                 return
             await _reply(line, b"", status=204)
 
-    async def _plan(self, what: wire.ChangeStack) -> object:
+    async def _plan_stack(self, what: wire.ChangeStack) -> object:
         plan = await self._stacks.plan(what.name, StackFile(file=what.file))
         return plan if what.with_digest else plan.lines
 
-    def _find(self, secret: str, host: str) -> Session:
+    def _find_session(self, secret: str, host: str) -> Session:
         """Raises Unauthorized."""
         session = self.sessions.find(secret, host)
         if session is None:
@@ -183,14 +183,14 @@ class UiBackend:
                 await _reply(line, _without_comments(b"".join([piece async for piece in iter_body(response)])))
                 return
             await line.send(Head(status=response.status, kind=response.content_type))
-            await _copy(response, line)
+            await _copy_response_body(response, line)
 
-    async def _change(self, call: wire.Call, who: str, line: Channel) -> None:
+    async def _perform_change(self, call: wire.Call, who: str, line: Channel) -> None:
         """Carried to its end, also when the browser leaves."""
         async with self._api.request(call.method, call.path, query=call.query, body=call.body) as response:
             log.info("page change %s method=%s path=/%s status=%d", who, call.method, call.path, response.status)
             await line.send(Head(status=response.status, kind=response.content_type))
-            await _copy(response, line)
+            await _copy_response_body(response, line)
 
     async def _serve_shell(self, terminal: wire.Terminal, line: Channel) -> None:
         await line.send(Head())
@@ -227,7 +227,7 @@ async def _reply_with(line: Channel, work: Callable[[], Awaitable[object]]) -> N
     await _reply(line, msgspec.json.encode(await work()))
 
 
-async def _copy(response: aiohttp.ClientResponse, line: Channel) -> None:
+async def _copy_response_body(response: aiohttp.ClientResponse, line: Channel) -> None:
     """A daemon that ends meanwhile leaves the body without its end."""
     try:
         async for piece in iter_body(response):

@@ -113,7 +113,7 @@ class UiServer:
             Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._serve_stack),
             Route("GET", "/stacks/{name}/revisions/{number}", self._serve_revision),
             Route("POST", "/stacks/{name}/rollback", self._roll_back),
-            *(Route(method, "/api/{path:.+}", self._call) for method in ("GET", "POST", "DELETE")),
+            *(Route(method, "/api/{path:.+}", self._call_daemon_api) for method in ("GET", "POST", "DELETE")),
         ]
         self.app = App(routes, server_name="Shoal", names=names)
 
@@ -133,7 +133,7 @@ class UiServer:
         """A key becomes a session."""
         _check_header(request)
         key = (await read_json(request, SessionRequest)).key
-        async with self._forward(request, wire.Key(key)) as (head, line):
+        async with self._forward_request(request, wire.Key(key)) as (head, line):
             if head.error:
                 return _error_response(head)
             secret = (await line.receive(bytes)).decode()
@@ -149,7 +149,7 @@ class UiServer:
     async def _serve_feed(self, request: web.Request) -> web.StreamResponse:
         return await self._relay_response(request, wire.Feed())
 
-    async def _call(self, request: web.Request) -> web.StreamResponse:
+    async def _call_daemon_api(self, request: web.Request) -> web.StreamResponse:
         """A request to the daemon's API."""
         _check_header(request)
         body = await read_body(request) if request.method not in ("GET", "HEAD") else b""
@@ -184,13 +184,13 @@ class UiServer:
         if origin.partition("://")[2] != request.host:
             raise Forbidden("only the web UI may open terminals")
         path = f"{request.match_info['kind']}/{request.match_info['id']}"
-        async with self._forward(request, wire.Terminal(path, request.query.get("size", ""))) as (head, line):
+        async with self._forward_request(request, wire.Terminal(path, request.query.get("size", ""))) as (head, line):
             if head.error:
                 return _error_response(head)
             screen = web.WebSocketResponse(heartbeat=30)
             await screen.prepare(request)
             async with (
-                run_alongside(_show(line, screen)) as showing,
+                run_alongside(_relay_shell_output(line, screen)) as showing,
                 run_alongside(_relay_input(line, screen)) as hearing,
             ):
                 await asyncio.wait([showing, hearing], return_when=asyncio.FIRST_COMPLETED)
@@ -200,7 +200,7 @@ class UiServer:
     # --- the desk -----------------------------------------------------------------------------------------------
 
     @contextlib.asynccontextmanager
-    async def _forward(self, request: web.Request, what: wire.What) -> AsyncIterator[tuple[Head, Channel]]:
+    async def _forward_request(self, request: web.Request, what: wire.What) -> AsyncIterator[tuple[Head, Channel]]:
         """Pass a request on. Raises Unavailable without a response, and Forbidden for a refused certificate."""
         if request.transport is None:
             raise ConnectionResetError("the browser is gone")
@@ -226,7 +226,7 @@ class UiServer:
         """The backend's response, as it arrives."""
         _check_header(request)
         request[HEADERS].update(self._safe)
-        async with self._forward(request, what) as (head, line):
+        async with self._forward_request(request, what) as (head, line):
             if head.error:
                 return _error_response(head)
             if head.status == 204:
@@ -249,7 +249,7 @@ class UiServer:
         return f"{'__Host-' if self._secure else ''}shoal-{port}"
 
 
-async def _show(line: Channel, screen: web.WebSocketResponse) -> None:
+async def _relay_shell_output(line: Channel, screen: web.WebSocketResponse) -> None:
     """What the shell writes, and as text why there is none."""
     while message := await line.receive_any():
         await (screen.send_str(message) if isinstance(message, str) else screen.send_bytes(message))

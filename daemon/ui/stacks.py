@@ -124,9 +124,9 @@ class Stacks:
 
     async def plan(self, name: str, wanted: StackFile) -> Plan:
         """Raises as `deploy`."""
-        _check(name, wanted.file)
+        _check_storable(name, wanted.file)
         if fallback := await self._fallback_reason(name):
-            changes = await self._run(partial(self._plan, name, wanted.file))
+            changes = await self._run_in_thread(partial(self._plan_deployment, name, wanted.file))
             shown = [_fallback_warning(fallback), *(changes or ["nothing would change"])]
             return Plan(lines=shown, digest=confirmedplan.digest_plan(changes))
         return await self._dry_run([*DEPLOY, name], wanted.file)
@@ -135,7 +135,7 @@ class Stacks:
         *shown, digest = await self._run_shoal([*words, "--dry-run"], text, plan="")
         return Plan(lines=shown, digest=digest)
 
-    def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
+    def _plan_deployment(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
         with Client(Target(f"unix://{self._socket}")) as client:
             changes = dry_run(client, ["--prune", "-c", "-", name], text, self._user, cancelled)
             return list(format_plan(changes, evaluate(client, changes)))
@@ -147,12 +147,14 @@ class Stacks:
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
         many commands are running, or if this one does not finish; Conflict as `_fallback_reason`.
         """
-        _check(name, wanted.file)
+        _check_storable(name, wanted.file)
         output = []
         if await self._fallback_reason(name):
             if confirmed is not None:  # docker stack deploy takes no lock, so this is the latest possible check
-                confirmedplan.require(confirmed, await self._run(partial(self._plan, name, wanted.file)), name)
-            await self._run(
+                confirmedplan.require(
+                    confirmed, await self._run_in_thread(partial(self._plan_deployment, name, wanted.file)), name
+                )
+            await self._run_in_thread(
                 partial(run_docker_stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
             )
         else:
@@ -201,14 +203,14 @@ class Stacks:
         if plan is not None and not re.fullmatch("[0-9a-f]{0,64}", plan):  # it becomes a variable of the command
             raise InvalidArgument("invalid Confirmed: it must be the Digest of a plan")
         author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
-        return await self._run(partial(run_shoal, self._socket, words, text, author, plan, self._user))
+        return await self._run_in_thread(partial(run_shoal, self._socket, words, text, author, plan, self._user))
 
     async def close(self) -> None:
         """Wait until the commands of cancelled calls have exited."""
         await asyncio.to_thread(self._threads.close)  # not on the event loop: a command may be waiting for the API
         await asyncio.to_thread(self._probes.close)
 
-    async def _run(self, command: Callable[[threading.Event], T]) -> T:
+    async def _run_in_thread(self, command: Callable[[threading.Event], T]) -> T:
         """Run a command in a thread of this class: a compose file can make the CLI block, for example on a pipe.
 
         Cancellation kills the CLI.
@@ -253,7 +255,7 @@ def _config_name(name: str, data: bytes) -> str:
     return f"{name}_compose-{hashlib.sha256(data).hexdigest()[:12]}"
 
 
-def _check(name: str, text: str) -> None:
+def _check_storable(name: str, text: str) -> None:
     """Raises InvalidArgument if the compose file could not be stored in a config after the deployment."""
     if not text.strip():
         raise InvalidArgument("the compose file is empty")

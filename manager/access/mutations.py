@@ -43,9 +43,9 @@ def handlers(store: Store) -> ops.Handlers:
         return await store.update(Component.CONTROL_API, partial(change, operation))
 
     return {
-        ops.AddClient: partial(run, _add),
-        ops.RevokeClient: partial(run, _revoke),
-        ops.ResumeClient: partial(run, _resume),
+        ops.AddClient: partial(run, _add_client),
+        ops.RevokeClient: partial(run, _revoke_certificate),
+        ops.ResumeClient: partial(run, _resume_certificate),
         ops.ChangeGrants: partial(run, _change_grants),
     }
 
@@ -59,7 +59,7 @@ def is_host(text: str) -> bool:
     return "%" not in text
 
 
-def _check(operation: ops.AddClient) -> None:
+def _validate_new_client(operation: ops.AddClient) -> None:
     body = operation.body
     if not _NAME.fullmatch(operation.name):
         raise InvalidArgument("invalid name: use up to 64 letters, digits and _.@-, and begin with a letter or digit")
@@ -88,8 +88,8 @@ def _validate_grants(grants: Iterable[str]) -> list[str]:
     return unique
 
 
-def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
-    _check(operation)
+def _add_client(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
+    _validate_new_client(operation)
     name, body = operation.name, operation.body
     present = batch.view.get(ApiClient, name)
     if present is not None and not present.suspended_expiry:  # a new certificate replaces a suspended one
@@ -120,7 +120,7 @@ def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
     return IssuedCertificate(certificate=certificate.decode(), ca_certificate=authority.root.certificate_pem.decode())
 
 
-def _find(batch: Batch, name: str) -> ApiClient:
+def _find_client(batch: Batch, name: str) -> ApiClient:
     client = batch.view.get(ApiClient, name)
     if client is None:
         raise NotFound(f"no certificate has the name {name}: shoal access ls lists the names")
@@ -128,7 +128,7 @@ def _find(batch: Batch, name: str) -> ApiClient:
 
 
 def _change_grants(operation: ops.ChangeGrants, batch: Batch) -> None:
-    client, body = _find(batch, operation.name), operation.body
+    client, body = _find_client(batch, operation.name), operation.body
     if client.role != STACK:
         raise InvalidArgument(f"{client.id} has the role {client.role}: only a stack's certificate has grants")
     if unknown := set(body.deny) - set(client.grants):
@@ -136,15 +136,15 @@ def _change_grants(operation: ops.ChangeGrants, batch: Batch) -> None:
     batch.put(replace(client, grants=_validate_grants({*client.grants, *body.allow} - set(body.deny))))
 
 
-def _resume(operation: ops.ResumeClient, batch: Batch) -> None:
+def _resume_certificate(operation: ops.ResumeClient, batch: Batch) -> None:
     """Any other certificate stays as it is, so the request can be repeated."""
-    client = _find(batch, operation.name)
+    client = _find_client(batch, operation.name)
     if client.suspended_expiry:
         batch.put(replace(client, expires_at=client.suspended_expiry, suspended_expiry=0))
 
 
-def _revoke(operation: ops.RevokeClient, batch: Batch) -> None:
-    client = _find(batch, operation.name)
+def _revoke_certificate(operation: ops.RevokeClient, batch: Batch) -> None:
+    client = _find_client(batch, operation.name)
     # With the last client the swarm is as before the first: the port closes.
     if len(batch.view.all(ApiClient)) == 1:
         for authority in batch.view.all(ClientAuthority):

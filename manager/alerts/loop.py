@@ -103,17 +103,21 @@ class Notifier:
                 await asyncio.sleep(LOOK_S)
                 if not self._store.view().all(AlertReceiver):
                     continue
-                await self._plan()
+                await self._queue_notifications()
                 deliveries = {name: task for name, task in deliveries.items() if not task.done()}
                 for receiver in self._store.view().all(AlertReceiver):
                     if receiver.id not in deliveries and self._mailboxes.get(receiver).queue:
                         deliveries[receiver.id] = group.create_task(
-                            self._deliver(receiver.id), name=f"alerts {receiver.id}"
+                            self._deliver_queue(receiver.id), name=f"alerts {receiver.id}"
                         )
 
-    async def _plan(self) -> None:
+    async def _queue_notifications(self) -> None:
         leaderless = isinstance(self._mailboxes, QuorumMailboxes)
-        problems = [root for root in await self._problem_list.look() if (check_of(root) == "no-leader") == leaderless]
+        problems = [
+            root
+            for root in await self._problem_list.evaluate_changed()
+            if (check_of(root) == "no-leader") == leaderless
+        ]
         view, now = self._store.view(), self._store.clock.now_ns()
         settings = settings_of(view)
         faults = decide.select_unsilenced_faults(view, settings.silences, problems, now)
@@ -130,9 +134,9 @@ class Notifier:
                 now=now,
             )
             if plan(mailbox := self._mailboxes.get(receiver)) != mailbox:
-                await self._record(receiver.id, plan)
+                await self._record_delivery(receiver.id, plan)
 
-    async def _deliver(self, name: str) -> None:
+    async def _deliver_queue(self, name: str) -> None:
         """Until the queue is empty."""
         failures = 0
         while (receiver := self._store.view().get(AlertReceiver, name)) and (
@@ -148,7 +152,9 @@ class Notifier:
             else:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
                 now, failures = self._store.clock.now_ns(), 0
-                await self._record(name, partial(decide.record_delivery, message=message, error=complaint, now=now))
+                await self._record_delivery(
+                    name, partial(decide.record_delivery, message=message, error=complaint, now=now)
+                )
 
     async def _send(self, receiver: AlertReceiver, message: Message) -> str:
         if self._relay is not None:
@@ -158,10 +164,10 @@ class Notifier:
     async def _handle_failed_delivery(self, receiver: AlertReceiver, message: Message, error: str) -> None:
         if error != self._mailboxes.get(receiver).error:
             log.warning("failed to send an alert receiver=%s reason=%s", receiver.id, error)
-            await self._record(receiver.id, lambda mailbox: replace(mailbox, error=error))
+            await self._record_delivery(receiver.id, lambda mailbox: replace(mailbox, error=error))
         if self._store.clock.now_ns() - parse_time(message.time) > EXPIRY_NS:
             log.error("dropping an alert receiver=%s id=%s reason=%s", receiver.id, message.id, error)
-            await self._record(receiver.id, partial(decide.without_message, message=message))
+            await self._record_delivery(receiver.id, partial(decide.without_message, message=message))
 
     async def _pause(self, receiver: AlertReceiver, seconds: float) -> None:
         """Ends early when the user corrects or removes the receiver."""
@@ -171,7 +177,7 @@ class Notifier:
             if present is None or present.destination != receiver.destination:
                 return
 
-    async def _record(self, name: str, change: Change) -> None:
+    async def _record_delivery(self, name: str, change: Change) -> None:
         """Giving up after a delivery would repeat the message. The end of the term cancels this."""
         while True:
             with suppress(Unavailable):

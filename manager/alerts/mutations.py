@@ -26,11 +26,11 @@ def handlers(store: Store) -> ops.Handlers:
         await store.update(Component.CONTROL_API, partial(change, operation))
 
     return {
-        ops.AddAlertReceiver: partial(run, _add),
-        ops.RemoveAlertReceiver: partial(run, _remove),
-        ops.UpdateAlertSettings: partial(run, _update),
-        ops.AddSilence: partial(run, _silence),
-        ops.RemoveSilence: partial(run, _unsilence),
+        ops.AddAlertReceiver: partial(run, _add_receiver),
+        ops.RemoveAlertReceiver: partial(run, _remove_receiver),
+        ops.UpdateAlertSettings: partial(run, _update_settings),
+        ops.AddSilence: partial(run, _add_silence),
+        ops.RemoveSilence: partial(run, _remove_silence),
     }
 
 
@@ -40,7 +40,7 @@ def find_receiver(view: View, name: str) -> AlertReceiver:
     return receiver
 
 
-def _add(operation: ops.AddAlertReceiver, batch: Batch) -> None:
+def _add_receiver(operation: ops.AddAlertReceiver, batch: Batch) -> None:
     present = batch.view.get(AlertReceiver, operation.name)
     if present is None:
         if len(batch.view.all(AlertReceiver)) >= RECEIVERS_MAX:
@@ -52,16 +52,16 @@ def _add(operation: ops.AddAlertReceiver, batch: Batch) -> None:
         raise Conflict(f"receiver {operation.name} already exists: --replace changes it")
 
 
-def _remove(operation: ops.RemoveAlertReceiver, batch: Batch) -> None:
+def _remove_receiver(operation: ops.RemoveAlertReceiver, batch: Batch) -> None:
     batch.delete(find_receiver(batch.view, operation.name))
     _store_settings(batch, settings_of(batch.view))
 
 
-def _update(operation: ops.UpdateAlertSettings, batch: Batch) -> None:
+def _update_settings(operation: ops.UpdateAlertSettings, batch: Batch) -> None:
     _store_settings(batch, validate.apply_settings_change(settings_of(batch.view), operation.change))
 
 
-def _silence(operation: ops.AddSilence, batch: Batch) -> None:
+def _add_silence(operation: ops.AddSilence, batch: Batch) -> None:
     settings, new = settings_of(batch.view), validate.silence(batch.view, operation.silence, batch.now)
     others = [silence for silence in settings.silences if silence.target != new.target and silence.until > batch.now]
     if len(others) >= SILENCES_MAX:
@@ -69,7 +69,7 @@ def _silence(operation: ops.AddSilence, batch: Batch) -> None:
     _store_settings(batch, replace(settings, silences=[*others, new]))
 
 
-def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
+def _remove_silence(operation: ops.RemoveSilence, batch: Batch) -> None:
     settings = settings_of(batch.view)
     others = [silence for silence in settings.silences if silence.target != operation.target]
     if others == settings.silences:

@@ -50,7 +50,7 @@ async def deliver(destination: Destination, message: Message) -> str:
 async def send(destination: Destination, message: Message) -> str:
     """Returns a complaint if only some recipients got the message. Raises DeliveryError."""
     if destination.type != "smtp":
-        _check(await request(destination, "POST", formats.request(destination.type, message)))
+        _raise_for_status(await request(destination, "POST", formats.request(destination.type, message)))
         return ""
     try:
         async with asyncio.timeout(MAIL_TIMEOUT_S):
@@ -72,10 +72,10 @@ def _is_about_message(error: Exception) -> bool:
 
 async def send_heartbeat(destination: Destination) -> None:
     """Raises DeliveryError."""
-    _check(await request(destination, "GET", formats.Request({}, b"")))
+    _raise_for_status(await request(destination, "GET", formats.Request({}, b"")))
 
 
-def _check(status: int) -> None:
+def _raise_for_status(status: int) -> None:
     if not 200 <= status < 300:
         permanent = 400 <= status < 500 and status not in (408, 429)
         raise (Refused if permanent else DeliveryError)(f"the server responded with status {status}")

@@ -79,10 +79,10 @@ class Allocator:
 
     async def allocate(self) -> None:
         """Make all allocations possible now."""
-        while await self._store.update(Component.ALLOCATOR, self._tick):
+        while await self._store.update(Component.ALLOCATOR, self._allocate_batch):
             pass
 
-    def _tick(self, batch: Batch) -> bool:
+    def _allocate_batch(self, batch: Batch) -> bool:
         self._starved = False
         self._lacking.clear()
         networks = self._allocate_networks(batch)
@@ -155,7 +155,7 @@ class Allocator:
                 return
             ingress_endpoints: list[NetworkAttachment] = []
             for network_id in wanted:
-                address = addresses.take(network_id, for_node=True)
+                address = addresses.allocate(network_id, for_node=True)
                 if isinstance(address, nets.Exhausted):
                     log.error("no ingress address is available node=%s", node.id)
                     self._starved = True

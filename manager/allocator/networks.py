@@ -197,22 +197,22 @@ class Addresses:
         for service in services:
             if service.endpoint is not None:
                 for vip in service.endpoint.virtual_ips:
-                    self._use(vip.network_id, vip.addr)
+                    self._mark_used(vip.network_id, vip.addr)
         for task in tasks:
             if holds_addresses(task):
                 self._use_all(task.networks)
         for node in nodes:
             self._use_all(node.attachments)
         for attachment in attachments:
-            self._use(attachment.network_id, attachment.address)
+            self._mark_used(attachment.network_id, attachment.address)
 
-    def _use(self, network_id: str, address: str) -> None:
+    def _mark_used(self, network_id: str, address: str) -> None:
         self._used.setdefault(network_id, set()).add(address.partition("/")[0])
 
     def _use_all(self, attachments: Iterable[NetworkAttachment]) -> None:
         for attachment in attachments:
             for address in attachment.addresses:
-                self._use(attachment.network_id, address)
+                self._mark_used(attachment.network_id, address)
 
     def ready(self, network_ids: Iterable[str]) -> bool:
         """Whether all of the networks have their pools."""
@@ -238,7 +238,7 @@ class Addresses:
         self._used[network_id].add(address)
         return f"{address}/{own.prefixlen}"
 
-    def take(self, network_id: str, *, for_node: bool = False) -> str | Exhausted:
+    def allocate(self, network_id: str, *, for_node: bool = False) -> str | Exhausted:
         """A free address with its prefix length; in use from now on. A node's ingress endpoint may get any free
         address, because it accepts no connections from other nodes."""
         network = self._networks[network_id]
@@ -321,7 +321,7 @@ def with_virtual_ips(endpoint: Endpoint, network_ids: Iterable[str], addresses: 
     ):
         known = had.get(network_id)
         if known is None:
-            address = addresses.take(network_id)
+            address = addresses.allocate(network_id)
             if isinstance(address, Exhausted):
                 return address
             known = VirtualIP(network_id=network_id, addr=address)
@@ -335,7 +335,7 @@ def attach(
     """A task's attachment to each network."""
     attachments: list[NetworkAttachment] = []
     for network_id, config in networks.items():
-        address = addresses.take(network_id)
+        address = addresses.allocate(network_id)
         if isinstance(address, Exhausted):
             return address
         both = addresses.with_pair(network_id, address)

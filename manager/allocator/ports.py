@@ -53,7 +53,7 @@ def allocate(service: Service, taken: Set[Port]) -> Endpoint | Exhausted:
     """The endpoint for a service. Without a number in the spec, a port keeps its present number. For ports of mode host
     each node chooses a number itself."""
     wanted = service.spec.endpoint_spec or EndpointSpec()
-    before = {(port.name, port.protocol, port.target_port): port for port in _had(service)}
+    before = {(port.name, port.protocol, port.target_port): port for port in _allocated_ports_of(service)}
     used = set(taken) | {(port.protocol, port.published_port) for port in wanted.ports if port.published_port}
     ports: list[PortConfig] = []
     for port in wanted.ports:
@@ -70,7 +70,7 @@ def allocate(service: Service, taken: Set[Port]) -> Endpoint | Exhausted:
     return Endpoint(mode=wanted.mode, ports=ports, virtual_ips=virtual_ips)
 
 
-def _had(service: Service) -> list[PortConfig]:
+def _allocated_ports_of(service: Service) -> list[PortConfig]:
     return service.endpoint.ports if service.endpoint is not None else []
 
 

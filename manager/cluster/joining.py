@@ -95,4 +95,4 @@ def learn_address(store: Store, transport: GrpcTransport, operation: ops.MoveMem
     vote is needed. Answer it at its new address from now on."""
     node = store.view().get(Node, operation.node_id)
     if node is not None and node.manager_status is not None and node.manager_status.raft_id:
-        transport.learn(node.manager_status.raft_id, operation.addr)
+        transport.learn_address(node.manager_status.raft_id, operation.addr)

@@ -22,7 +22,7 @@ from api.types.swarm import NodeSpec
 from manager import operations as ops
 from manager.cluster.roles import role_now
 from manager.controlapi.featurelevel import check_joiner
-from manager.spec.releases import check_arrival
+from manager.spec.releases import refuse_outdated_node
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from raft.errors import LeadershipLost, NotLeader
@@ -63,7 +63,7 @@ class Membership:
             ops.RegisterNode: self.register_node,
             ops.JoinMember: self.join,
             ops.LeaveMember: self.leave,
-            ops.MoveMember: self.move,
+            ops.MoveMember: self.change_address,
             ops.GetMembers: self.members,
         }
 
@@ -84,17 +84,17 @@ class Membership:
         return roles == dict.fromkeys(members, "manager") and not has_learner and not self._changing.locked()
 
     async def _reconcile_members(self) -> None:
-        await self._try_step("clean-up", self._settle_former())
+        await self._try_step("clean-up", self._demote_removed_members())
         for node in self._store.view().all(Node):
             if node.manager_status is not None and node.spec.role == "worker":
-                await self._try_step("demotion", self._demote(node, node.manager_status))
+                await self._try_step("demotion", self._demote_manager(node, node.manager_status))
         await self._try_step("clean-up", self._remove_abandoned_joins())
         named = {node.manager_status.raft_id for node in self._store.view().all(Node) if node.manager_status}
         for raft_id, member in self._raft.status().members.items():
             if raft_id not in named:
                 await self._try_step("removal", self.remove(raft_id))
             elif member.learner and member.recent_active:
-                await self._try_step("promotion", self._promote(raft_id))
+                await self._try_step("promotion", self._promote_learner(raft_id))
 
     async def _remove_abandoned_joins(self) -> None:
         """A host that the leader cannot reach gives up its join, and forgets its identity. Its entry would stay for
@@ -112,7 +112,7 @@ class Membership:
                 await self._store.update(Component.MANAGER, partial(_remove_node, node_id))
                 log.warning("removed a manager that never completed its join node=%s", node_id)
 
-    async def _promote(self, raft_id: int) -> None:
+    async def _promote_learner(self, raft_id: int) -> None:
         """Give a learner its vote. The wait ends with the next look, because the learner may have died, and the others
         wait meanwhile. Raises Unavailable."""
         try:
@@ -174,7 +174,7 @@ class Membership:
             raise errors.Forbidden(f"node {operation.node_id} is not part of the swarm")
         if node.spec.role != "manager":
             raise errors.Forbidden(f"node {operation.node_id} does not have the role manager")
-        check_arrival(node, operation.level)
+        refuse_outdated_node(node, operation.level)
         check_joiner(self._store.view(), operation.level)
         raft_id = new_raft_id()
         async with self._changing:
@@ -207,7 +207,7 @@ class Membership:
         await self.remove(raft_id)
         await self._set_manager_status(node.id, None)
 
-    async def move(self, operation: ops.MoveMember) -> None:
+    async def change_address(self, operation: ops.MoveMember) -> None:
         """Raft first: Raft has to reach the member."""
         node = self._store.view().get(Node, operation.node_id)
         if node is None or node.manager_status is None:
@@ -249,7 +249,7 @@ class Membership:
             await asyncio.sleep(TURN_S)
         await change()
 
-    async def _demote(self, node: Node, status: ManagerStatus) -> None:
+    async def _demote_manager(self, node: Node, status: ManagerStatus) -> None:
         """Raft first: only then is the node notified, and stops (manager/cluster/roles.py)."""
         if not self.is_safe_to_remove(status.raft_id):
             return
@@ -260,7 +260,7 @@ class Membership:
         await self._set_manager_status(node.id, None)
         log.info("manager demoted node=%s", node.id)
 
-    async def _settle_former(self) -> None:
+    async def _demote_removed_members(self) -> None:
         """Make workers of nodes with a removed Raft id, also after an interruption half-way. After
         `--force-new-cluster` these are all managers but one. They may be promoted again."""
         async with self._changing:

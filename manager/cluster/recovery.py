@@ -1,7 +1,7 @@
 """Work on a manager's state while no manager runs: finding an unusable log and laying it aside, and beginning a swarm
 again with a single manager.
 
-The leader puts the other managers' records right (`Membership._settle_former`): they become workers.
+The leader puts the other managers' records right (`Membership._demote_removed_members`): they become workers.
 """
 
 from __future__ import annotations

@@ -24,9 +24,9 @@ class RootKeeper:
         self._store = store
 
     def handlers(self) -> ops.Handlers:
-        return {ops.RotateRoot: self.begin}
+        return {ops.RotateRoot: self.begin_rotation}
 
-    async def begin(self, operation: ops.RotateRoot) -> None:
+    async def begin_rotation(self, operation: ops.RotateRoot) -> None:
         """Raises as `ca.rotation.begin_rotation`."""
 
         def change(batch: Batch) -> None:
@@ -42,12 +42,12 @@ class RootKeeper:
         """Until cancelled."""
         async with self._store.watch(("nodes", "clusters")) as watch:
             while True:
-                if await self._store.update(Component.MANAGER, _finish):
+                if await self._store.update(Component.MANAGER, _finish_rotation):
                     log.info("root CA rotation completed: all nodes have new certificates")
                 await watch.next()
 
 
-def _finish(batch: Batch) -> bool:
+def _finish_rotation(batch: Batch) -> bool:
     cluster = batch.view.cluster()
     if cluster is None or cluster.root_rotation is None:
         return False

@@ -76,7 +76,7 @@ class OverviewWatch(Protocol):
 
     def read(self) -> AsyncGenerator[bytes, None]: ...
 
-    async def judge(self) -> list[Problem]: ...
+    async def evaluate_problems(self) -> list[Problem]: ...
 
     async def report_services(self, services: Sequence[Service]) -> list[ServiceReport]: ...
 
@@ -400,8 +400,8 @@ class Control:
         return self._overview_watch.read()
 
     async def problems(self) -> list[Problem]:
-        """As `manager.overview.watch.OverviewWatch.judge`."""
-        return await self._overview_watch.judge()
+        """As `manager.overview.watch.OverviewWatch.evaluate_problems`."""
+        return await self._overview_watch.evaluate_problems()
 
 
 def with_reachability(node: Node, members: ops.Members) -> Node:

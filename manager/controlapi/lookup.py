@@ -70,7 +70,7 @@ def find_by_prefix(noun: str, items: Iterable[T], ref: str, how: str = "") -> T:
 
 
 def list_services(view: View, filters: Filters) -> list[Service]:
-    return _select(
+    return _apply_filters(
         view.all(Service),
         filters,
         {
@@ -90,7 +90,7 @@ def list_nodes(view: View, filters: Filters) -> list[Node]:
     for membership in filters.get("membership", ()):
         if membership not in ("accepted", "pending"):
             raise InvalidArgument(f"Invalid membership filter: '{membership}'")
-    return _select(
+    return _apply_filters(
         view.all(Node),
         filters,
         {
@@ -118,7 +118,7 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
     for state in filters.get("desired-state", ()):
         if state.upper() not in TaskState.__members__:
             raise InvalidArgument(f"Invalid desired-state filter: '{state}'")
-    return _select(
+    return _apply_filters(
         view.all(Task),
         filters,
         {
@@ -140,7 +140,7 @@ def _is_up_to_date(view: View, task: Task) -> bool:
     return service is not None and specs_equal(task.spec, service.spec.task_template)
 
 
-def _select(items: Iterable[T], filters: Filters, tests: Mapping[str, Callable[[T, str], bool]]) -> list[T]:
+def _apply_filters(items: Iterable[T], filters: Filters, tests: Mapping[str, Callable[[T, str], bool]]) -> list[T]:
     """The items that pass every filter. Several values of a filter are alternatives, but several labels are all asked
     for: `docker stack services` adds the stack's label to the user's."""
     unknown = set(filters) - set(tests)

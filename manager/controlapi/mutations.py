@@ -73,7 +73,7 @@ class Mutations:
             ops.UpdateCluster: self.update_cluster,
         }
 
-    async def _update(self, change: Callable[[Batch], T]) -> T:
+    async def _update_store(self, change: Callable[[Batch], T]) -> T:
         return await self._store.update(Component.CONTROL_API, change)
 
     # --- services -----------------------------------------------------------------------------------------------
@@ -98,7 +98,7 @@ class Mutations:
             batch.put(hostnames.with_unique_hostname(batch.view, service))
             return service.id
 
-        return await self._update(change)
+        return await self._update_store(change)
 
     async def update_service(self, operation: ops.UpdateService) -> None:
         def change(batch: Batch) -> None:
@@ -133,13 +133,13 @@ class Mutations:
             updated = records.admit_service(batch.view, service, updated, operation.command)
             batch.put(with_login(service, updated, operation.auth))
 
-        await self._update(change)
+        await self._update_store(change)
 
     async def promote_service(self, operation: ops.PromoteService) -> None:
         def change(batch: Batch) -> None:
             batch.put(revisions.promote_canary(batch.view, find_service(batch.view, operation.ref)))
 
-        await self._update(change)
+        await self._update_store(change)
 
     async def remove_service(self, operation: ops.RemoveService) -> None:
         def change(batch: Batch) -> None:
@@ -148,7 +148,7 @@ class Mutations:
             if (row := records.record_after_removal(batch.view, service)) is not None:
                 batch.put(row)
 
-        await self._update(change)
+        await self._update_store(change)
 
     # --- networks -----------------------------------------------------------------------------------------------
 
@@ -161,7 +161,7 @@ class Mutations:
             batch.put(network)
             return network.id
 
-        return await self._update(change)
+        return await self._update_store(change)
 
     async def remove_network(self, operation: ops.RemoveNetwork) -> None:
         def change(batch: Batch) -> None:
@@ -171,7 +171,7 @@ class Mutations:
                 batch.put(msgspec.structs.replace(_get_cluster(batch.view), ingress_removed=network.vni or 1))
             batch.delete(network)
 
-        await self._update(change)
+        await self._update_store(change)
 
     # --- nodes --------------------------------------------------------------------------------------------------
 
@@ -190,7 +190,7 @@ class Mutations:
             check_reservation(batch.view, node, updated, self._store.clock.now_ns())
             batch.put(updated)
 
-        await self._update(change)
+        await self._update_store(change)
 
     async def remove_node(self, operation: ops.RemoveNode) -> None:
         raft_id = self._check_removable(find_node(self._store.view(), operation.ref), force=operation.force)
@@ -206,7 +206,7 @@ class Mutations:
             for attachment in batch.view.attachments_on_node(node.id):
                 batch.delete(attachment)
 
-        await self._update(change)
+        await self._update_store(change)
 
     def _check_removable(self, node: Node, *, force: bool) -> int:
         """The Raft id to remove first, 0 for none. Raises when the node may not be removed (now)."""
@@ -250,7 +250,7 @@ class Mutations:
             )
             batch.put(apply_rotation_request(changed, cluster.spec.ca_config, operation.spec.ca_config, batch.now))
 
-        await self._update(change)
+        await self._update_store(change)
 
     def _update_join_tokens(self, cluster: Cluster, operation: ops.UpdateCluster) -> JoinTokens:
         root = cluster.root_ca.certificate_pem

@@ -54,7 +54,7 @@ class DependencyMutations:
     def handlers(self) -> ops.Handlers:
         return {ops.CreateDependency: self.create, ops.UpdateDependency: self.update, ops.RemoveDependency: self.remove}
 
-    async def _update(self, change: Callable[[Batch], T]) -> T:
+    async def _update_store(self, change: Callable[[Batch], T]) -> T:
         return await self._store.update(Component.CONTROL_API, change)
 
     async def create(self, operation: ops.CreateDependency) -> str:
@@ -71,7 +71,7 @@ class DependencyMutations:
             batch.put(dependency)
             return dependency.id
 
-        return await self._update(change)
+        return await self._update_store(change)
 
     async def update(self, operation: ops.UpdateDependency) -> None:
         requested = operation.spec
@@ -90,13 +90,15 @@ class DependencyMutations:
                 )
             )
 
-        await self._update(change)
+        await self._update_store(change)
 
     async def remove(self, operation: ops.RemoveDependency) -> None:
         def change(batch: Batch) -> None:
             dependency = find(batch.view, operation.kind, operation.ref)
             view, kind, name = batch.view, operation.kind, dependency.spec.name
-            users = [service.spec.name for service in view.all(Service) if _needs(view, service, kind, dependency)]
+            users = [
+                service.spec.name for service in view.all(Service) if _service_needs(view, service, kind, dependency)
+            ]
             if users:
                 noun = "service" if len(users) == 1 else "services"
                 raise InvalidArgument(
@@ -109,7 +111,7 @@ class DependencyMutations:
                 )
             batch.delete(dependency)
 
-        await self._update(change)
+        await self._update_store(change)
 
 
 def check(kind: Kind, spec: DependencySpec) -> None:
@@ -158,7 +160,7 @@ def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequ
 # --- their services --------------------------------------------------------------------------------------------------
 
 
-def _needs(view: View, service: Service, kind: Kind, dependency: Secret | Config) -> bool:
+def _service_needs(view: View, service: Service, kind: Kind, dependency: Secret | Config) -> bool:
     """Also for a rollback that the swarm would make by itself, and to protect the tasks of an earlier spec."""
     name = dependency.spec.name
     for spec in needed_specs(view, service):

@@ -251,7 +251,7 @@ def _check_container(spec: ContainerSpec) -> None:
             raise InvalidArgument(f'ContainerSpec: invalid environment variable: "{variable}"')
     targets: set[str] = set()
     for mount in spec.mounts:
-        _mount(mount)
+        _validate_mount(mount)
         target = mount.target.rstrip("/") or "/"
         if target in targets:
             raise InvalidArgument(f"ContainerSpec: duplicate mount point: {mount.target}")
@@ -289,7 +289,7 @@ def _check_privileges(privileges: Privileges | None) -> None:
         raise InvalidArgument(f'invalid Privileges.AppArmor.Mode: "{app_armor.mode}"')
 
 
-def _mount(mount: Mount) -> None:
+def _validate_mount(mount: Mount) -> None:
     if mount.type not in ("bind", "volume", "tmpfs"):
         raise InvalidArgument(f'invalid MountType: "{mount.type}"')
     if not mount.target.startswith("/"):

@@ -50,13 +50,15 @@ def start_due_runs(batch: Batch) -> int | None:
             return batch.now
         with batch.isolate_errors(service.id):
             if (table := cron.schedule_or_none(service.spec.labels)) is not None:
-                _advance(batch, service, table, delegated=program is not None and SCHEDULE not in service.spec.labels)
+                _advance_schedule(
+                    batch, service, table, delegated=program is not None and SCHEDULE not in service.spec.labels
+                )
                 following = table.wake_at(batch.now)
                 wake_at = following if wake_at is None else min(wake_at, following)
     return wake_at
 
 
-def _advance(batch: Batch, stored: Service, table: cron.CronSchedule, *, delegated: bool) -> None:
+def _advance_schedule(batch: Batch, stored: Service, table: cron.CronSchedule, *, delegated: bool) -> None:
     service = stored
     if stored.schedule is None:  # the labels were invalid when they were stored: a time zone may have been missing
         service = runs.with_state(stored, batch.view.tasks_of_service(stored.id), handled_until=stored.meta.updated_at)

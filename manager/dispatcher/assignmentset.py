@@ -58,7 +58,7 @@ class AssignmentSet:
         self.retry_s: float | None = None
         """While an order to stop is held back: the time until `next` must be called again."""
 
-    def complete(self, view: View, now_s: float) -> AssignmentsMessage:
+    def complete_message(self, view: View, now_s: float) -> AssignmentsMessage:
         """The first message, with everything. A task with a held order to stop is sent as a running task. A node with
         an order to stop from an earlier stream ignores this."""
         self._read_tasks(view)

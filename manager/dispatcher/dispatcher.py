@@ -55,7 +55,7 @@ from manager.dispatcher.statuses import StatusWriter
 from manager.dispatcher.tunnelrequests import TunnelRequests
 from manager.dispatcher.wakeups import Wakeups
 from manager.operations import Usages
-from manager.spec.releases import check_arrival, may_renew_unasked
+from manager.spec.releases import may_renew_unasked, refuse_outdated_node
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -147,13 +147,13 @@ class Dispatcher:
         self._network_state = NetworkState()
         async with self._store.watch(NETWORK_TABLES | SWARM_TABLES) as changes:
             self._changes = changes
-            self._take_in(Changes((), rescan=True))
+            self._apply_change_batch(Changes((), rescan=True))
             self._continue_timeout_of_previous_leader()
             self._serving = True
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._statuses.run(), name="statuses")
-                    group.create_task(self._watch(changes), name="changes")
+                    group.create_task(self._watch_store_changes(changes), name="changes")
                     group.create_task(self._watch_heartbeats(), name="heartbeats")
                     group.create_task(self._watch_removals(), name="removals")
                     retries = run_supervised(self._retry_networks, name="leader/networks", on_failure=OnFailure.RESTART)
@@ -178,7 +178,7 @@ class Dispatcher:
 
     def nodes_have(self, index: int) -> bool:
         """Whether all ready nodes have applied the networks and routes up to `index`."""
-        self._refresh()
+        self._apply_queued_changes()
         ready = (node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY)
         return self._draining.have_all_applied(index, ready)
 
@@ -186,7 +186,7 @@ class Dispatcher:
         """See `Draining.applied_index`."""
         if not self._serving:
             return 0, 0.0
-        self._refresh()
+        self._apply_queued_changes()
         return self._draining.applied_index(node_id, self._store.view().index, self._store.clock.monotonic())
 
     def clocks(self) -> dict[str, float]:
@@ -219,18 +219,20 @@ class Dispatcher:
         self._require_leader()
         self._refuse_node_of_rival(peer.node_id)
         if (node := self._store.view().get(Node, peer.node_id)) is not None:
-            check_arrival(node, request.description.level)  # first: a refused attempt must not count as a heartbeat
+            refuse_outdated_node(
+                node, request.description.level
+            )  # first: a refused attempt must not count as a heartbeat
         session = self._open(peer, request.session_id)
         try:
-            await self._register(peer, request.description)
+            await self._register_node(peer, request.description)
             session.check()
             log.info("session opened node=%s session=%s", session.node_id, session.id)
             last: SessionMessage | None = None
             with self._notified.open(peer.node_id) as signal:
                 session.attach(signal)
                 while True:
-                    self._refresh()
-                    signal.take()
+                    self._apply_queued_changes()
+                    signal.consume()
                     message = self._session_message(session)
                     if message != last:
                         yield message
@@ -301,14 +303,14 @@ class Dispatcher:
             try:
                 # An outdated node could misread its assignments. Without any, it keeps what it runs.
                 while (node := self._store.view().get(Node, peer.node_id)) is not None and node.is_outdated:
-                    signal.take()
+                    signal.consume()
                     await signal.wait()
                     session.check()
                 requests = AssignmentSet(peer.node_id, self._network_state, self._draining, self._store.clock.now_ns)
-                self._refresh()
-                signal.take()
+                self._apply_queued_changes()
+                signal.consume()
                 view = self._store.view()
-                message = requests.complete(view, self._store.clock.monotonic())
+                message = requests.complete_message(view, self._store.clock.monotonic())
                 progress.looked = progress.sent = view.index
                 self.metrics.assignments += 1
                 for part in split_message(message):
@@ -316,8 +318,8 @@ class Dispatcher:
                 while True:
                     await signal.wait(requests.retry_s)
                     session.check()
-                    self._refresh()
-                    if not signal.take() and requests.retry_s is None:
+                    self._apply_queued_changes()
+                    if not signal.consume() and requests.retry_s is None:
                         continue
                     view = self._store.view()
                     messages = requests.next(view, self._store.clock.monotonic())
@@ -382,7 +384,7 @@ class Dispatcher:
         if node is not None and node.status.state is NodeState.DOWN and (rival := self._rival_addr()):
             raise errors.Unavailable(f"this manager forced a new cluster, but the node's swarm has a leader at {rival}")
 
-    async def _register(self, peer: Peer, description: NodeDescription) -> None:
+    async def _register_node(self, peer: Peer, description: NodeDescription) -> None:
         self._liveness.record_heartbeat(peer.node_id, self._store.clock.monotonic(), self._period_s())
         addr = host_of(peer.address)
 
@@ -390,7 +392,7 @@ class Dispatcher:
             node = batch.view.get(Node, peer.node_id)
             if node is None:
                 raise errors.Forbidden(f"node {peer.node_id} is not part of the swarm")
-            check_arrival(node, description.level)  # a pending transaction may mark it as down
+            refuse_outdated_node(node, description.level)  # a pending transaction may mark it as down
             status = NodeStatus(state=NodeState.READY, addr=addr or node.status.addr)
             new = msgspec.structs.replace(node, description=description, status=status)
             if (config := wireguard.config_of(batch.view)) is not None:
@@ -402,36 +404,36 @@ class Dispatcher:
 
         await self._store.update(Component.DISPATCHER, change)
 
-    async def _watch(self, changes: Watch) -> None:
+    async def _watch_store_changes(self, changes: Watch) -> None:
         """Wake the streams concerned by a change. This also keeps `_network_state` in step with the store while no
         stream looks."""
         while True:
-            self._take_in(await changes.next())
+            self._apply_change_batch(await changes.next())
 
     async def _retry_networks(self) -> None:
         """Report the services whose networks could not be derived, until that succeeds."""
         failed: set[str] = set()
         while True:
             await asyncio.sleep(taskhealth.RETRY_OBJECT_S)
-            self._refresh()
+            self._apply_queued_changes()
             state, version = self._network_state, self._network_state.version
             for service_id in failed | state.failed:
                 with taskhealth.isolate_errors(service_id):
-                    state.derive(self._store.view(), service_id)
+                    state.derive_service_state(self._store.view(), service_id)
             failed = set(state.failed)
             if state.version != version:
                 self._streams.wake_all()
 
-    def _refresh(self) -> None:
+    def _apply_queued_changes(self) -> None:
         """Take in the queued changes. Each stream does so before its look at the store, for two reasons: its networks
         must be as new as its view, and a stream without a signal counts as up to date."""
         if self._changes is not None:
-            self._take_in(self._changes.take())
+            self._apply_change_batch(self._changes.take())
 
-    def _take_in(self, batch: Changes) -> None:
+    def _apply_change_batch(self, batch: Changes) -> None:
         if not batch.rescan and not batch.changes:
             return
-        self.logs.follow(batch)
+        self.logs.follow_new_tasks(batch)
         view, version = self._store.view(), self._network_state.version
         networking = [change for change in batch.changes if change.table in NETWORK_TABLES]
         self._network_state.refresh(view, None if batch.rescan else networking)

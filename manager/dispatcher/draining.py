@@ -113,7 +113,7 @@ class Draining:
             nodes: the present nodes; a node without a stream can't acknowledge anything, and is waited for as well.
         """
         if old is None or not is_stopping(old, new) or not new.networks:
-            self._forget(new.id)
+            self._forget_task(new.id)
             return False
         since = self._since.setdefault(new.id, now_s)
         if behind := self._find_lagging_nodes(new.meta.version, nodes):
@@ -129,10 +129,10 @@ class Draining:
             )
         elif now_s < self._heard.setdefault(new.id, now_s) + LINGER_S:
             return True
-        self._forget(new.id)
+        self._forget_task(new.id)
         return False
 
-    def _forget(self, task_id: str) -> None:
+    def _forget_task(self, task_id: str) -> None:
         self._since.pop(task_id, None)
         self._heard.pop(task_id, None)
 

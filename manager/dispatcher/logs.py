@@ -55,7 +55,7 @@ class Subscription:
         self._news = asyncio.Event()
         self._ended: errors.ShoalError | None = None
 
-    def begin(self, view: View) -> None:
+    def select_nodes(self, view: View) -> None:
         """Find the nodes with the wanted logs. Without `follow`, tasks that never ran are left out."""
         wanted = self.wanted
         one = view.get(Task, wanted.task_id) if wanted.task_id else None
@@ -102,7 +102,7 @@ class Subscription:
             self.nodes[session.node_id] = _response_deadline()
             self._news.set()
 
-    async def take(self, node_id: str, message: LogsPublish) -> None:
+    async def deliver_to_reader(self, node_id: str, message: LogsPublish) -> None:
         """Returns when the reader has the pieces."""
         self.nodes[node_id] = None
         pieces = [replace(piece, node_id=node_id) for piece in message.pieces]
@@ -130,7 +130,7 @@ class Subscription:
                     try:
                         yield LogsMessage(pieces=[piece for piece in pieces if not piece.error])
                     finally:
-                        _set(taken)
+                        _resolve_if_pending(taken)
                 if self._ended is not None:
                     raise self._ended
                 if self._is_over():
@@ -142,7 +142,7 @@ class Subscription:
                 yield LogsMessage(incomplete=INCOMPLETE + ", ".join(self._reasons))
         finally:
             for _, taken in self._pending:
-                _set(taken)
+                _resolve_if_pending(taken)
 
     def end(self, error: errors.ShoalError) -> None:
         self._ended = error
@@ -198,7 +198,7 @@ class LogBroker:
         """Closing the generator ends the reading on all nodes. Raises Unavailable unless this manager leads."""
         self._require_leader()
         subscription = Subscription(wanted)
-        subscription.begin(self._store.view())
+        subscription.select_nodes(self._store.view())
         requested = set(subscription.nodes)
         self._subscriptions[subscription.id] = subscription
         try:
@@ -220,7 +220,7 @@ class LogBroker:
         if subscription is None or peer.node_id not in subscription.nodes:
             raise errors.NotFound("the client of these logs has disconnected")
         own = [piece for piece in message.pieces if _is_of(view, piece.task_id, peer.node_id, subscription)]
-        await subscription.take(peer.node_id, replace(message, pieces=own))
+        await subscription.deliver_to_reader(peer.node_id, replace(message, pieces=own))
         return LogsTaken()
 
     def pending_requests(self, session: Session) -> list[LogsOrder]:
@@ -232,7 +232,7 @@ class LogBroker:
         for subscription in self._subscriptions.values():
             subscription.on_session_end(session)
 
-    def follow(self, changes: Changes) -> None:
+    def follow_new_tasks(self, changes: Changes) -> None:
         """Tasks have changed: nodes with their first task of a followed service are asked, too."""
         followed = [subscription for subscription in self._subscriptions.values() if subscription.wanted.follow]
         if not followed:
@@ -267,6 +267,6 @@ def _response_deadline() -> float:
     return asyncio.get_running_loop().time() + RESPONSE_S
 
 
-def _set(taken: asyncio.Future[None]) -> None:
+def _resolve_if_pending(taken: asyncio.Future[None]) -> None:
     if not taken.done():
         taken.set_result(None)

@@ -76,7 +76,7 @@ class NetworkState:
         self.version = 0
         """Grows with every change of anything here."""
         self.failed: set[str] = set()
-        """The ids for which `derive` has raised."""
+        """The ids for which `derive_service_state` has raised."""
         self._services: dict[str, OverlayService] = {}
         self._by_network: dict[str, dict[str, OverlayService]] = {}
         self._named: dict[str, set[str]] = {}
@@ -102,7 +102,7 @@ class NetworkState:
         for service_id in dirty:
             if service_id:
                 with suppress(Exception):  # it is in `failed` then
-                    self.derive(view, service_id)
+                    self.derive_service_state(view, service_id)
 
     def _find_affected_ids(self, view: View, change: Change) -> set[str]:
         if change.table in ("services", "guests"):
@@ -153,7 +153,7 @@ class NetworkState:
         before, after = _ingress_endpoints_of(change.old), _ingress_endpoints_of(change.new)
         return before != after and any(self._by_network.get(attachment.network_id) for _, attachment in before + after)
 
-    def derive(self, view: View, service_id: str) -> None:
+    def derive_service_state(self, view: View, service_id: str) -> None:
         """After an error, which it raises, the service is withdrawn: its old addresses may be another's soon."""
         attachment = view.get(Attachment, service_id)
         try:

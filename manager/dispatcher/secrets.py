@@ -23,16 +23,16 @@ def find_needed_dependencies(tasks: Iterable[Task], view: View) -> dict[str, Dep
         if task.desired_state > TaskState.RUNNING or task.status.state.terminal:
             continue
         for secret in container.secrets:
-            _add(needed, view.get_dependency("secret", secret.secret_id))
+            _add_dependency(needed, view.get_dependency("secret", secret.secret_id))
         for config in container.configs:
-            _add(needed, view.get_dependency("config", config.config_id))
+            _add_dependency(needed, view.get_dependency("config", config.config_id))
         for name in container.secret_env.values():
             if (named := view.dependency_named("secret", name)) is not None:
                 needed[secretenv.ID_PREFIX + named.id] = named
     return needed
 
 
-def _add(needed: dict[str, Dependency], dependency: Dependency | None) -> None:
+def _add_dependency(needed: dict[str, Dependency], dependency: Dependency | None) -> None:
     if dependency is not None:
         needed[dependency.id] = dependency
 

@@ -82,7 +82,7 @@ class StatusWriter:
                 with mark_busy():
                     await self.flush()
         finally:
-            self._fail(errors.Unavailable("this manager is no longer the leader"))
+            self._fail_pending(errors.Unavailable("this manager is no longer the leader"))
 
     async def flush(self) -> None:
         """Commit all gathered statuses."""
@@ -114,7 +114,7 @@ class StatusWriter:
                 if new.status.state is TaskState.RUNNING:
                     self._delays.observe((batch.now - task.meta.created_at) / NS)
 
-    def _fail(self, error: Exception) -> None:
+    def _fail_pending(self, error: Exception) -> None:
         for done in self._waiting:
             if not done.done():
                 done.set_exception(error)

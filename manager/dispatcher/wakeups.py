@@ -28,7 +28,7 @@ class Wakeup:
             async with asyncio.timeout(timeout_s):
                 await self._woken.wait()
 
-    def take(self) -> bool:
+    def consume(self) -> bool:
         """Whether there was an event; the stream looks now."""
         due, self.due = self.due, False
         self._woken.clear()

@@ -111,7 +111,7 @@ class AcmeClient:
                         raise
             return str(self._post(url, messages.NewOrder(identifiers=identifiers)).headers["Location"])
 
-    def advance(self, url: str, key_pem: bytes) -> Progress:
+    def advance_order(self, url: str, key_pem: bytes) -> Progress:
         """Take the step that the order's status calls for. The status comes from the CA, so no step is taken twice."""
         with self._wrap_requests():
             order = messages.Order.from_json(self._post(url).json())
@@ -122,7 +122,7 @@ class AcmeClient:
                 self._client.begin_finalization(messages.OrderResource(body=order, uri=url, csr_pem=request_pem))
             elif order.status != messages.STATUS_PROCESSING:
                 poll_s = self._retry_after_s
-                self._authorize(order)
+                self._answer_challenges(order)
                 self._retry_after_s = max(self._retry_after_s, poll_s)
             return Progress(b"", max(self._retry_after_s, POLL_S))
 
@@ -143,7 +143,7 @@ class AcmeClient:
     def _renewal_url(self) -> str:
         return str(getattr(self._client.directory, "renewalInfo", "")).rstrip("/")
 
-    def _authorize(self, order: Any) -> None:
+    def _answer_challenges(self, order: Any) -> None:
         """Answers the open challenges. Raises AcmeError once all names of a failed order have their result."""
         rejected, validating, pending = {}, False, order.status == messages.STATUS_PENDING
         for url in order.authorizations:
@@ -158,7 +158,9 @@ class AcmeClient:
             ]
             if status != "pending":
                 error = offered[0].get("error") if offered else None
-                rejected[host] = _describe(messages.Error.from_json(error)) if error else f"authorization {status}"
+                rejected[host] = (
+                    _describe_error(messages.Error.from_json(error)) if error else f"authorization {status}"
+                )
             elif not offered:
                 rejected[host] = "the CA offers no HTTP-01 challenge for this name"
             elif offered[0]["status"] == "processing" or offered[0]["url"] in self._answered:
@@ -166,7 +168,7 @@ class AcmeClient:
             elif pending and offered[0]["status"] == "pending":
                 self._answer_challenge(offered[0])
         if (rejected or not pending) and not validating:
-            reason = _describe(order.error) if order.error else "the order is invalid"
+            reason = _describe_error(order.error) if order.error else "the order is invalid"
             raise AcmeError(next(iter(rejected.values()), reason), refused=True, hosts=rejected)
 
     def _answer_challenge(self, offered: Mapping[str, Any]) -> None:
@@ -200,8 +202,10 @@ class AcmeClient:
         except messages.Error as error:
             refused = error.code not in _PASSING_ERRORS and self._status < 500
             parts = (error, *(error.subproblems or ()))
-            hosts = {part.identifier.value: _describe(part) for part in parts if part.identifier and refused}
-            raise AcmeError(_describe(error), refused=refused, retry_after_s=self._retry_after_s, hosts=hosts) from None
+            hosts = {part.identifier.value: _describe_error(part) for part in parts if part.identifier and refused}
+            raise AcmeError(
+                _describe_error(error), refused=refused, retry_after_s=self._retry_after_s, hosts=hosts
+            ) from None
         except (requests.RequestException, OSError) as error:
             if isinstance(error, ValueError) and self._status:
                 raise self._unexpected_response_error(error) from None
@@ -229,7 +233,7 @@ def _to_one_line(message: str) -> str:
     return " ".join(message.split())[:ERROR_LENGTH_MAX]
 
 
-def _describe(error: Any) -> str:
+def _describe_error(error: Any) -> str:
     details = [error.detail or error.title or "", *(subproblem.detail or "" for subproblem in error.subproblems or ())]
     return f"{error.code or error.typ}: {'; '.join(filter(None, details))}"
 

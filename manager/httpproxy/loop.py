@@ -52,14 +52,14 @@ class CertificateLoop:
         """Runs until cancelled."""
         async with self._store.watch(TABLES) as watch, asyncio.TaskGroup() as group:
             while True:
-                due, next_ns = await self._store.update(Component.MANAGER, self._update)
+                due, next_ns = await self._store.update(Component.MANAGER, self._plan_jobs)
                 for job in due[: JOBS_MAX - len(self._jobs)]:
                     self._jobs.append(job)
                     group.create_task(self._run_job(job, watch), name=f"acme/{job.hosts[0]}")
                 await watch.next(min(max(next_ns - self._store.clock.now_ns(), 0) / NS, CHECK_S))
                 await asyncio.sleep(PAUSE_S)
 
-    def _update(self, batch: Batch) -> tuple[list[Job], int]:
+    def _plan_jobs(self, batch: Batch) -> tuple[list[Job], int]:
         """Returns the jobs that are due, and the time of the next work."""
         view, times = batch.view, [batch.now + int(CHECK_S * NS)]
         _record_access_control(batch)
@@ -83,7 +83,7 @@ class CertificateLoop:
             if due_ns > batch.now:
                 times.append(due_ns)
             elif not is_acme(tls) and len(batch.actions) < ISSUES_PER_TRANSACTION:  # the commit wakes the loop again
-                _issue(batch, config, certificate, source)
+                _issue_certificate(batch, config, certificate, source)
         return _list_due_jobs(view, from_ca, config.acme.directory, batch.now), min(times)
 
     async def _run_job(self, job: Job, watch: Watch) -> None:
@@ -91,7 +91,7 @@ class CertificateLoop:
             await self._talk_to_ca(job)
         except Exception as error:  # whatever a CA sends, it concerns only these host names
             log.exception("certificate order failed hosts=%s", ",".join(job.hosts))
-            await self._record(job, _describe_internal_error(error))
+            await self._record_failure(job, _describe_internal_error(error))
         finally:
             self._jobs.remove(job)
             watch.wake()
@@ -110,7 +110,7 @@ class CertificateLoop:
         else:
             await Order(self._store, config, job.hosts, self._nodes_have).run()
 
-    async def _record(self, job: Job, error: str) -> None:
+    async def _record_failure(self, job: Job, error: str) -> None:
         def record_failure(certificate: HttpCertificate, now: int) -> HttpCertificate:
             if job.checked_pem:
                 return renewal.with_window(certificate, None, 0, now)
@@ -143,7 +143,7 @@ def _list_due_jobs(view: View, idle: Mapping[str, HttpCertificate], directory: s
     return [*orders, *(Job(hosts, directory, pem) for pem, hosts in checks.items())]
 
 
-def _issue(batch: Batch, config: HttpConfig, certificate: HttpCertificate, source: str) -> None:
+def _issue_certificate(batch: Batch, config: HttpConfig, certificate: HttpCertificate, source: str) -> None:
     """Stores the new certificate, or why there is none. An error concerns only this host name."""
     try:
         if source == INTERNAL:

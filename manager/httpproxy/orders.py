@@ -101,7 +101,7 @@ class Order:
 
     async def _complete_order(self, client: AcmeClient, key_pem: bytes, url: str) -> x509.Bundle:
         deadline_s = self._store.clock.monotonic() + ATTEMPT_S
-        while not (progress := await asyncio.to_thread(client.advance, url, key_pem)).chain_pem:
+        while not (progress := await asyncio.to_thread(client.advance_order, url, key_pem)).chain_pem:
             if self._store.clock.monotonic() + progress.poll_s > deadline_s:
                 raise AcmeError("the CA is still processing the order", refused=False, retry_after_s=progress.poll_s)
             await asyncio.sleep(progress.poll_s)

@@ -49,10 +49,10 @@ class ImageDirectory:
 
     async def locate(self, image: WantedImage, peer: Peer) -> ImageSources:
         """Raises Forbidden for an image that the node does not need."""
-        self._check(peer.node_id, image)
+        self._check_may_fetch(peer.node_id, image)
         view = self._store.view()
         nodes = {node.id: node for node in placement.available_nodes(view) if node.id != peer.node_id}
-        earlier = [node_id for node_id in self._begin(image, peer.node_id) if node_id in nodes]
+        earlier = [node_id for node_id in self._register_download(image, peer.node_id) if node_id in nodes]
         keepers, runners = placement.keepers_of(view, image), placement.find_nodes_that_ran(view, image)
         managers = [node.id for node in nodes.values() if node.role == "manager"]
         parent = [earlier[-1 if len(earlier) < CHAIN_LENGTH else -CHAIN_LENGTH]] if earlier and image.id else []
@@ -66,7 +66,7 @@ class ImageDirectory:
         ]
         return ImageSources(sources=sources, ticket=self._ticket)
 
-    def _begin(self, image: WantedImage, node_id: str) -> list[str]:
+    def _register_download(self, image: WantedImage, node_id: str) -> list[str]:
         """Give a download the next ticket. Returns the nodes that began to download the image before."""
         self._ticket = max(self._ticket + 1, self._store.clock.now_ns())
         since = self._ticket - REMEMBERED_NS
@@ -84,12 +84,12 @@ class ImageDirectory:
         return list(earlier)
 
     async def check_access(self, request: ImageAccessRequest, peer: Peer) -> ImageAck:
-        self._check(request.node_id, request.image)
+        self._check_may_fetch(request.node_id, request.image)
         return ImageAck()
 
     async def needed(self, request: NeededImagesRequest, peer: Peer) -> NeededImages:
         return placement.find_needed_images(self._store.view(), peer.node_id, request)
 
-    def _check(self, node_id: str, image: WantedImage) -> None:
+    def _check_may_fetch(self, node_id: str, image: WantedImage) -> None:
         if not placement.may_fetch(self._store.view(), node_id, image):
             raise Forbidden(f"node {node_id} may not fetch image {image.reference or image.id}: no task of it needs it")

@@ -112,12 +112,12 @@ def find_nodes_that_ran(view: View, image: WantedImage) -> list[str]:
             spec and uses_image(spec.task_template, image) for spec in (*specs_in_use(service), service.previous_spec)
         )
     ]
-    tasks = [task for service_id in wanted for task in view.tasks_of_service(service_id) if _had(task, image)]
+    tasks = [task for service_id in wanted for task in view.tasks_of_service(service_id) if _has_run_image(task, image)]
     tasks.sort(key=lambda task: (task.status.state is not TaskState.RUNNING, -task.meta.created_at))
     return list(dict.fromkeys(task.node_id for task in tasks))
 
 
-def _had(task: Task, image: WantedImage) -> bool:
+def _has_run_image(task: Task, image: WantedImage) -> bool:
     return bool(task.status.container_id) and uses_image(task.spec, image)
 
 

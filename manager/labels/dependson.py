@@ -22,15 +22,15 @@ class Dependency(NamedTuple):
 
 
 def parse_dependencies(labels: Mapping[str, str]) -> list[Dependency]:
-    return _parse(labels.get(AFTER, ""))
+    return _parse_dependencies(labels.get(AFTER, ""))
 
 
 def is_from_depends_on(labels: Mapping[str, str], dependency: Dependency) -> bool:
     """Whether `shoal deploy` has derived the entry from a Compose file. Otherwise the user has written it."""
-    return dependency in _parse(labels.get(DEPENDS_ON, ""))
+    return dependency in _parse_dependencies(labels.get(DEPENDS_ON, ""))
 
 
-def _parse(value: str) -> list[Dependency]:
+def _parse_dependencies(value: str) -> list[Dependency]:
     entries = (entry.partition(":") for entry in value.split(",") if entry.strip())
     return [Dependency(name.strip(), condition.strip()) for name, _, condition in entries]
 

@@ -154,7 +154,9 @@ def _find_best_move(
         return None
     cells = _build_cells(service, tasks, nodes)
     parsed = constraints.parse(placement.constraints)
-    targets = [cell for cell in cells.values() if cell.node.id not in avoided and _open(cell, parsed, service)]
+    targets = [
+        cell for cell in cells.values() if cell.node.id not in avoided and _is_schedulable(cell, parsed, service)
+    ]
     movable = sorted((task for task in own if _is_running(task) and task.node_id in cells), key=lambda task: -task.slot)
     best: Move | None = None
     gain = (0, 0)
@@ -203,7 +205,7 @@ def _build_cells(service: Service, tasks: Iterable[Task], nodes: Mapping[str, No
     return cells
 
 
-def _open(cell: Cell, parsed: Sequence[constraints.Constraint], service: Service) -> bool:
+def _is_schedulable(cell: Cell, parsed: Sequence[constraints.Constraint], service: Service) -> bool:
     """Whether the scheduler would put a task of the service there."""
     node = cell.node
     if node.status.state is not NodeState.READY or node.spec.availability != "active":

@@ -34,7 +34,6 @@ from manager.orchestrator.slots import (
     Context,
     Slot,
     SlotPlan,
-    end,
     eviction_cause,
     find_awaited_ports,
     give_up_task,
@@ -42,6 +41,7 @@ from manager.orchestrator.slots import (
     is_outdated,
     may_stay_on_node,
     plan_slot,
+    with_desired_state,
 )
 from manager.spec import updatestatus
 
@@ -58,7 +58,7 @@ class Budget(msgspec.Struct):
     def is_exhausted(self) -> bool:
         return self.spare is not None and self.spare <= 0
 
-    def take(self) -> None:
+    def consume_one(self) -> None:
         if self.spare is not None:
             self.spare -= 1
 
@@ -173,9 +173,9 @@ def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) ->
     if is_needed and not expired and not _blocks_successor(task, case.successors):
         return _plan_beside_kept_task(context, slot, case, may_create=beside, beside=beside)
     if moving and (expired or budget.is_exhausted):
-        return _cancel(context, task, case.successors)
+        return _cancel_eviction(context, task, case.successors)
     if not case.update:
-        budget.take()
+        budget.consume_one()
     # A successor is released by the next plan, which measures its wait from the order to stop.
     return SlotPlan([give_up_task(context, task)]) if case.successors or moving else None
 
@@ -209,11 +209,11 @@ def plan_cancellation(context: Context, slot: Slot) -> SlotPlan | None:
     for task in slot.tasks:
         marked = task.eviction is not None and task.desired_state <= TaskState.RUNNING
         if marked and (task.status.state.terminal or _find_cause(context, task) is None):
-            return _cancel(context, task, _find_successors(slot, task))
+            return _cancel_eviction(context, task, _find_successors(slot, task))
     return None
 
 
-def _cancel(context: Context, task: Task, successors: list[Task]) -> SlotPlan:
+def _cancel_eviction(context: Context, task: Task, successors: list[Task]) -> SlotPlan:
     """Successors are removed, not shut down: the slot's newest task decides about restarts and a job's completion."""
     puts = [replace(task, eviction=None, reconnected_at=context.now if task.unreachable else task.reconnected_at)]
     if task.status.state not in (TaskState.RUNNING, TaskState.COMPLETE):
@@ -224,7 +224,7 @@ def _cancel(context: Context, task: Task, successors: list[Task]) -> SlotPlan:
         updates = is_dirty(task, context.service) and not is_dirty(successor, context.service)
         counted_on = updates and (update_is_over or successor.desired_state is TaskState.RUNNING)
         if successor.status.state < TaskState.RUNNING and not counted_on:
-            puts.append(end(successor, TaskState.REMOVE))
+            puts.append(with_desired_state(successor, TaskState.REMOVE))
     return SlotPlan(puts)
 
 

@@ -24,11 +24,11 @@ from manager.orchestrator.slots import (
     Context,
     Slot,
     SlotPlan,
-    end,
     eviction_cause,
     is_settled,
     slots_of,
     takes_each,
+    with_desired_state,
 )
 
 
@@ -70,9 +70,9 @@ def _plan_global(
 ) -> bool:
     """Returns whether tasks have yet to be created."""
     taking = {node_id for node_id, node in context.nodes.items() if takes_each(context.service, node)}
-    plans += [_plan(context, slot, may_create=slot.node_id in taking) for slot in slots.values()]
+    plans += [_plan_job_slot(context, slot, may_create=slot.node_id in taking) for slot in slots.values()]
     missing = [key for key in sorted(taking - slots.keys()) if context.nodes[key].meta.created_at <= joined_by]
-    plans += [_plan(context, Slot(0, node_id, [])) for node_id in missing if node_id not in busy]
+    plans += [_plan_job_slot(context, Slot(0, node_id, [])) for node_id in missing if node_id not in busy]
     return bool(missing)
 
 
@@ -83,8 +83,10 @@ def _plan_replicated(
     total, job = _run_size(context.service), context.service.spec.mode.replicated_job
     if job is None:  # `docker service scale` has made the run smaller
         for slot in sorted(slots.values(), key=lambda slot: slot.number)[total:]:
-            plans.append(SlotPlan([end(task, TaskState.REMOVE) for task in slots.pop(str(slot.number)).tasks]))
-    plans += [_plan(context, slot) for slot in slots.values()]
+            plans.append(
+                SlotPlan([with_desired_state(task, TaskState.REMOVE) for task in slots.pop(str(slot.number)).tasks])
+            )
+    plans += [_plan_job_slot(context, slot) for slot in slots.values()]
     missing = total - len(slots) if may_begin else 0
     remaining = missing
     if job is not None:
@@ -95,7 +97,7 @@ def _plan_replicated(
         if remaining <= 0:
             break
         if str(number) not in busy:
-            plans.append(_plan(context, Slot(number, "", [])))
+            plans.append(_plan_job_slot(context, Slot(number, "", [])))
             remaining -= 1
     return missing > 0
 
@@ -125,19 +127,19 @@ def _retire_earlier_task(context: Context, task: Task) -> SlotPlan:
     if remembered and _has_ended(task) and service.job is not None:
         return SlotPlan()
     desired = TaskState.SHUTDOWN if remembered and scheduled else TaskState.REMOVE
-    return SlotPlan([end(task, desired)] if task.desired_state < desired else [])
+    return SlotPlan([with_desired_state(task, desired)] if task.desired_state < desired else [])
 
 
-def _plan(context: Context, slot: Slot, *, may_create: bool = True) -> SlotPlan:
+def _plan_job_slot(context: Context, slot: Slot, *, may_create: bool = True) -> SlotPlan:
     """A task that has no node yet follows the service. All others keep their spec until the next run."""
     if (cancelled := plan_cancellation(context, slot)) is not None:
         return cancelled
     if _is_done(slot):
         ending = slot.live if context.service.job is None else [task for task in slot.live if not _has_ended(task)]
-        return SlotPlan([end(task) for task in ending])
+        return SlotPlan([with_desired_state(task) for task in ending])
     task = slot.wanted
     if task is not None and task.status.state < TaskState.ASSIGNED and _is_excluded(context, slot):
-        return SlotPlan([end(task, TaskState.REMOVE)])
+        return SlotPlan([with_desired_state(task, TaskState.REMOVE)])
     pending = task is not None and task.status.state < TaskState.ASSIGNED and may_create
     return plan_with_evictions(context, slot, Budget(), may_update=pending, may_create=may_create)
 

@@ -50,7 +50,7 @@ class Orchestrator:
                 if batch.rescan:
                     self.mark_all()
                 for change in batch.changes:
-                    self._mark(change)
+                    self._mark_dirty(change)
                 self._mark_due()
 
     async def reconcile(self) -> None:
@@ -70,7 +70,7 @@ class Orchestrator:
             while self._dirty and not batch.full:
                 service_id = self._dirty.pop()
                 with batch.isolate_errors(service_id) as outcome:
-                    self._write_plan(service_id, self._plan(service_id, batch, nodes), batch)
+                    self._write_plan(service_id, self._plan_service(service_id, batch, nodes), batch)
                 if outcome.failed:
                     self._dirty.discard(service_id)
                     self._wake_at[service_id] = batch.now + PLAN_AGAIN_S * NS
@@ -91,7 +91,7 @@ class Orchestrator:
             for task in group:
                 batch.put(task)
 
-    def _plan(self, service_id: str, batch: Batch, nodes: dict[str, Node]) -> ServicePlan:
+    def _plan_service(self, service_id: str, batch: Batch, nodes: dict[str, Node]) -> ServicePlan:
         tasks = batch.view.tasks_of_service(service_id)
         service = batch.view.get(Service, service_id)
         self._wake_at.pop(service_id, None)
@@ -117,7 +117,7 @@ class Orchestrator:
         self._dirty.update(service.id for service in view.all(Service))
         self._dirty.update(task.service_id for task in view.all(Task) if task.service_id)
 
-    def _mark(self, change: Change) -> None:
+    def _mark_dirty(self, change: Change) -> None:
         if change.table == "services":
             self._dirty.add(change.id)
         elif change.table == "tasks":

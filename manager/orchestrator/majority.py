@@ -61,7 +61,7 @@ class MemberBudget:
         """Whether no other member has started yet. They may be waiting for this one's update (`replication.seeds`)."""
         return not any(other.home for number, other in self._context.service.slots.items() if number != slot.number)
 
-    def explain(self, status: UpdateStatus | None) -> UpdateStatus | None:
+    def status_with_wait_reason(self, status: UpdateStatus | None) -> UpdateStatus | None:
         """Returns the update's status after all slots have been admitted. No pending task could show the reason."""
         if status is None or status.state not in updatestatus.UNDER_WAY:
             return status

@@ -32,12 +32,12 @@ from manager.orchestrator.slots import (
     Context,
     Slot,
     SlotPlan,
-    end,
     is_dirty,
     is_node_excluded,
     may_stay_on_node,
     slots_of,
     takes_each,
+    with_desired_state,
 )
 from manager.orchestrator.updater import UpdatePlan, plan_update
 from manager.spec import served, updatestatus
@@ -166,14 +166,14 @@ def _adopt_new_placement(context: Context, task: Task, plan: ServicePlan) -> Tas
 
 def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
     """The service is gone: its tasks are to be stopped and forgotten."""
-    return [[end(task, TaskState.REMOVE)] for task in tasks if task.desired_state < TaskState.REMOVE]
+    return [[with_desired_state(task, TaskState.REMOVE)] for task in tasks if task.desired_state < TaskState.REMOVE]
 
 
 def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:
     surplus = len(slots) + len(steady) - replicas_of(context.service.spec)
     if surplus > 0:
         for slot in _removal_order(context, slots)[:surplus]:
-            plan.groups += [[end(task, TaskState.REMOVE)] for task in slot.tasks]
+            plan.groups += [[with_desired_state(task, TaskState.REMOVE)] for task in slot.tasks]
             del slots[str(slot.number)]
     present = dict(sorted(slots.items(), key=lambda item: item[1].number))
     free = homes.free_numbers(context.service, {*steady, *(slot.number for slot in slots.values())})
@@ -187,8 +187,8 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
         for key, slot in wanted.items():
             slot_plan = plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update)
             plan.add(member_budget.admit(slot, slot_plan))
-        update = replace(update, status=member_budget.explain(update.status))
-    _finish(context.service, plan, update)
+        update = replace(update, status=member_budget.status_with_wait_reason(update.status))
+    _add_update_status(context.service, plan, update)
 
 
 def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) -> None:
@@ -199,13 +199,13 @@ def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) ->
     taking = {key for key, node in context.nodes.items() if takes_each(targets.of(key).service, node)}
     # An update waits for no absent node: after its return, the node gets a task of the new spec at once.
     update = plan_update(targets, {key: slot for key, slot in slots.items() if key in taking})
-    _finish(context.service, plan, update)
+    _add_update_status(context.service, plan, update)
     if update.roll_back:
         return
     targets, budget = _with_update_status(targets, update), budget_of(context, slots, update.may_update)
     for key, slot in everywhere.items():
         if is_node_excluded(targets.of(key), slot):
-            plan.groups.append([end(task) for task in slot.live])
+            plan.groups.append([with_desired_state(task) for task in slot.live])
         else:
             may_update, may_create = key in update.may_update, key in taking
             plan.add(plan_with_evictions(targets.of(key), slot, budget, may_update=may_update, may_create=may_create))
@@ -220,7 +220,7 @@ def _with_update_status(targets: Targets, update: UpdatePlan) -> Targets:
     return replace(targets, current=under(targets.current), promoted=targets.promoted and under(targets.promoted))
 
 
-def _finish(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
+def _add_update_status(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
     """Add the update's status to the plan. With `roll_back`, the slots are planned next time, for the restored spec."""
     plan.wake(update.wake_at)
     if update.status != service.update_status:

@@ -20,7 +20,7 @@ from base.ids import swarm_id
 from manager.labels.definitions import REBALANCE
 from manager.orchestrator import balance
 from manager.orchestrator.eviction import starts_beside
-from manager.orchestrator.slots import Context, Slot, end, make_task, slots_of
+from manager.orchestrator.slots import Context, Slot, make_task, slots_of, with_desired_state
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -77,7 +77,7 @@ def _start_due_moves(batch: Batch) -> int | None:
 
 def _write_move(batch: Batch, service: Service, move: balance.Move, nodes: dict[str, Node]) -> None:
     slot = slots_of(batch.view.tasks_of_service(service.id))[str(move.task.slot)]
-    leaving = end(move.task)
+    leaving = with_desired_state(move.task)
     if starts_beside(service):
         leaving = msgspec.structs.replace(move.task, eviction=Eviction(cause=EvictionCause.REBALANCE, since=batch.now))
     others = [leaving if task.id == leaving.id else task for task in slot.tasks]

@@ -168,7 +168,7 @@ def is_outdated(context: Context, slot: Slot) -> bool:
     if task is None or newest is None:
         return False
     over = task.status.state.terminal and is_settled(slot)
-    if not is_dirty(end(task) if over else task, service):
+    if not is_dirty(with_desired_state(task) if over else task, service):
         return False
     status = service.update_status
     tried = status is not None and newest.meta.created_at >= status.started_at and not is_dirty(newest, service)
@@ -215,7 +215,7 @@ def is_node_excluded(context: Context, slot: Slot) -> bool:
     return moved and node is not None and not meets_placement(node, spec)
 
 
-def end(task: Task, desired: TaskState = TaskState.SHUTDOWN) -> Task:
+def with_desired_state(task: Task, desired: TaskState = TaskState.SHUTDOWN) -> Task:
     """The task, no longer wanted."""
     return msgspec.structs.replace(task, desired_state=desired)
 
@@ -367,7 +367,7 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
         if not update and not _is_due(context, rest, task, plan):
             return plan
         replace = should_restart(task, slot.tasks)
-        plan.puts.append(end(task))
+        plan.puts.append(with_desired_state(task))
     elif not may_stay_on_node(task, context.nodes) or update or _is_away_from_home(context, task):
         replace = (
             update
@@ -378,15 +378,15 @@ def plan_slot(context: Context, slot: Slot, *, may_update: bool, may_create: boo
         if task is not serving:
             plan.puts.append(give_up_task(context, task))
     elif task.desired_state is TaskState.READY and not _follows_wanted_task(context, slot, task):
-        _release(context, rest, task, plan)
+        _release_task_if_due(context, rest, task, plan)
     plan.puts.extend(
-        end(other) if other.status.state.terminal else give_up_task(context, other)
+        with_desired_state(other) if other.status.state.terminal else give_up_task(context, other)
         for other in slot.tasks
         if other.desired_state <= TaskState.RUNNING and other is not task and other is not serving
     )
     if replace and may_create:
         successor = make_task(context, slot, serving)
-        plan.puts.append(end(successor, TaskState.READY) if awaiting_image is not None else successor)
+        plan.puts.append(with_desired_state(successor, TaskState.READY) if awaiting_image is not None else successor)
     return plan
 
 
@@ -470,9 +470,9 @@ def is_settled(slot: Slot) -> bool:
     return not should_restart(newest, slot.tasks)
 
 
-def _release(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> None:
+def _release_task_if_due(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> None:
     if _is_due(context, slot, task, plan):
-        plan.puts.append(end(task, TaskState.RUNNING))
+        plan.puts.append(with_desired_state(task, TaskState.RUNNING))
 
 
 def _is_due(context: Context, slot: Slot, task: Task, plan: SlotPlan) -> bool:

@@ -80,7 +80,7 @@ def plan_update(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
         )
         if failures and len(failures) > config.max_failure_ratio * changed:
             return _plan_after_failure(context, failures[0], status, config)
-    return _advance(targets, slots, dirty, status, config)
+    return _plan_next_batch(targets, slots, dirty, status, config)
 
 
 def _begin_update_status(context: Context) -> UpdateStatus:
@@ -101,7 +101,7 @@ def _plan_canary(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
     failed = (task for slot in slots.values() for task in slot.tasks if _fails_canary(context, task, status))
     if (task := next(failed, None)) is not None:
         return _plan_after_failure(context, task, status, canary.canary_update_config(config))
-    plan = _advance(targets, slots, dirty, status, config)
+    plan = _plan_next_batch(targets, slots, dirty, status, config)
     if small and plan.status is not None and plan.status.state == updatestatus.COMPLETED:
         return plan
     present = [find_current_task(context, slot) for key, slot in slots.items() if not targets.is_held(key)]
@@ -162,7 +162,7 @@ def _plan_after_failure(context: Context, task: Task, status: UpdateStatus, conf
     return UpdatePlan(frozenset(), paused)
 
 
-def _advance(
+def _plan_next_batch(
     targets: Targets, slots: dict[str, Slot], dirty: Sequence[str], status: UpdateStatus, config: UpdateConfig
 ) -> UpdatePlan:
     context, busy, wake_at = targets.current, 0, None

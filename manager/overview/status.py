@@ -42,7 +42,7 @@ from manager.store.view import View
 
 def report(view: View, stored: Service, now: int) -> ServiceReport:
     try:
-        return _report(view, stored, now)
+        return _build_service_report(view, stored, now)
     except Exception as error:  # noqa: BLE001 - one service must not hide the state of all others
         counts = count_tasks(stored, view.tasks_of_service(stored.id))
         return ServiceReport(
@@ -62,7 +62,7 @@ def report(view: View, stored: Service, now: int) -> ServiceReport:
         )
 
 
-def _report(view: View, stored: Service, now: int) -> ServiceReport:
+def _build_service_report(view: View, stored: Service, now: int) -> ServiceReport:
     tasks = view.tasks_of_service(stored.id)
     service = homes.record_homes(stored, tasks, now, view.all(Node))
     counts = count_tasks(service, tasks)
@@ -141,14 +141,14 @@ def _report_schedule(view: View, service: Service, tasks: Sequence[Task], now: i
         zone=str(table.zone) if table is not None else "",
         overlap=table.overlap if table is not None else "",
         next_run="" if note else time_text(runs.next_run(service, now) or 0),
-        last_run=_run(service, tasks),
+        last_run=_build_run_report(service, tasks),
         queued=time_text(status.queued if status is not None else 0),
         last_skipped=time_text(status.skipped_at if status is not None else 0),
         note=note,
     )
 
 
-def _run(service: Service, tasks: Sequence[Task]) -> RunReport | None:
+def _build_run_report(service: Service, tasks: Sequence[Task]) -> RunReport | None:
     run = service.schedule.run if service.schedule is not None else None
     if run is None:
         return None

@@ -59,7 +59,7 @@ def _runs_to_completion(service: Service) -> bool:
     return cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels)
 
 
-def _run(view: View, service: Service) -> tuple[str, int]:
+def _summarize_run(view: View, service: Service) -> tuple[str, int]:
     """`ServiceSummary.run_state` and `run_completed`."""
     if not _runs_to_completion(service):
         return "", 0
@@ -125,7 +125,7 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
     spec, mode, status = service.spec, service.spec.mode, service.update_status
     now = measure_progress(service, view.tasks_of_service(service.id)) if status is not None else None
     wanted = reservations_of(spec.task_template)
-    replicas, (run_state, run_completed) = 0, _run(view, service)
+    replicas, (run_state, run_completed) = 0, _summarize_run(view, service)
     if mode.replicated_job is not None:
         replicas = mode.replicated_job.max_concurrent or 1
     elif mode.replicated is not None:

@@ -82,7 +82,7 @@ class OverviewWatch:
                 await self._woken.wait()
                 self._woken.clear()
                 async with asyncio.TaskGroup() as group:
-                    measuring = group.create_task(self._measure())
+                    measuring = group.create_task(self._poll_host_usage())
                     await self._follow_store()
                     measuring.cancel()
                 self._usages = {}
@@ -115,7 +115,7 @@ class OverviewWatch:
                     self._emit_header()
                     await self._emit_problems()
                     if behind := [reader for reader in self._readers if not reader.begun]:
-                        await self._begin(behind)
+                        await self._send_full_overview(behind)
                     self._emit_progress()
                     await self._emit_changes(await watch.next(LOOK_S))
             finally:
@@ -125,18 +125,18 @@ class OverviewWatch:
         now = OverviewMessage(leader=self._problem_list.leader_node_id(), silent=sorted(self._node_health.silent))
         if now != self._about:
             self._about = now
-            self._emit(now)
+            self._send_to_readers(now)
 
     async def _emit_problems(self) -> None:
         """All that is wrong, if that has changed."""
-        problems = with_consequence_entries(await self._problem_list.look())
+        problems = with_consequence_entries(await self._problem_list.evaluate_changed())
         if problems != self._problems:
             self._problems = problems
-            self._emit(OverviewMessage(problems=problems))
+            self._send_to_readers(OverviewMessage(problems=problems))
 
-    async def judge(self) -> list[Problem]:
-        """As `ProblemList.judge`."""
-        return await self._problem_list.judge()
+    async def evaluate_problems(self) -> list[Problem]:
+        """As `ProblemList.evaluate_all`."""
+        return await self._problem_list.evaluate_all()
 
     async def report_services(self, services: Sequence[Service]) -> list[ServiceReport]:
         """See `manager.overview.status.report`."""
@@ -147,7 +147,7 @@ class OverviewWatch:
             replace(report(view, service, now), http=route_report(view, service, usages, now)) for service in services
         ]
         listed: dict[str, dict[str, Problem]] = {}
-        for problem in with_consequence_entries(await self._problem_list.look()):
+        for problem in with_consequence_entries(await self._problem_list.evaluate_changed()):
             listed.setdefault(problem.id, {})[problem.key] = replace(problem, consequences=[])
         return [
             replace(
@@ -169,7 +169,7 @@ class OverviewWatch:
     def _emit_progress(self) -> None:
         """The progress of updates, at most once in LOOK_S."""
         if self._moved and self._store.clock.monotonic() - self._progress_emitted >= LOOK_S:
-            self._emit(summarize_updates(self._store.view(), self._moved))
+            self._send_to_readers(summarize_updates(self._store.view(), self._moved))
             self._moved, self._progress_emitted = set(), self._store.clock.monotonic()
 
     async def _emit_changes(self, batch: Changes) -> None:
@@ -177,11 +177,11 @@ class OverviewWatch:
             for reader in self._readers:
                 reader.forget()
         elif batch.changes:
-            self._emit(summarize_changes(self._store.view(), batch.changes))
+            self._send_to_readers(summarize_changes(self._store.view(), batch.changes))
             self._moved |= {task.service_id for change in batch.changes if isinstance(task := change.new, Task)}
             await asyncio.sleep(PAUSE_S)
 
-    async def _measure(self) -> None:
+    async def _poll_host_usage(self) -> None:
         """The resource usage of the nodes' hosts: requested only while somebody reads."""
         while True:
             usages = await self._node_health.usages()
@@ -189,10 +189,10 @@ class OverviewWatch:
                 usage_summary(node_id, usage) for node_id, usage in usages.items() if usage != self._usages.get(node_id)
             ]
             self._usages = usages
-            self._emit(OverviewMessage(usages=news))
+            self._send_to_readers(OverviewMessage(usages=news))
             await asyncio.sleep(USAGE_S)
 
-    async def _begin(self, readers: Sequence[_Reader]) -> None:
+    async def _send_full_overview(self, readers: Sequence[_Reader]) -> None:
         """The whole overview, in pieces: other work gets a turn between two pieces. Changes since the begin follow."""
         view = self._store.view()
         tasks = [task for task in view.all(Task) if is_shown(task)]
@@ -207,13 +207,13 @@ class OverviewWatch:
         )
         for reader in readers:
             reader.begun = True
-        self._emit(first, readers)
+        self._send_to_readers(first, readers)
         for part in _split_into_parts(tasks, TASKS_AT_ONCE):
-            self._emit(OverviewMessage(tasks=[task_summary(view, task) for task in part]), readers)
+            self._send_to_readers(OverviewMessage(tasks=[task_summary(view, task) for task in part]), readers)
             await asyncio.sleep(0)
-        self._emit(OverviewMessage(whole=True), readers)
+        self._send_to_readers(OverviewMessage(whole=True), readers)
 
-    def _emit(self, message: OverviewMessage, readers: Iterable[_Reader] | None = None) -> None:
+    def _send_to_readers(self, message: OverviewMessage, readers: Iterable[_Reader] | None = None) -> None:
         data = _encode(message)
         if data != b"{}":
             for reader in self._readers if readers is None else readers:

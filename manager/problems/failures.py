@@ -74,7 +74,7 @@ def series_of(task: Task) -> tuple[int, int]:
 def loop_text(view: View, task: Task, now: int) -> str:
     """How the predecessors of a task end, and how often."""
     count, since = series_of(task)
-    return f"{_end(find_predecessor(view, task))}, {count} times in {format_duration(now - since)}"
+    return f"{_describe_task_end(find_predecessor(view, task))}, {count} times in {format_duration(now - since)}"
 
 
 def crash_loop(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
@@ -96,7 +96,7 @@ def _failure_hint(service: Service, last: Task | None) -> str:
     ) or f"see its output: docker service logs {service.spec.name}"
 
 
-def _end(last: Task | None) -> str:
+def _describe_task_end(last: Task | None) -> str:
     """How a task ended, after the name of its service."""
     if last is None:
         return "ended"

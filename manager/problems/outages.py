@@ -45,7 +45,7 @@ def add_outage(view: View, service: Service, tasks: Sequence[Task], problems: li
     if is_left_on_nodes(tasks):
         return [service_problem("service-down", service, what, "all its nodes are down")]
     if _waits_too_long(view, service, tasks, now):
-        return [service_problem("service-down", service, what, _explain(tasks), _outage_hint(service, tasks))]
+        return [service_problem("service-down", service, what, _explain_outage(tasks), _outage_hint(service, tasks))]
     return []  # it may be meant to end
 
 
@@ -96,12 +96,12 @@ def _describe_site(service: Service, tasks: Sequence[Task], *, is_explained: boo
     why = f"no task of {name} is running and healthy, so requests get a 503"
     hint = f"see why with docker service ps --no-trunc {name}"
     if not is_explained and any(task.wanted and task.status.err for task in tasks):
-        why = f"{why}: {_explain(tasks)}"
+        why = f"{why}: {_explain_outage(tasks)}"
         hint = _outage_hint(service, tasks)
     yield service_problem("site-down", service, f"The site {site} is down", why, hint)
 
 
-def _explain(tasks: Sequence[Task]) -> str:
+def _explain_outage(tasks: Sequence[Task]) -> str:
     """Readers and receivers get these checks' reasons unchanged, so they must not quote a program."""
     errors = {task.id: task.status.err for task in tasks}
     reasons = (errors[entry.task_id] or entry.reason for entry in list_waiting_tasks(tasks))

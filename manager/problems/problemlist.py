@@ -31,7 +31,7 @@ from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.outages import is_down
 from manager.problems.requests import FailingRequests
-from manager.problems.rules import Observations, Split, check_service, is_sound, judge
+from manager.problems.rules import Observations, Split, check_service, find_problems, is_sound
 from manager.problems.starttimes import StartTimes
 from manager.spec.checks import check_of
 from manager.startup.serving import find_outage_start
@@ -85,7 +85,7 @@ class ProblemList:
 
     async def run(self) -> None:
         """Keep the reports and start times up to date until cancelled."""
-        saved = await asyncio.to_thread(_load, self._path)
+        saved = await asyncio.to_thread(_load_start_times, self._path)
         self.start_times.adopt(saved, self._store.clock.now_ns())
         async with self._store.watch(("services", "tasks")) as watch:
             self._watch, self._suspects = watch, {service.id for service in self._store.view().all(Service)}
@@ -94,19 +94,19 @@ class ProblemList:
                     await asyncio.sleep(LOOK_S)
                     self._mark_for_recheck(await watch.next(0))
                     await self._ask_leader()
-                    await self._look_around()
+                    await self._refresh_manager_contacts()
                     self._requests.read(self._store.view(), self._recent_usages(REPORT_KEPT_S), self._monotonic_ns())
-                    await self.look()
+                    await self.evaluate_changed()
                     if (times := dict(self.start_times.times)) != saved:
                         saved = times
-                        await asyncio.to_thread(_save, self._path, saved)
+                        await asyncio.to_thread(_save_start_times, self._path, saved)
             finally:
                 self._watch = None
 
     async def get_times(self, operation: ops.GetProblemTimes) -> dict[str, int]:
         return dict(self.start_times.times)
 
-    async def judge(self) -> list[Problem]:
+    async def evaluate_all(self) -> list[Problem]:
         """All that is wrong now, with the newest reports of the nodes."""
         await self._ask_leader()
         return self._list_all()
@@ -118,10 +118,10 @@ class ProblemList:
 
     def _list_all(self) -> list[Problem]:
         view = self._store.view()
-        problems = judge(view, view.all(Service), self._collect_observations(), self._store.clock.now_ns())
+        problems = find_problems(view, view.all(Service), self._collect_observations(), self._store.clock.now_ns())
         return self._finish_list(view, problems)
 
-    async def look(self) -> list[Problem]:
+    async def evaluate_changed(self) -> list[Problem]:
         """As `problems`, but cheap enough for every second: services without a change are judged once."""
         view, now, problems = self._store.view(), self._store.clock.now_ns(), list[Problem]()
         self._mark_for_recheck(self._watch.take() if self._watch is not None else Changes((), rescan=True))
@@ -134,7 +134,7 @@ class ProblemList:
             # Judging many services must not block the event loop.
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        return self._finish_list(view, judge(view, [], self._collect_observations(), now) + problems)
+        return self._finish_list(view, find_problems(view, [], self._collect_observations(), now) + problems)
 
     def _finish_list(self, view: View, findings: Iterable[Problem]) -> list[Problem]:
         now = self._store.clock.now_ns()
@@ -142,7 +142,7 @@ class ProblemList:
         problems = group_by_cause(view, self.start_times.add_start_times(findings, now), now)
         problems = self.start_times.backdate(problems, partial(self._find_first_failure, view, now), now)
         problems = with_deployments(view, problems)
-        self.start_times.count(problems, now)
+        self.start_times.record_problems(problems, now)
         return problems
 
     def _find_first_failure(self, view: View, now: int, problem: ProblemEntry) -> int | None:
@@ -182,7 +182,7 @@ class ProblemList:
                 self._store_usages(await self._node_health.usages())
                 self.start_times.adopt(await self._node_health.problem_times(), self._store.clock.now_ns())
 
-    async def _look_around(self) -> None:
+    async def _refresh_manager_contacts(self) -> None:
         if self._leader() or self._ask_managers is None:
             self._contacts = Contacts()
             return
@@ -220,7 +220,7 @@ class ProblemList:
         )
 
 
-def _load(path: Path | None) -> dict[str, int]:
+def _load_start_times(path: Path | None) -> dict[str, int]:
     try:
         return msgspec.json.decode(path.read_bytes(), type=dict[str, int]) if path is not None else {}
     except FileNotFoundError:
@@ -230,7 +230,7 @@ def _load(path: Path | None) -> dict[str, int]:
         return {}
 
 
-def _save(path: Path | None, times: dict[str, int]) -> None:
+def _save_start_times(path: Path | None, times: dict[str, int]) -> None:
     try:
         if path is not None:
             write_durably(path, msgspec.json.encode(times))

@@ -355,7 +355,7 @@ class FailingRequests:
                 route.readings, route.overdue, route.lost = [], 0, 0
                 refusals.setdefault(key[0], self._refusals[key[0]])
                 refusals[key[0]] += sum(increase.errors for increase in of_nodes)
-            problems = list(_judge_route(service, key[1], route, now))
+            problems = list(_find_route_problems(service, key[1], route, now))
             route.is_failing = bool(problems)
             self.first_failures |= {problem.key: route.find_first_failure(now) for problem in problems}
             self.problems += problems or _persistent_errors(service, key[1], route, now)
@@ -398,7 +398,7 @@ def _traffic_increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraff
     )
 
 
-def _judge_route(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
+def _find_route_problems(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
     overdue = route.overdue
     if not overdue and not any(reading.errors or reading.gave_up for reading in route.readings):
         return

@@ -113,12 +113,12 @@ class Observations(msgspec.Struct, frozen=True):
     """The IDs of the services whose visitors get a 503 because no task runs. From `FailingRequests`."""
 
 
-def judge(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
+def find_problems(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The problems of the swarm, of all its nodes, and of `services`; not yet grouped by cause."""
     problems: list[Problem] = []
     if not observations.leader:
         problems += leaderless_problems(view, observations.contacts, observations.usages.get(observations.contacts.own))
-    problems += [*_split(view, observations.split), *_check_nodes(view, observations, now)]
+    problems += [*_find_split_problems(view, observations.split), *_check_nodes(view, observations, now)]
     problems += _check_background_tasks(view, observations)
     problems += proxy_problems(view, observations.usages)
     problems += observations.http_errors
@@ -146,7 +146,7 @@ def _is_away(view: View, problem: Problem, now: int) -> bool:
     return bool(nodes) and all(node is not None and now < node.away_until for node in nodes)
 
 
-def _split(view: View, split: Split) -> Iterator[Problem]:
+def _find_split_problems(view: View, split: Split) -> Iterator[Problem]:
     if split.rival_addr:
         yield swarm_problem(
             "split",

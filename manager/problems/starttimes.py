@@ -108,7 +108,7 @@ class StartTimes:
 
         return [replace(backdate(root), consequences=list(map(backdate, root.consequences))) for root in problems]
 
-    def count(self, problems: Iterable[Problem], now: int) -> None:
+    def record_problems(self, problems: Iterable[Problem], now: int) -> None:
         """Take the whole list, with the severities that grouping has given it."""
         elapsed = min(max(now - self._looked, 0), GAP_NS) if self._looked else 0
         self._fault_seen = {key: seen for key, seen in self._fault_seen.items() if now - seen <= RETURN_NS}

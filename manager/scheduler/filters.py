@@ -55,7 +55,7 @@ class NodeInfo(msgspec.Struct):
         self.nano_cpus -= reserved.nano_cpus
         self.memory_bytes -= reserved.memory_bytes
         if task.generic_resources:
-            self.generic_resources.take(task.generic_resources)
+            self.generic_resources.mark_assigned(task.generic_resources)
         self.tasks += 1
         self.service_tasks[task.service_id] = self.service_tasks.get(task.service_id, 0) + 1
         if task.endpoint is not None and task.endpoint.ports:  # hardly any task has ports; there may be 100,000 tasks
@@ -69,7 +69,7 @@ class NodeInfo(msgspec.Struct):
     def leave(self, task: Task) -> None:
         """Count a stopping task. Ports and generic resources stay taken until the task has ended. The slot's next task
         may ask for the same ports if no other task holds these ports."""
-        self.generic_resources.take(task.generic_resources)
+        self.generic_resources.mark_assigned(task.generic_resources)
         slot = slot_key(task.service_id, task.slot, task.node_id)
         for port in host_ports(task):
             self.ports[port] = slot if self.ports.get(port, slot) == slot else ""
@@ -125,7 +125,7 @@ def _constraints_filter(task: Task) -> Callable[[NodeInfo], bool]:
     return lambda info: constraints.are_satisfied(parsed, info.node)
 
 
-def _release(task: Task) -> Callable[[NodeInfo], bool]:
+def _release_level_filter(task: Task) -> Callable[[NodeInfo], bool]:
     needed = max(level_needed_by(task.spec).level, level_needed_by(task.endpoint).level)
     return lambda info: info.node.has_level(needed)
 
@@ -193,7 +193,7 @@ PIPELINE: Final = (
     Filter(_ready_filter, lambda count: f"{_format_node_count(count)} not available for new tasks"),
     Filter(_resources_filter, lambda count: f"{INSUFFICIENT_RESOURCES} on {_format_node_count(count)}"),
     Filter(
-        _release,
+        _release_level_filter,
         lambda count: (
             f"an older release, which does not know all of the service's fields, on {_format_node_count(count)}"
         ),

@@ -37,17 +37,17 @@ class Load:
         """`tasks`: all tasks, by id."""
         for task_id, task in self._seen.changes(tasks).items():
             if (before := self._counted.pop(task_id, None)) is not None:
-                self._count(before, -1)
+                self._adjust_totals(before, -1)
             self.others.pop(task_id, None)
             if task is None:
                 continue
             if occupies_resources(task) and not task.generic_resources and not task.host_ports:
                 self._counted[task_id] = task
-                self._count(task, 1)
+                self._adjust_totals(task, 1)
             elif TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING or task.status.state in FAILED:
                 self.others[task_id] = task
 
-    def _count(self, task: Task, sign: int) -> None:
+    def _adjust_totals(self, task: Task, sign: int) -> None:
         totals, reserved = self.totals.setdefault(task.node_id, Totals()), reserved_resources(task)
         totals.tasks += sign
         totals.nano_cpus += sign * reserved.nano_cpus

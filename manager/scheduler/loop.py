@@ -69,7 +69,9 @@ class Scheduler:
                 decisions = self._make_decisions(view, nodes)
             left = deque(decisions)
             while left:
-                stale |= await self._store.update(Component.SCHEDULER, partial(_commit, left=left, nodes=nodes))
+                stale |= await self._store.update(
+                    Component.SCHEDULER, partial(_commit_decisions, left=left, nodes=nodes)
+                )
 
     def _make_decisions(self, view: View, nodes: Mapping[str, Node]) -> list[Decision]:
         pending = [task for task in view.tasks_in_state(TaskState.PENDING) if task.desired_state <= TaskState.RUNNING]
@@ -97,7 +99,7 @@ class Scheduler:
         self._held = bool(held)
         self._polls = polls or any(is_exclusive(decision.task.labels) for decision in held)
         self._load.update(view.by_id(Task))
-        return held + _decide(
+        return held + _decide_placements(
             free, nodes, self._load, now, limits, _find_replaced_tasks(view, free), _find_successor_ids(view, free)
         )
 
@@ -146,7 +148,7 @@ def _find_replaced_tasks(view: View, pending: list[Task]) -> list[Task]:
     return replaced
 
 
-def _decide(
+def _decide_placements(
     tasks: list[Task],
     nodes: Mapping[str, Node],
     load: Load,
@@ -174,7 +176,7 @@ def _refresh_task(view: View, task: Task) -> Task:
     return task if service is None else volumesets.find_placement(view, sync_with_service(task, service)).task
 
 
-def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
+def _commit_decisions(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -> bool:
     """Write as many decisions as fit into a transaction. True if another change overtook some of them: they have to be
     made again."""
     stale = False

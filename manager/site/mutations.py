@@ -38,21 +38,21 @@ def handlers(store: Store) -> ops.Handlers:
         await store.update(Component.CONTROL_API, partial(change, operation))
 
     return {
-        ops.SetSiteBackup: partial(run, _set),
-        ops.RequestSiteBackup: partial(run, _request),
-        ops.BeginSiteRestore: partial(run, _begin),
-        ops.ImportSiteObjects: partial(run, _import),
-        ops.ReleaseRestoredService: partial(run, _release),
-        ops.TakeOverSite: partial(run, _take_over),
+        ops.SetSiteBackup: partial(run, _configure_backups),
+        ops.RequestSiteBackup: partial(run, _request_backup),
+        ops.BeginSiteRestore: partial(run, _begin_restore),
+        ops.ImportSiteObjects: partial(run, _import_objects),
+        ops.ReleaseRestoredService: partial(run, _release_restored_service),
+        ops.TakeOverSite: partial(run, _take_over_site),
     }
 
 
-def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
+def _configure_backups(operation: ops.SetSiteBackup, batch: Batch) -> None:
     """A swarm that was replaced becomes a site of its own when it leaves the repository."""
     refuse_rehearsal(batch.view)
     stored, settings = batch.view.site_backup(), operation.settings
     if settings is None:
-        _turn_off(batch, stored)
+        _turn_off_backups(batch, stored)
     elif stored is None:
         batch.put(SiteBackup(settings=settings, since=batch.now, requested=1))
     elif stored.settings.repository_id == settings.repository_id:
@@ -64,7 +64,7 @@ def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
         batch.put(replace(fresh, requested=stored.requested + 1, term=stored.term, taken_over_at=taken_over_at))
 
 
-def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
+def _turn_off_backups(batch: Batch, stored: SiteBackup | None) -> None:
     heirs = sorted(service.spec.name for service in batch.view.all(Service) if inherits_repository(service.spec.labels))
     if heirs:
         raise Conflict(
@@ -75,7 +75,7 @@ def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
         batch.delete(stored)
 
 
-def _request(operation: ops.RequestSiteBackup, batch: Batch) -> None:
+def _request_backup(operation: ops.RequestSiteBackup, batch: Batch) -> None:
     require_site(batch.view)
     stored = batch.view.site_backup()
     if stored is None:
@@ -88,7 +88,7 @@ def _request(operation: ops.RequestSiteBackup, batch: Batch) -> None:
 # --- restores ---------------------------------------------------------------------------------------------------------
 
 
-def _begin(operation: ops.BeginSiteRestore, batch: Batch) -> None:
+def _begin_restore(operation: ops.BeginSiteRestore, batch: Batch) -> None:
     view, cluster = batch.view, batch.view.cluster()
     if view.site_restore() is not None or view.site_backup() is not None or view.all(Service) or cluster is None:
         raise Conflict("this swarm has changed since the restore was planned. Run the command again")
@@ -109,7 +109,7 @@ def _begin(operation: ops.BeginSiteRestore, batch: Batch) -> None:
             batch.put(node)
 
 
-def _import(operation: ops.ImportSiteObjects, batch: Batch) -> None:
+def _import_objects(operation: ops.ImportSiteObjects, batch: Batch) -> None:
     restore = _restore_of(batch.view)
     if restore.imported:
         return  # an object that is missing now was removed by a user
@@ -124,7 +124,7 @@ def _import(operation: ops.ImportSiteObjects, batch: Batch) -> None:
         batch.put(replace(restore, imported=True))
 
 
-def _release(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
+def _release_restored_service(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
     """What still refers to a lost node now refers to its successor: the data is there, or the user does without it."""
     view, restore = batch.view, _restore_of(batch.view)
     held = [service_id for service_id in restore.held if service_id != operation.service_id]
@@ -166,7 +166,7 @@ def _with_empty_members(view: View, service: Service, now: int) -> Service:
     return seeds.with_seed(service, min(restored)) if restored else service
 
 
-def _take_over(operation: ops.TakeOverSite, batch: Batch) -> None:
+def _take_over_site(operation: ops.TakeOverSite, batch: Batch) -> None:
     backup = batch.view.site_backup()
     if backup is None or not backup.replaced_by:
         restore = _restore_of(batch.view)

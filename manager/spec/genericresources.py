@@ -39,7 +39,7 @@ class GenericResourcePool:
         return left
 
     def choose(self, wanted: Iterable[GenericResource]) -> list[GenericResource]:
-        """Resources for a task's reservations, which must be available; `take` still has to follow."""
+        """Resources for a task's reservations, which must be available; `mark_assigned` still has to follow."""
         wanted = list(wanted)
         chosen = [resource for resource in wanted if resource.named_resource_spec is not None]
         free = self._names_left_after(wanted) or {}
@@ -50,7 +50,7 @@ class GenericResourcePool:
                 chosen.append(counted_resource(kind, count))
         return chosen
 
-    def take(self, assigned: Iterable[GenericResource]) -> None:
+    def mark_assigned(self, assigned: Iterable[GenericResource]) -> None:
         """Give the resources to a task. Resources no longer offered by the node are passed over."""
         for resource in assigned:
             if resource.named_resource_spec is not None:

@@ -23,7 +23,7 @@ def describe_refusal(nodes: Iterable[Node]) -> str:
     return f"the release on {names} is too old, because a swarm mixes only consecutive releases: {REMEDY}"
 
 
-def check_arrival(node: Node, level: int) -> None:
+def refuse_outdated_node(node: Node, level: int) -> None:
     """Raises NotSupported for a node that joins or returns with an outdated release, so it never becomes a blocker.
 
     A node that is one already keeps its session. Without heartbeats its tasks would be replaced, or lose their lease.

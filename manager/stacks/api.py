@@ -31,7 +31,7 @@ class StackApi:
     def __init__(self, store: Store, leader: Leader) -> None:
         self._store, self._leader = store, leader
 
-    async def _execute(self, stack: str, operation: ops.Operation) -> Any:
+    async def _execute_on_leader(self, stack: str, operation: ops.Operation) -> Any:
         if not re.fullmatch(rf"[A-Za-z0-9][A-Za-z0-9_.-]{{0,{TEXT_MAX}}}", stack):
             raise InvalidArgument(f"invalid stack name {stack[:TEXT_MAX]!r}")
         return await self._leader.execute(operation)
@@ -40,12 +40,12 @@ class StackApi:
         if not body.token or not (body.holder or body.renew):
             raise InvalidArgument("a lock needs a Token and a Holder")
         token, holder = _check_text("Token", body.token), _check_text("Holder", body.holder)
-        await self._execute(stack, ops.LockStack(stack=stack, token=token, holder=holder, renew=body.renew))
+        await self._execute_on_leader(stack, ops.LockStack(stack=stack, token=token, holder=holder, renew=body.renew))
 
     async def unlock(self, stack: str, token: str) -> None:
-        await self._execute(stack, ops.UnlockStack(stack=stack, token=token))
+        await self._execute_on_leader(stack, ops.UnlockStack(stack=stack, token=token))
 
-    async def begin(self, stack: str, body: RevisionBody) -> int:
+    async def begin_revision(self, stack: str, body: RevisionBody) -> int:
         operation = ops.BeginRevision(
             stack=stack,
             token=body.token,
@@ -58,7 +58,7 @@ class StackApi:
             worked=outcome.limit_addresses(body.worked),
             ignore_majority=body.ignore_majority,
         )
-        return int(await self._execute(stack, operation))
+        return int(await self._execute_on_leader(stack, operation))
 
     async def finish(self, stack: str, body: ResultBody) -> int:
         if body.result not in _REPORTED:
@@ -73,10 +73,10 @@ class StackApi:
             addresses=outcome.limit_addresses(body.addresses),
             failure=None if body.failure is None else outcome.limit_failure(body.failure),
         )
-        return int(await self._execute(stack, operation))
+        return int(await self._execute_on_leader(stack, operation))
 
     async def clear(self, stack: str) -> None:
-        await self._execute(stack, ops.ClearHistory(stack=stack))
+        await self._execute_on_leader(stack, ops.ClearHistory(stack=stack))
 
     async def version_key(self, stack: str, *, is_admin: bool) -> VersionKey:
         key = await self._swarm_key()

@@ -33,11 +33,11 @@ def handlers(store: Store) -> ops.Handlers:
         return await store.update(Component.CONTROL_API, partial(change, operation))
 
     return {
-        ops.LockStack: partial(run, _lock),
-        ops.UnlockStack: partial(run, _unlock),
-        ops.BeginRevision: partial(run, _begin),
-        ops.FinishRevision: partial(run, _finish),
-        ops.ClearHistory: partial(run, _clear),
+        ops.LockStack: partial(run, _lock_stack),
+        ops.UnlockStack: partial(run, _unlock_stack),
+        ops.BeginRevision: partial(run, _begin_revision),
+        ops.FinishRevision: partial(run, _finish_revision),
+        ops.ClearHistory: partial(run, _clear_history),
         ops.CreateVersionKey: partial(run, _create_version_key),
     }
 
@@ -51,7 +51,7 @@ def _create_version_key(operation: ops.CreateVersionKey, batch: Batch) -> bytes:
     return cluster.version_key
 
 
-def _lock(operation: ops.LockStack, batch: Batch) -> None:
+def _lock_stack(operation: ops.LockStack, batch: Batch) -> None:
     if operation.renew:
         batch.put(locks.renew_lock(batch.view, operation.stack, operation.token, batch.now))
         return
@@ -61,18 +61,18 @@ def _lock(operation: ops.LockStack, batch: Batch) -> None:
             batch.delete(lock)
 
 
-def _unlock(operation: ops.UnlockStack, batch: Batch) -> None:
+def _unlock_stack(operation: ops.UnlockStack, batch: Batch) -> None:
     lock = batch.view.get(StackLock, operation.stack)
     if lock is not None and lock.token == operation.token:
         batch.delete(lock)
 
 
-def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
+def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     stack, now = operation.stack, batch.now
     lock = locks.renew_lock(batch.view, stack, operation.token, now)
     if lock.revision:
         return lock.revision  # a repeated request
-    _validate(operation, batch)
+    _validate_revision(operation, batch)
     revisions, present = history.revisions_of_stack(batch.view, stack), history.present_specs(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
     added = []
@@ -100,11 +100,11 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
-    _store(batch, added)
+    _store_and_prune_revisions(batch, added)
     return number
 
 
-def _validate(operation: ops.BeginRevision, batch: Batch) -> None:
+def _validate_revision(operation: ops.BeginRevision, batch: Batch) -> None:
     """Raises InvalidArgument. An invalid spec in the history would stop a restore of the whole site."""
     for spec in operation.services:
         present = batch.view.service_named(spec.name)
@@ -161,7 +161,7 @@ def _without_failure(service: Service) -> Service:
     return replace(service, update_status=replace(service.update_status, failure=""))
 
 
-def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
+def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
     """A good revision gets the specs as the swarm has stored them. A failed one keeps those that were planned."""
     lock = locks.renew_lock(batch.view, operation.stack, operation.token, batch.now)
     if not lock.revision:
@@ -193,7 +193,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
             if (updated := _with_facts_of_file(earlier[-1], revision)) != earlier[-1]:
                 batch.put(updated)
             return 0
-    _store(batch, [revision])
+    _store_and_prune_revisions(batch, [revision])
     return revision.number
 
 
@@ -206,7 +206,7 @@ def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRe
     return kept
 
 
-def _store(batch: Batch, revisions: list[StackRevision]) -> None:
+def _store_and_prune_revisions(batch: Batch, revisions: list[StackRevision]) -> None:
     """Writes revisions of one stack, and removes those of any stack that are no longer kept."""
     stored = batch.view.by_id(StackRevision)
     after = {**stored, **{revision.id: revision for revision in revisions}}
@@ -224,7 +224,7 @@ def _store(batch: Batch, revisions: list[StackRevision]) -> None:
         batch.put(revision)
 
 
-def _clear(operation: ops.ClearHistory, batch: Batch) -> None:
+def _clear_history(operation: ops.ClearHistory, batch: Batch) -> None:
     """Includes the services' previous specs, except those that an unfinished update or a canary may return to."""
     locks.refuse_if_locked(batch.view, operation.stack, batch.now)
     for revision in history.revisions_of_stack(batch.view, operation.stack):

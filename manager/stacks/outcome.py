@@ -23,15 +23,18 @@ _VARIABLE_OVERHEAD_BYTES: Final = 24
 def limit_failure(failure: Failure) -> Failure:
     """The reason begins with what matters most, and a log ends with it."""
     return Failure(
-        reason=[_truncate(line, LINE_BYTES_MAX) for line in failure.reason[:LINES_MAX]],
-        log=[_truncate(line, LINE_BYTES_MAX) for line in failure.log[-LINES_MAX:]],
-        not_deployed=[_truncate(name, NAME_BYTES_MAX) for name in failure.not_deployed[:NAMES_MAX]],
+        reason=[_truncate_to_bytes(line, LINE_BYTES_MAX) for line in failure.reason[:LINES_MAX]],
+        log=[_truncate_to_bytes(line, LINE_BYTES_MAX) for line in failure.log[-LINES_MAX:]],
+        not_deployed=[_truncate_to_bytes(name, NAME_BYTES_MAX) for name in failure.not_deployed[:NAMES_MAX]],
     )
 
 
 def limit_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
     entries = islice(addresses.items(), ADDRESSES_MAX)
-    return {_truncate(address, NAME_BYTES_MAX): _truncate(state, NAME_BYTES_MAX) for address, state in entries}
+    return {
+        _truncate_to_bytes(address, NAME_BYTES_MAX): _truncate_to_bytes(state, NAME_BYTES_MAX)
+        for address, state in entries
+    }
 
 
 def limit_variables(variables: Sequence[SetVariable]) -> list[SetVariable]:
@@ -45,5 +48,5 @@ def limit_variables(variables: Sequence[SetVariable]) -> list[SetVariable]:
     return kept
 
 
-def _truncate(text: str, size: int) -> str:
+def _truncate_to_bytes(text: str, size: int) -> str:
     return text[:size].encode()[:size].decode(errors="ignore")

@@ -47,7 +47,7 @@ class Wait(NamedTuple):
 def find_wait(view: View, task: Task, now: int, is_confirmed: IsConfirmed = lambda node_id: True) -> Wait | None:
     """Returns None if the task may start."""
     for dependency in parse_dependencies(task.labels):
-        service = _find(view, task.labels, dependency.name)
+        service = _find_dependency(view, task.labels, dependency.name)
         if dependency.completed or (service is not None and service.spec.mode.is_job):
             wait = _wait_for_job(view, task, dependency, service)
         elif is_from_depends_on(task.labels, dependency):
@@ -83,7 +83,7 @@ def find_awaited_service(view: View, task: Task) -> Service | None:
     if own is None or not task.wanted or task.status.hold is not Hold.SERVICE:
         return None
     for dependency in parse_dependencies(own.spec.labels):
-        service = _find(view, own.spec.labels, dependency.name)
+        service = _find_dependency(view, own.spec.labels, dependency.name)
         if service is not None and task.status.err == f"{WAITING_FOR_SERVICE}{service.spec.name}":
             return None if _waits_for(view, service, own.id) else service
     return None
@@ -191,7 +191,7 @@ def _was_assigned(task: Task) -> bool:
     return bool(task.status.ran_at) or state is TaskState.COMPLETE or TaskState.ASSIGNED <= state <= TaskState.RUNNING
 
 
-def _find(view: View, labels: Mapping[str, str], name: str) -> Service | None:
+def _find_dependency(view: View, labels: Mapping[str, str], name: str) -> Service | None:
     return view.service_named(f"{labels.get(STACK_LABEL, '')}_{name}") or view.service_named(name)
 
 
@@ -201,7 +201,7 @@ def _waits_for(view: View, service: Service, service_id: str) -> bool:
     while todo:
         labels = todo.pop().spec.labels
         for dependency in parse_dependencies(labels):
-            if (other := _find(view, labels, dependency.name)) is not None and other.id not in seen:
+            if (other := _find_dependency(view, labels, dependency.name)) is not None and other.id not in seen:
                 seen.add(other.id)
                 todo.append(other)
     return service_id in seen

@@ -56,7 +56,7 @@ class AddressHistory:
         """The last changed comes last."""
         self._prune_at = 2 * KEPT_COUNT
 
-    def follow(self, old: Holder | None, new: Holder | None, index: int, time: int) -> None:
+    def record_change(self, old: Holder | None, new: Holder | None, index: int, time: int) -> None:
         before, after = addresses_of(old), addresses_of(new)
         for key in sorted(before ^ after):
             holder, freed = (old, (index, time)) if key in before else (new, (0, 0))

@@ -157,7 +157,7 @@ class Tables:
         self.addresses = AddressHistory()
         """Of applied transactions only."""
 
-    def judge(self, component: Component, actions: Decoded) -> Rejection | None:
+    def why_rejected(self, component: Component, actions: Decoded) -> Rejection | None:
         """The reason against a transaction now; None for an acceptable transaction."""
         taken: dict[tuple[str, str], str] = {}
         for action, new in actions:
@@ -175,10 +175,10 @@ class Tables:
                     return Rejection("name", "name conflicts with an existing object")
         return None
 
-    def perform(self, index: int, time: int, actions: Decoded) -> list[Change]:
+    def apply_transaction(self, index: int, time: int, actions: Decoded) -> list[Change]:
         """Make the changes of an accepted transaction; `time` is its leader's clock."""
         self.index, self.time = index, max(time, self.time + 1)
-        changes = [self._perform(action, new) for action, new in actions]
+        changes = [self._apply_action(action, new) for action, new in actions]
         if self.time > time + futuretimes.TOLERANCE_NS:
             return self._correct_times(time, changes)
         return changes
@@ -195,7 +195,7 @@ class Tables:
                 by_object[table, new.id] = Change(self.index, table, new.id, earlier.old if earlier else old, new)
         return list(by_object.values())
 
-    def _perform(self, action: Action, new: StoreObject | None) -> Change:
+    def _apply_action(self, action: Action, new: StoreObject | None) -> Change:
         rows = self.rows[action.table]
         old = rows.get(action.id)
         if new is None:
@@ -218,16 +218,16 @@ class Memory(Tables):
     def apply(self, index: int, transaction: Decided) -> list[Change] | Rejection:
         """Apply a log entry: returns its changes, or the reason for none."""
         self.index = index
-        rejection = self.judge(transaction.component, transaction.actions)
+        rejection = self.why_rejected(transaction.component, transaction.actions)
         if rejection is not None:
             return rejection
         time_before = self.time
-        changes = self.perform(index, transaction.time, transaction.actions)
+        changes = self.apply_transaction(index, transaction.time, transaction.actions)
         if self.time < time_before:
             self.addresses.limit_times(transaction.time)
         for change in changes:
             if change.table in ("services", "tasks", "guests"):
-                self.addresses.follow(change.old, change.new, index, self.time)
+                self.addresses.record_change(change.old, change.new, index, self.time)
             elif change.table == "networks":
                 self.addresses.follow_network(change.new or change.old, removed=change.new is None)
         self.addresses.prune(self.rows["nodes"].by_id, self.time)

@@ -81,13 +81,13 @@ class PendingView(Tables):
         """The transaction is on its way, as the entry at `index`."""
         self._proposed[index] = transaction
 
-    def look(self) -> View:
+    def current_view(self) -> View:
         """The state for the next transaction."""
         self.time = max(self.time, self._memory.time)
         for index, (component, time, actions) in self._proposed.items():
             self.index = index
-            if self.judge(component, actions) is None:
-                changes = self._performed[index] = self.perform(index, time, actions)
+            if self.why_rejected(component, actions) is None:
+                changes = self._performed[index] = self.apply_transaction(index, time, actions)
                 self._latest.update(dict.fromkeys(((change.table, change.id) for change in changes), index))
         self._proposed.clear()
         return View(self)

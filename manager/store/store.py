@@ -61,14 +61,14 @@ class Batch:
             old = self.view.get(Service, item.id)
             if old is None or old.spec != item.spec:
                 item = replace(item, spec_unchanged_since=0)
-        self._add(Action(table=table, id=item.id, base=item.meta.version, data=encode(item)), item)
+        self._add_action(Action(table=table, id=item.id, base=item.meta.version, data=encode(item)), item)
 
     def put_state(self, service: Service) -> None:
         """Write what a loop has recorded about a service, without making clients' updates fail as out of sequence."""
         self.put(replace(service, spec_unchanged_since=service.spec_unchanged_since or service.meta.version))
 
     def delete(self, item: StoreObject) -> None:
-        self._add(Action(table=TABLE_OF[type(item)].name, id=item.id, base=item.meta.version), None)
+        self._add_action(Action(table=TABLE_OF[type(item)].name, id=item.id, base=item.meta.version), None)
 
     @contextmanager
     def isolate_errors(self, object_id: str) -> Iterator[Outcome]:
@@ -80,7 +80,7 @@ class Batch:
             del self.actions[count:], self.decoded[count:]
             self._bytes = size
 
-    def _add(self, action: Action, item: StoreObject | None) -> None:
+    def _add_action(self, action: Action, item: StoreObject | None) -> None:
         self._bytes += len(action.data or b"")
         self.actions.append(action)
         self.decoded.append((action, item))
@@ -180,7 +180,7 @@ class Store:
         if self._last is not None and self._last.done() and self._last.exception() is not None:
             self._pending_view.clear()
             self._last = None
-        batch = Batch(self._pending_view.look(), self._clock.now_ns())
+        batch = Batch(self._pending_view.current_view(), self._clock.now_ns())
         try:
             value = change(batch)
             _check.get()(batch)

@@ -40,7 +40,7 @@ class Watch:
         self._activity: taskhealth.Activity | None = None
         self._retry: asyncio.TimerHandle | None = None
 
-    def offer(self, changes: Sequence[Change]) -> None:
+    def enqueue(self, changes: Sequence[Change]) -> None:
         """Called by the hub."""
         wanted = [change for change in changes if change.table in self._tables]
         if not wanted:
@@ -120,7 +120,7 @@ class WatchHub:
 
     def publish(self, changes: Sequence[Change]) -> None:
         for watch in self._watches:
-            watch.offer(changes)
+            watch.enqueue(changes)
 
     def rescan(self) -> None:
         """Everything was replaced (a snapshot)."""

@@ -80,7 +80,7 @@ class VolumeController:
                 self._watch_all()
                 while True:
                     wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)
-                    self._publish()
+                    self._publish_orders()
                     loop = asyncio.get_running_loop()
                     until = None if wake_at is None else loop.time() + self._sleep_s(wake_at)
                     while until is None or loop.time() < until:
@@ -139,7 +139,7 @@ class VolumeController:
                 elif service.id not in written and not batch.full:
                     batch.put_state(after)
 
-    def _publish(self) -> None:
+    def _publish_orders(self) -> None:
         view, before = self._store.view(), self._orders
         by_node = orders.orders_by_node(view, self._list_services(view), self._inventories, self._store.clock.now_ns())
         for node_id, name in self._watcher.expected_volumes():
@@ -175,7 +175,7 @@ class VolumeController:
             self._watcher.inventory_changed(known or Inventory(), inventory)
             await self._store.update(Component.ORCHESTRATOR, self.step)
             if self._orders is not None:
-                self._publish()
+                self._publish_orders()
 
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
@@ -223,7 +223,7 @@ def _transfer_phases(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]
     return {(order.id, order.phase) for node_orders in by_node.values() for order in node_orders.transfers}
 
 
-def _awaits_its_data(service: Service) -> bool:
+def _is_awaiting_data(service: Service) -> bool:
     return service.data is not None and service.data.accepted is not None
 
 
@@ -235,7 +235,7 @@ def _is_being_deployed(view: View, service: Service, now: int) -> bool:
 
 def _is_relevant(service: Service) -> bool:
     labels = service.spec.labels
-    if volume_policy(labels) or LOCATION_LABEL in labels or _awaits_its_data(service):
+    if volume_policy(labels) or LOCATION_LABEL in labels or _is_awaiting_data(service):
         return True
     return any(slot.backup is not None for slot in service.slots.values())
 
@@ -284,9 +284,9 @@ def plan(
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
             service, wake_at = backups.plan_backups(view, service, now, new_id)
             wakes.append(wake_at)
-            if _awaits_its_data(service) and _is_being_deployed(view, service, now):
+            if _is_awaiting_data(service) and _is_being_deployed(view, service, now):
                 wakes.append(now + NS)
-            elif _awaits_its_data(service):
+            elif _is_awaiting_data(service):
                 proven_at = records.proven_at(view, service)
                 has_run = proven_at is not None and proven_at <= now
                 service = records.settle_after_update(view, service, has_run=has_run)

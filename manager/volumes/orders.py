@@ -30,7 +30,7 @@ def orders_by_node(view: View, services: Iterable[Service], inventories: identit
         node, intact = view.get(Node, volume_set.node_id), is_intact(view, volume_set)
         source = address_of(node) if node is not None else PeerAddress(node_id=volume_set.node_id)
         orders[volume_set.node_id].claims.append(identity.claim_order(view, volume_set))
-        _transfer(view, volume_set, source, orders)
+        _add_transfer_orders(view, volume_set, source, orders)
         _add_standby_orders(view, volume_set, source if intact else None, orders)
         for old in volume_set.old_copies:
             if intact or old.kind is not OldCopyKind.STANDBY:  # without an order, its node keeps it as volumes
@@ -45,7 +45,7 @@ def orders_by_node(view: View, services: Iterable[Service], inventories: identit
     return orders
 
 
-def _transfer(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Orders) -> None:
+def _add_transfer_orders(view: View, volume_set: VolumeSet, source: PeerAddress, orders: Orders) -> None:
     transfer = volume_set.transfer
     if transfer is None:
         return

@@ -49,7 +49,7 @@ def find_volume_problems(view: View, service: Service, now: int) -> Iterator[Pro
         if any(member.service == name for member in volume_set.members):
             of_set = [
                 *_check_lost_volumes(view, volume_set, name),
-                *_transfer(view, volume_set),
+                *_find_transfer_problems(view, volume_set),
                 *_check_stranded_transfer(view, volume_set, service),
                 *_check_standby(view, volume_set, now),
                 *_old_copies(view, volume_set),
@@ -182,7 +182,7 @@ def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterat
         )
 
 
-def _transfer(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
+def _find_transfer_problems(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     if volume_set.blocked:
         what = f"Volume {', '.join(volume_set.volumes)} cannot leave node {view.node_name(volume_set.node_id)}"
         yield (

@@ -25,7 +25,7 @@ from manager.volumes import backups, targets, transfers
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
     """The set with the requested transfer. Raises NotFound, InvalidArgument or Conflict with the reason."""
     if request.kind is TransferKind.RESTORE:
-        volume_set, target = _restore(view, request, now, new_id)
+        volume_set, target = _plan_restore(view, request, now, new_id)
     else:
         if request.kind is TransferKind.FAILOVER:
             _require_standby_label(view, find_service(view, request.service))
@@ -188,7 +188,7 @@ def _name_conflict(view: View, volume_set: VolumeSet, other: VolumeSet, *, is_fa
     return ". ".join([reason, *hints])
 
 
-def _restore(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
+def _plan_restore(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
     """For a service that does not exist or has not started, the new set tells its first task where the data is."""
     target, member = find_node(view, request.node).id, Member(service=request.service, slot=request.slot)
     mounted: list[str] = []

@@ -30,7 +30,7 @@ class WireGuardLoop:
         self._store = store
 
     def handlers(self) -> ops.Handlers:
-        return {ops.UpdateWireGuard: self._update}
+        return {ops.UpdateWireGuard: self._update_settings}
 
     async def run(self) -> None:
         async with self._store.watch(("wireguard", "nodes")) as watch:
@@ -40,7 +40,7 @@ class WireGuardLoop:
                 await watch.next()
                 await asyncio.sleep(PAUSE_S)
 
-    async def _update(self, operation: ops.UpdateWireGuard) -> None:
+    async def _update_settings(self, operation: ops.UpdateWireGuard) -> None:
         def change(batch: Batch) -> bool:
             # Just after turning off, nodes still have their addresses, which a new setting must not take over.
             if plans.config_of(batch.view) is None and advance(batch):

@@ -110,7 +110,7 @@ def _list_members(view: View) -> list[Node]:
     return [other for other in view.all(Node) if other.wireguard is not None and report_of(other).public_key]
 
 
-def _relay(members: Sequence[Node]) -> Node | None:
+def _choose_relay(members: Sequence[Node]) -> Node | None:
     """A manager that announces its stop hands over while it still forwards, and does not take over on its return.
     One whose link has failed, or that nodes behind NAT do not reach, cannot relay."""
     managers = [member for member in members if member.manager_status is not None]
@@ -128,7 +128,7 @@ def is_relay(view: View, node_id: str) -> bool:
     members = _list_members(view)
     if not any(map(_is_behind_nat, members)):
         return False
-    relay = _relay(members)
+    relay = _choose_relay(members)
     return relay is not None and relay.id == node_id
 
 
@@ -153,7 +153,7 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
         return WireGuardPlan()
     members = _list_members(view)
     others = [member for member in members if member.id != node.id]
-    relay = _relay(members)
+    relay = _choose_relay(members)
     relayed = [_tunnel_address(other) for other in others if _needs_relay(node, other)]
     peers: dict[str, WireGuardPeer] = {}
     for other in reversed(others):  # a node that claims another's key does not displace it
@@ -262,7 +262,7 @@ def status_of(view: View) -> WireGuardStatus:
     is_on = config.phase is Phase.ENFORCED and all(
         _describe_node_state(view, config, node) != "pending" for node in view.all(Node)
     )
-    relay = _relay(_list_members(view)) if any(node.behind_nat for node in nodes) else None
+    relay = _choose_relay(_list_members(view)) if any(node.behind_nat for node in nodes) else None
     if not config.enabled:
         state = "turning off"
     elif is_on:

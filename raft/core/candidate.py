@@ -28,7 +28,7 @@ class Campaign:
         self._age = 0
         self._timeout = raft.draw_election_timeout()
 
-    def begin(self, *, transfer: bool) -> None:
+    def request_votes(self, *, transfer: bool) -> None:
         """Ask every other voter. Our own vote counts only if we are a voter."""
         raft = self._raft
         for peer in raft.membership.voters:
@@ -39,7 +39,7 @@ class Campaign:
                 raft.send(PreVote(to=peer, sender=raft.id, term=raft.term + 1, **ends))
             else:
                 raft.send(Vote(to=peer, sender=raft.id, term=raft.term, transfer=transfer, **ends))
-        self._count()
+        self._count_votes()
 
     def goes_before(self, rival: PreVote) -> bool:
         """Whether to refuse a rival's pre-vote. Two members asking at the same time would grant each other the pre-vote
@@ -79,9 +79,9 @@ class Campaign:
 
     def _on_response(self, voter: int, granted: bool) -> None:
         (self._votes if granted else self._refused).add(voter)
-        self._count()
+        self._count_votes()
 
-    def _count(self) -> None:
+    def _count_votes(self) -> None:
         raft = self._raft
         voters = raft.membership.voters
         if quorum.has_majority(voters, self._votes):

@@ -67,11 +67,11 @@ class Follower:
             self.leader, self._lease, self._silent = message.sender, True, 0
             self._end_backoff()
         if isinstance(message, Append):
-            self._append(message)
+            self._handle_append(message)
         elif isinstance(message, Heartbeat):
             self._on_heartbeat(message)
         elif isinstance(message, InstallSnapshot):
-            self._install(message)
+            self._install_snapshot(message)
         elif isinstance(message, TimeoutNow):
             if self._raft.may_campaign():
                 self._raft.campaign(pre=False, transfer=True)
@@ -96,15 +96,15 @@ class Follower:
         raft.log.commit_to(message.commit)
         raft.send(HeartbeatReply(to=message.sender, sender=raft.id, term=raft.term, read=message.read))
 
-    def _append(self, message: Append) -> None:
+    def _handle_append(self, message: Append) -> None:
         log = self._raft.log
         if message.prev_index < log.commit:
-            self._reply(message.sender, log.commit)
+            self._acknowledge_index(message.sender, log.commit)
             return
         matched = log.accept(message.prev_index, message.prev_term, message.entries)
         if matched is not None:
             log.commit_to(min(message.commit, matched))
-            self._reply(message.sender, matched)
+            self._acknowledge_index(message.sender, matched)
             return
         hint_index, hint_term = log.last_possible_match(message.prev_index, message.prev_term)
         self._raft.send(
@@ -119,7 +119,7 @@ class Follower:
             )
         )
 
-    def _install(self, message: InstallSnapshot) -> None:
+    def _install_snapshot(self, message: InstallSnapshot) -> None:
         log, snapshot = self._raft.log, message.snapshot
         if snapshot.index > log.commit:
             if log.term_at(snapshot.index) == snapshot.term:
@@ -127,7 +127,7 @@ class Follower:
                 log.commit_to(snapshot.index)
             else:
                 log.restore(snapshot)
-        self._reply(message.sender, log.commit)
+        self._acknowledge_index(message.sender, log.commit)
 
-    def _reply(self, leader: int, index: int) -> None:
+    def _acknowledge_index(self, leader: int, index: int) -> None:
         self._raft.send(AppendReply(to=leader, sender=self._raft.id, term=self._raft.term, index=index))

@@ -61,7 +61,7 @@ class Leadership:
         self._transfer_age = 0
 
     def begin(self) -> None:
-        self._append(EntryKind.NOOP, b"")
+        self._append_entry(EntryKind.NOOP, b"")
 
     def hears_leader(self) -> bool:
         return True
@@ -134,7 +134,7 @@ class Leadership:
             raise HandingOver
         if self._uncommitted_bytes + _entry_size(data) > limits.uncommitted_bytes_max and self._uncommitted:
             raise Unavailable("too many changes wait for agreement")
-        return self._append(EntryKind.DATA, data)
+        return self._append_entry(EntryKind.DATA, data)
 
     def propose_change(self, change: Change) -> Entry:
         log = self._raft.log
@@ -147,7 +147,7 @@ class Leadership:
             self._must_be_caught_up(change.raft_id)
         if isinstance(change, membership.Remove) and not quorum.has_majority(after.voters, self.active()):
             raise Conflict("can't remove member from the raft: this would result in a loss of quorum")
-        return self._append(EntryKind.CHANGE, membership.encode(after))
+        return self._append_entry(EntryKind.CHANGE, membership.encode(after))
 
     def _must_be_caught_up(self, learner: int) -> None:
         progress = self.progress[learner]
@@ -155,7 +155,7 @@ class Leadership:
         if progress.flow is not Flow.REPLICATE or lag > self._raft.limits.promote_lag_max:
             raise Unavailable(f"raft member {learner:x} has not caught up with the log yet")
 
-    def _append(self, kind: EntryKind, data: bytes) -> Entry:
+    def _append_entry(self, kind: EntryKind, data: bytes) -> Entry:
         entry = self._raft.log.append(self._raft.term, kind, data)
         self._uncommitted.append((entry.index, _entry_size(data)))
         self._uncommitted_bytes += _entry_size(data)

@@ -66,7 +66,7 @@ class Progress:
             self._inflight.append(last_index)
 
     def sent_snapshot(self, index: int) -> None:
-        self._become(Flow.SNAPSHOT)
+        self._set_flow(Flow.SNAPSHOT)
         self.pending_snapshot = index
         self.snapshot_age = 0
 
@@ -89,7 +89,7 @@ class Progress:
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
         if self.flow is Flow.PROBE or (self.flow is Flow.SNAPSHOT and self.match + 1 >= log_first):
-            self._become(Flow.REPLICATE)
+            self._set_flow(Flow.REPLICATE)
             self.next = self.match + 1
         return news
 
@@ -101,23 +101,23 @@ class Progress:
             return False
         if self.flow is Flow.PROBE and index != self.next - 1:
             return False
-        self._become(Flow.PROBE)
+        self._set_flow(Flow.PROBE)
         self.next = max(min(index, may_match + 1), self.match + 1)
         return True
 
     def on_unreachable(self) -> None:
         """Messages on the way may be lost."""
         if self.flow is Flow.REPLICATE:
-            self._become(Flow.PROBE)
+            self._set_flow(Flow.PROBE)
             self.next = self.match + 1
 
     def on_snapshot_finished(self, *, delivered: bool) -> None:
         """The transport finished with the snapshot, or has given up."""
         if self.flow is Flow.SNAPSHOT:
-            self._become(Flow.PROBE)
+            self._set_flow(Flow.PROBE)
             self.next = max(self.match, self.pending_snapshot if delivered else 0) + 1
 
-    def _become(self, flow: Flow) -> None:
+    def _set_flow(self, flow: Flow) -> None:
         self.flow = flow
         self._probe_sent = False
         self._inflight.clear()

@@ -173,7 +173,7 @@ class Raft(Member):
             return False
         if message.sender in self.log.history.at(self.log.commit).removed:
             if isinstance(message, PreVote | Vote):
-                self.former.campaign(message)
+                self.former.handle_vote_request(message)
                 return False
             if isinstance(message, Heartbeat):
                 self.former.on_heartbeat(message)
@@ -239,7 +239,7 @@ class Raft(Member):
             self._enter_term(self.term + 1)
             self.vote = self.id
         self.role = Campaign(self, pre=pre)
-        self.role.begin(transfer=transfer)
+        self.role.request_votes(transfer=transfer)
 
     def become_leader(self) -> None:
         self.leaderless_terms = 0

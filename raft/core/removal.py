@@ -111,7 +111,7 @@ class FormerMembers:
         if self._heartbeat_count * limits.heartbeat_tick > LEADER_PROOF_TIMEOUTS * limits.election_tick:
             self.rival = message.sender
 
-    def campaign(self, message: PreVote | Vote) -> None:
+    def handle_vote_request(self, message: PreVote | Vote) -> None:
         """A former member asks for votes: notify it of its removal, unless that could break up a working group."""
         raft = self._raft
         forced_at = raft.membership.evicted.get(message.sender)

@@ -195,11 +195,11 @@ class SqliteStorage:
             if entries[0].index <= last:
                 self._db.execute("DELETE FROM entries WHERE idx >= ?", (entries[0].index,)).close()
             for start in range(0, len(entries), ROWS):
-                self._insert(entries[start : start + ROWS])
+                self._insert_entries(entries[start : start + ROWS])
             last = entries[-1].index
         self._put_state(msgspec.structs.replace(state, hard_state=hard_state, last_index=last))
 
-    def _insert(self, entries: tuple[Entry, ...]) -> None:
+    def _insert_entries(self, entries: tuple[Entry, ...]) -> None:
         """In a single statement: each statement gives Python's lock away, and waits for a busy event loop to get it
         back."""
         placeholders = ", ".join(["(?, ?, ?, ?, ?)"] * len(entries))

@@ -92,16 +92,16 @@ class GrpcTransport:
                 del self._links[peer]
                 if self._retiring is not None:
                     self._retired.add(link)
-                    self._retiring.spawn(self._retire(link), name=f"retire/{peer:x}")
+                    self._retiring.spawn(self._retire_link(link), name=f"retire/{peer:x}")
 
-    async def _retire(self, link: Link) -> None:
+    async def _retire_link(self, link: Link) -> None:
         """A peer was removed or moved: let the last messages leave. If this is cut short, `run` closes the link."""
         await link.close(drain=True)
         self._retired.discard(link)
 
     def send(self, messages: Iterable[Message]) -> None:
         for message in messages:
-            link = self._link(message.to)
+            link = self._link_to(message.to)
             if link is not None:
                 link.send(message)
 
@@ -109,7 +109,7 @@ class GrpcTransport:
         """Where messages to a member, or to a former member that has called, are sent."""
         return self._hints.get(peer) or self._peers.get(peer)
 
-    def _link(self, peer: int) -> Link | None:
+    def _link_to(self, peer: int) -> Link | None:
         link = self._links.get(peer)
         if link is None:
             addr = self.address(peer)
@@ -122,7 +122,7 @@ class GrpcTransport:
 
     # The server's side
 
-    def _check(self, message: Message, peer: Peer, addr: str) -> TransportEvents:
+    def _check_sender(self, message: Message, peer: Peer, addr: str) -> TransportEvents:
         if self._events is None:
             raise Unavailable("raft is not running on this node")
         if message.to != self._raft_id:
@@ -132,7 +132,7 @@ class GrpcTransport:
         if addr:
             if not self._presence.admit(message.sender, addr, self._peers.get(message.sender), time.monotonic()):
                 raise Forbidden(f"raft member {message.sender:x} still responds at {self._peers[message.sender]}")
-            self.learn(message.sender, addr)
+            self.learn_address(message.sender, addr)
         return self._events
 
     def responds_elsewhere(self, peer: int, addr: str) -> bool:
@@ -141,7 +141,7 @@ class GrpcTransport:
             return addr != self._own_addr
         return self._presence.responds_elsewhere(peer, addr, self._peers.get(peer), time.monotonic())
 
-    def learn(self, peer: int, addr: str) -> None:
+    def learn_address(self, peer: int, addr: str) -> None:
         """A member advertises its address; the caller has checked its right to speak for this id."""
         if addr == self.address(peer) or self.responds_elsewhere(peer, addr):
             return
@@ -157,7 +157,7 @@ class GrpcTransport:
         try:
             async for envelope in stream:
                 for message in envelope.messages:
-                    events = self._check(message, peer, envelope.addr)
+                    events = self._check_sender(message, peer, envelope.addr)
                     senders.add(message.sender)
                     events.receive(message)
         finally:
@@ -175,7 +175,7 @@ class GrpcTransport:
                 if chunk.head is None:
                     raise InvalidArgument("a snapshot begins with its head")
                 head = chunk.head
-                self._check(head, peer, chunk.addr)
+                self._check_sender(head, peer, chunk.addr)
             data += chunk.data
             digest = chunk.digest
             if len(data) > SNAPSHOT_BYTES_MAX:
@@ -183,5 +183,5 @@ class GrpcTransport:
         if head is None or blake2b(data).digest() != digest:
             raise InvalidArgument("the snapshot is incomplete")
         snapshot = msgspec.structs.replace(head.snapshot, data=bytes(data))
-        self._check(head, peer, "").receive(msgspec.structs.replace(head, snapshot=snapshot))
+        self._check_sender(head, peer, "").receive(msgspec.structs.replace(head, snapshot=snapshot))
         return Ack()

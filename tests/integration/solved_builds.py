@@ -134,7 +134,7 @@ class RecordedStep:
     def output(self, data: bytes, *, stderr: bool = False) -> None:
         self.text += data.decode()
 
-    def amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None: ...
+    def report_amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None: ...
 
     def _ended(self, how: str) -> None:
         assert not self.end, f"{self.name} ended twice"
@@ -190,10 +190,10 @@ class Local:
     async def login(self, registry: str) -> AuthConfig | None:
         return None
 
-    def caches(self, directory: str) -> ContentStore:
+    def open_cache_directory(self, directory: str) -> ContentStore:
         raise NotFound(f"no caches in {directory}")
 
-    def layout(self, directory: str) -> ContentStore:
+    def open_image_layout(self, directory: str) -> ContentStore:
         raise NotFound(f"no images in {directory}")
 
 

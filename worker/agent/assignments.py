@@ -42,13 +42,13 @@ def combine_messages(messages: Sequence[AssignmentsMessage]) -> list[Assignments
     result: list[AssignmentsMessage] = []
     for message in messages:
         if result and not any(part.complete or part.remove_networks for part in (result[-1], message)):
-            result[-1] = _combine(result[-1], message)
+            result[-1] = _merge_messages(result[-1], message)
         else:
             result.append(message)
     return result
 
 
-def _combine(first: AssignmentsMessage, second: AssignmentsMessage) -> AssignmentsMessage:
+def _merge_messages(first: AssignmentsMessage, second: AssignmentsMessage) -> AssignmentsMessage:
     by_id, by_key = attrgetter("id"), attrgetter("key")
     return replace(
         second,

@@ -45,13 +45,13 @@ class LogPublisher:
             self._requests.pop(order_id).cancel()
         for order_id in wanted.keys() - self._requests.keys():
             self._requests[order_id] = self._owner.spawn(
-                self._carry_out(session_id, wanted[order_id]), name=f"send {order_id}"
+                self._serve_log_order(session_id, wanted[order_id]), name=f"send {order_id}"
             )
 
     async def close(self) -> None:
         await self._owner.close()
 
-    async def _carry_out(self, session_id: str, order: LogsOrder) -> None:
+    async def _serve_log_order(self, session_id: str, order: LogsOrder) -> None:
         outbox: Outbox = asyncio.Queue(LOG_PIECES_MAX)
         try:
             async with asyncio.TaskGroup() as group:

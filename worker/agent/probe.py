@@ -23,11 +23,11 @@ Connect = Callable[[str], grpc.aio.Channel]
 async def probe_managers(addrs: Iterable[str], connect: Connect) -> dict[str, str]:
     """For each address at which a manager answers: the address of its leader, or "" if it has none."""
     unique = list(dict.fromkeys(addrs))
-    leaders = await asyncio.gather(*(_probe(addr, connect) for addr in unique))
+    leaders = await asyncio.gather(*(_probe_for_leader(addr, connect) for addr in unique))
     return {addr: leader for addr, leader in zip(unique, leaders, strict=True) if leader is not None}
 
 
-async def _probe(addr: str, connect: Connect) -> str | None:
+async def _probe_for_leader(addr: str, connect: Connect) -> str | None:
     """A heartbeat without a session: the leader rejects the session, and any other manager names the leader."""
     channel = connect(addr)
     try:

@@ -117,8 +117,8 @@ class Session:
                     await self._started.wait()
                 group.create_task(self._send_heartbeats())
                 group.create_task(self._receive())
-                group.create_task(self._apply())
-                group.create_task(self._report())
+                group.create_task(self._apply_waiting_messages())
+                group.create_task(self._report_statuses())
         except ExceptionGroup as group_of:
             raise _choose_error(group_of) from group_of
         finally:
@@ -162,7 +162,7 @@ class Session:
                 if request.away_s:
                     self._announced.set()
                 if response.running is not None:
-                    self._compare(response.running)
+                    self._check_leader_task_view(response.running)
                 self.clock = compare_clocks(sent_ns, self._clock.now_ns(), response.now_ns)
                 self._set_period(response.period_ns)
                 if response.lease and self._tasks.lease is not None:
@@ -172,7 +172,7 @@ class Session:
                     async with asyncio.timeout(self._period_s * (1 - HEARTBEAT_EARLY * self._rng.random())):
                         await self._acknowledge.wait()
 
-    def _compare(self, running: Sequence[str]) -> None:
+    def _check_leader_task_view(self, running: Sequence[str]) -> None:
         """Raises Internal if the leader is wrong about a task twice in a row, which no message in transit explains.
         The complete assignment of the next session corrects both sides."""
         before, self._disputed = self._disputed, self._tasks.find_disputed(running)
@@ -196,15 +196,15 @@ class Session:
                 await self._received.put(message)
         raise Unavailable("the dispatcher ended the assignments")
 
-    async def _apply(self) -> None:
+    async def _apply_waiting_messages(self) -> None:
         """Apply all waiting messages together, so that an overloaded node does not fall further and further behind."""
         while True:
             waiting = [await self._received.get()]
             waiting += [self._received.get_nowait() for _ in range(self._received.qsize())]
             for message in combine_messages(waiting):
-                await self._assign(message)
+                await self._apply_assignment(message)
 
-    async def _assign(self, message: AssignmentsMessage) -> None:
+    async def _apply_assignment(self, message: AssignmentsMessage) -> None:
         in_force = await self._tasks.assign(message)
         self._assigned, held = True, self._tasks.lease is None or self._tasks.lease.held
         if (message.complete or not held) and self._tasks.needs_lease():
@@ -215,7 +215,7 @@ class Session:
         if message.complete or message.update_services or message.remove_services:
             self._acknowledge.set()  # requests to stop tasks wait for this acknowledgement
 
-    async def _report(self) -> None:
+    async def _report_statuses(self) -> None:
         with closing(Exchange(self._channel, DISPATCHER_UPDATE_STATUS)) as reports:
 
             async def send(updates: list[TaskStatusUpdate]) -> None:

@@ -106,7 +106,7 @@ class TaskManager:
 
     async def start_up(self) -> None:
         """Take up again the tasks from before the restart; their containers are adopted by the controllers."""
-        self._remember(await self._storage.tasks())
+        self._remember_assigned_tasks(await self._storage.tasks())
         for item in self._tasks.values():
             if not item.reported and not item.retired:
                 self.reporter.report(item.task.id, item.status)
@@ -122,7 +122,7 @@ class TaskManager:
         """
         self._refuse_lagging(message)
         dependencies = self._engine.dependencies
-        dependencies.hold(message.update_dependencies, (), complete=False)
+        dependencies.apply_update(message.update_dependencies, (), complete=False)
         networks = await self._engine.apply_networks(network_change(message))
         wanted = {task.id: task for task in message.update_tasks}
         if message.complete and not self._strays_sought:
@@ -134,19 +134,19 @@ class TaskManager:
         changed |= {task_id: replace(self._tasks[task_id], retired=True) for task_id in gone - wanted.keys()}
         await self._save_and_apply(changed)
         # Only now: a task that is being prepared needs its secrets until it knows that it must stop.
-        dependencies.hold(message.update_dependencies, message.remove_dependencies, complete=message.complete)
+        dependencies.apply_update(message.update_dependencies, message.remove_dependencies, complete=message.complete)
         self._index, self._index_at = max(self._index, message.index), self._clock.monotonic()
         return networks
 
     async def _save_and_apply(self, changed: dict[str, AssignedTask]) -> None:
         # Memory first, then the write, here and in `_moved`: writes then go to disk in the order of the changes.
-        self._remember(changed)
+        self._remember_assigned_tasks(changed)
         await self._storage.save(changed.values())
         for task_id in changed:
             if task_id in self._tasks:  # a task can end and be removed during the write
-                self._apply(self._tasks[task_id])
+                self._apply_assigned_task(self._tasks[task_id])
 
-    def _remember(self, items: dict[str, AssignedTask]) -> None:
+    def _remember_assigned_tasks(self, items: dict[str, AssignedTask]) -> None:
         self._tasks.update(items)
         self._exclusive -= items.keys()
         self._exclusive |= {task_id for task_id, item in items.items() if is_exclusive(item.task.labels)}
@@ -205,7 +205,7 @@ class TaskManager:
         desired = max(task.desired_state, known.task.desired_state)
         return replace(known, task=replace(task, desired_state=desired))
 
-    def _apply(self, item: AssignedTask) -> None:
+    def _apply_assigned_task(self, item: AssignedTask) -> None:
         controller = self._controllers.get(item.task.id)
         if item.retired:
             self.reporter.forget(item.task.id)

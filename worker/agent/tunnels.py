@@ -38,13 +38,13 @@ class TunnelClient:
         """`orders` are all requests still known to the leader: new ones begin."""
         wanted = {order.id: order for order in orders}
         for order_id in wanted.keys() - self._known:
-            self._owner.spawn(self._carry_out(wanted[order_id]), name="visit")
+            self._owner.spawn(self._serve_tunnel_order(wanted[order_id]), name="visit")
         self._known = set(wanted)
 
     async def close(self) -> None:
         await self._owner.close()
 
-    async def _carry_out(self, order: TunnelRequest) -> None:
+    async def _serve_tunnel_order(self, order: TunnelRequest) -> None:
         to_peers = self._peers if not order.container_id else None
         reader, writer = await (to_peers() if to_peers is not None else self._reach(order.container_id))
         channel = self._connect(order.addr)

@@ -63,13 +63,13 @@ class PeerFetch:
         Raises NoCopy, or NotFound with the nodes' errors; OSError for a fault of this node's disk.
         """
         known_description = self._download.description
-        while (search_result := await self._search(search_s, check)) is not None:
+        while (search_result := await self._find_source_node(search_s, check)) is not None:
             source, description = search_result
             # A registry's manifest names the blobs to store: a later push has to give the same digest.
             self._download.description = description = known_description or description
             ingestion.layers.clear()
             try:
-                await self._fetch(source, description, ingestion)
+                await self._fetch_from_node(source, description, ingestion)
             except ShoalError as error:
                 self._record_failure(source, error)
             else:
@@ -79,7 +79,7 @@ class PeerFetch:
             raise NoCopy("no node has a copy")
         raise NotFound("; ".join(self._failures[:FAILURES_SHOWN]))
 
-    async def _fetch(self, source: ImageSource, description: ImageDescription, ingestion: Ingestion) -> None:
+    async def _fetch_from_node(self, source: ImageSource, description: ImageDescription, ingestion: Ingestion) -> None:
         diff_ids = parse_config(description.config).rootfs.diff_ids
         if len(diff_ids) != len(description.layers) or any(layer.size < 0 for layer in description.layers):
             raise InvalidArgument("the description of the image does not match its configuration")
@@ -95,7 +95,9 @@ class PeerFetch:
         log.warning("failed to fetch an image image=%s node=%s error=%s", image.reference or image.id, node, error)
         self._failures.append(f"node {node}: {error.message}")
 
-    async def _search(self, limit_s: float, check: Check | None) -> tuple[ImageSource, ImageDescription] | None:
+    async def _find_source_node(
+        self, limit_s: float, check: Check | None
+    ) -> tuple[ImageSource, ImageDescription] | None:
         """The first node to describe the image. Nodes that have not answered by then may be asked again."""
         waiting = list(self._untried)
         asked: dict[asyncio.Task[ImageDescription | None], ImageSource] = {}
@@ -105,9 +107,9 @@ class PeerFetch:
                     while waiting or asked:
                         if waiting:
                             source = waiting.pop(0)
-                            asked[await stack.enter_async_context(run_alongside(self._describe(source, check)))] = (
-                                source
-                            )
+                            asked[
+                                await stack.enter_async_context(run_alongside(self._request_description(source, check)))
+                            ] = source
                         pause_s = STAGGER_S if waiting else None
                         done, _ = await asyncio.wait(asked, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
                         for task in done:
@@ -119,7 +121,7 @@ class PeerFetch:
             self._record_failure(source, Unavailable(f"no response within {limit_s:g} s"))
         return None
 
-    async def _describe(self, source: ImageSource, check: Check | None) -> ImageDescription | None:
+    async def _request_description(self, source: ImageSource, check: Check | None) -> ImageDescription | None:
         image = self._download.image
         try:
             async with self._peers.connect(source.address, IMAGES_SERVICE) as stream:

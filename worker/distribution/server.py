@@ -54,7 +54,7 @@ class ImageServer:
         except TimeoutError:
             return
         await self._authorize(ImageAccessRequest(node_id=stream.peer.node_id, image=request.image))
-        description, download = await self._find(request)
+        description, download = await self._find_image(request)
         if not request.blob:
             await stream.send(description)
         elif any(layer.digest == request.blob for layer in description.layers):
@@ -69,7 +69,7 @@ class ImageServer:
             await self._leader.ask(IMAGES_ACCESS, access)
             self._granted[access] = now
 
-    async def _find(self, request: ImageRequest) -> tuple[ImageDescription, Download | None]:
+    async def _find_image(self, request: ImageRequest) -> tuple[ImageDescription, Download | None]:
         """The image in the store, or in a download that began before the other node's."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + DESCRIPTION_S

@@ -55,7 +55,7 @@ class TaskImageSource:
 
     async def resolve(self, reference: str) -> ImageView:
         image = await self._store.resolve(reference)
-        await self._store.amend(image.id, unused_since_ns=0)
+        await self._store.update_record(image.id, unused_since_ns=0)
         return image
 
     # --- pinned images ------------------------------------------------------------------------------------------
@@ -78,7 +78,7 @@ class TaskImageSource:
                 return rebuilt.id
             reason = f"failed to fetch build {short_id(image)} from other nodes: {error.message}"
             raise NotFound(f"{no_such_image_error(reference).message} ({reason})") from error
-        await self._store.amend(image, unused_since_ns=0)
+        await self._store.update_record(image, unused_since_ns=0)
         # Only a registry says what a digest stands for, because nodes never look one up again.
         if (name := local.parse_name(pin.name)) is not None and not name.digest:
             await self._store.name_for_tasks(name, image)
@@ -93,10 +93,10 @@ class TaskImageSource:
                 return
             with _disk_errors():
                 async with self._store.ingest() as ingestion:
-                    description = await (await self._locate(download)).run(ingestion, SEARCH_S)
+                    description = await (await self._locate_on_peers(download)).run(ingestion, SEARCH_S)
                     await ingestion.register(description.config, brought=True, for_tasks=True)
 
-    async def _locate(self, download: Download, limit_s: float | None = None) -> PeerFetch:
+    async def _locate_on_peers(self, download: Download, limit_s: float | None = None) -> PeerFetch:
         link = self.link
         if download.image.reference and not self._pull_from_peers:
             raise Unavailable("pull-from-peers is turned off")
@@ -125,7 +125,7 @@ class TaskImageSource:
                 layers = [LayerBlob(digest=layer.digest, size=layer.size) for layer in resolved.manifest.layers]
                 download.description = ImageDescription(config=resolved.config, layers=layers)
                 with suppress(ShoalError):
-                    fetch = await self._locate(download, DETOUR_S)
+                    fetch = await self._locate_on_peers(download, DETOUR_S)
                     await fetch.run(ingestion, DETOUR_S, partial(self._require_blobs, resolved))
             yield
 
@@ -164,7 +164,9 @@ class TaskImageSource:
                 return True
             async with self._store.ingest() as ingestion:
                 try:
-                    description = await (await self._locate(download, DETOUR_S)).run(ingestion, SEARCH_S, check)
+                    description = await (await self._locate_on_peers(download, DETOUR_S)).run(
+                        ingestion, SEARCH_S, check
+                    )
                 except ShoalError:
                     return False
                 documents = description.documents
@@ -176,7 +178,7 @@ class TaskImageSource:
                     for_tasks=True,
                 )
             if len(documents) == 1 and len(documents[0]) <= KEPT_MANIFEST_MAX:
-                await self._store.amend(image, manifest=documents[0])
+                await self._store.update_record(image, manifest=documents[0])
         return True
 
 

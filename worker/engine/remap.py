@@ -47,7 +47,7 @@ class Remap(msgspec.Struct, frozen=True):
         with contextlib.nullcontext() if self.directory is None else userns.making_files_as(*self.ids.root):
             yield
 
-    def allows(self, path: Path, right: int) -> bool:
+    def can_root_access(self, path: Path, right: int) -> bool:
         """Whether the root user of containers has a right (os.R_OK, os.X_OK) to the host's path. Blocking."""
         info, (uid, gid) = path.stat(), self.ids.root
         if self.directory is None or NOBODY not in self.ids.to_container_ids(info.st_uid, info.st_gid):
@@ -74,7 +74,7 @@ class Remap(msgspec.Struct, frozen=True):
         if self.directory is None or self.namespace is None:
             return
         for above in self.data_root.resolve().parents:
-            if not self.allows(above, os.X_OK):
+            if not self.can_root_access(above, os.X_OK):
                 raise Internal(f"userns-remap: containers can't get to their files: {above} needs the permission o+x")
         try:
             # only this daemon gets to the data through this mount
@@ -86,7 +86,7 @@ class Remap(msgspec.Struct, frozen=True):
             self.close()
             shown.mkdir(exist_ok=True)
             userns.show_mapped(self.data_root, shown, self.namespace)
-            self._try_out()
+            self._check_kernel_support()
         except OSError as error:
             self.close()
             raise Internal(
@@ -94,7 +94,7 @@ class Remap(msgspec.Struct, frozen=True):
                 f"data root on a file system with idmapped mounts (ext4, xfs, btrfs): {error}"
             ) from error
 
-    def _try_out(self) -> None:
+    def _check_kernel_support(self) -> None:
         """Older kernels refuse such layers."""
         path = self.data_root / "remap-trial"
         remove_tree(path)

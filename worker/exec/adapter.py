@@ -180,7 +180,8 @@ class EngineAdapter:
         self._need_client: set[str] = set()
         """The containers of tasks with `wait_for_attach`."""
         self._health: dict[str, str] = {}
-        """By container, as last observed. `wait` must not miss a change that came after the observation."""
+        """By container, as last observed. `wait_for_exit_or_health` must not miss a change that came after the
+        observation."""
         self._ids: dict[str, str] = {}
         """Task -> container, learnt; the label on the container is the source of truth."""
         self._looked = False
@@ -229,7 +230,7 @@ class EngineAdapter:
 
     async def observe(self, task: Task) -> Observation:
         """By the known id, else by label: also a container from before a crash is found."""
-        seen = await self._observe(task)
+        seen = await self._observe_container(task)
         if seen.container_id:
             self._health[seen.container_id] = seen.health
         if seen.health == HEALTHY:
@@ -241,7 +242,7 @@ class EngineAdapter:
             self._need_client.add(seen.container_id)
         return seen
 
-    async def _observe(self, task: Task) -> Observation:
+    async def _observe_container(self, task: Task) -> Observation:
         known = self._ids.get(task.id)
         if known is not None:
             with contextlib.suppress(NotFound):
@@ -314,7 +315,7 @@ class EngineAdapter:
         self._containers.set_fence(container_id, lease, STOP_GRACE_S)
         await self.start(container_id)
 
-    async def wait(self, container_id: str) -> None:
+    async def wait_for_exit_or_health(self, container_id: str) -> None:
         with contextlib.suppress(NotFound):
             if health := self._health.get(container_id):
                 await self._containers.wait_for_health_change(container_id, health)

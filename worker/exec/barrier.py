@@ -16,7 +16,7 @@ from api.types.swarm import Mount
 from base.clock import Clock
 from worker.engine.files import pathcalls
 from worker.exec.dependencies import expand_templates
-from worker.exec.predecessors import Hold, LocalTask, hold_for, shared_uses
+from worker.exec.predecessors import Hold, LocalTask, shared_uses, why_blocked
 
 
 class StartBarrier:
@@ -38,7 +38,7 @@ class StartBarrier:
 
     def track(self, task: Task, status: TaskStatus) -> None:
         """Record a task's current desired state and status."""
-        known = self._tasks.get(task.id) or self._add(task)
+        known = self._tasks.get(task.id) or self._add_task(task)
         since = known.stopping_since
         if since is None and (task.desired_state > TaskState.RUNNING or status.state.terminal):
             since = self._clock.monotonic()
@@ -47,9 +47,9 @@ class StartBarrier:
         if started and not known.started and task.id in self._with_data:
             self._note_sharing(task.id)
         if known.stopping_since != since:
-            self._notify()
+            self._notify_waiters()
 
-    def _add(self, task: Task) -> LocalTask:
+    def _add_task(self, task: Task) -> LocalTask:
         local = LocalTask(task, _mounts_of(task), started=False)
         self._slots.setdefault((task.service_id, task.slot), {})[task.id] = None
         if any(map(is_persistent, local.mounts)):
@@ -59,7 +59,7 @@ class StartBarrier:
         return local
 
     async def resolve_links(self, task: Task) -> None:
-        """Call this before `hold`, so that two names of one directory count as the same data."""
+        """Call this before `why_blocked`, so that two names of one directory count as the same data."""
         if task.id not in self._with_data or not any(map(_has_path, self._tasks[task.id].mounts)):
             return
         for task_id in sorted(self._unresolved):
@@ -88,7 +88,7 @@ class StartBarrier:
         del self._slots[slot][task.id]
         if not self._slots[slot]:
             del self._slots[slot]
-        self._notify()
+        self._notify_waiters()
 
     def track_stray(self, container_id: str) -> None:
         """A container of an unknown task is stopping. It may be the predecessor of any task with persistent data."""
@@ -96,9 +96,9 @@ class StartBarrier:
 
     def release_stray(self, container_id: str) -> None:
         self._strays.discard(container_id)
-        self._notify()
+        self._notify_waiters()
 
-    def hold(self, task: Task) -> Hold | None:
+    def why_blocked(self, task: Task) -> Hold | None:
         """Why a tracked task must not start yet; None if it may."""
         related = self._slots[task.service_id, task.slot]
         if task.id in self._with_data:
@@ -106,17 +106,17 @@ class StartBarrier:
                 return Hold(f"waiting for container {min(self._strays)[:12]} of an unknown task to stop")
             related = related | self._with_data
         others = [self._tasks[task_id] for task_id in related if task_id != task.id]
-        return hold_for(self._tasks[task.id], others, self._clock.monotonic())
+        return why_blocked(self._tasks[task.id], others, self._clock.monotonic())
 
     async def wait(self, task: Task) -> None:
-        """Wait until the result of `hold` may have changed."""
-        hold = self.hold(task)
+        """Wait until the result of `why_blocked` may have changed."""
+        hold = self.why_blocked(task)
         if hold is not None:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(None if hold.until is None else hold.until - self._clock.monotonic()):
                     await self._changed.wait()
 
-    def _notify(self) -> None:
+    def _notify_waiters(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 

@@ -144,7 +144,7 @@ def _build_host_config(task: Task, cpus: int, of_interface: Callable[[str], Sequ
         restart_policy=RestartPolicy(name="no"),
         isolation="default",
         oom_kill_disable=False,
-        mounts=[_mount(mount) for mount in spec.mounts],
+        mounts=[_to_engine_mount(mount) for mount in spec.mounts],
         group_add=list(spec.groups) or None,
         readonly_rootfs=spec.read_only,
         init=spec.init,
@@ -235,7 +235,7 @@ def _apply_limits(host: HostConfig, resources: ResourceRequirements | None, cpus
             host.memory_reservation = reserved  # the engine refuses any other, and the scheduler alone counts it
 
 
-def _mount(mount: Mount) -> EngineMount:
+def _to_engine_mount(mount: Mount) -> EngineMount:
     """In the engine's form. The volume's maker uses its options (`named_volumes`)."""
     fields = msgspec.structs.asdict(mount)
     options = mount.volume_options

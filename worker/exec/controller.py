@@ -97,7 +97,7 @@ class TaskEngine(Protocol):
         """As `start`; the container is stopped when the lease in this file ends."""
         ...
 
-    async def wait(self, container_id: str) -> None:
+    async def wait_for_exit_or_health(self, container_id: str) -> None:
         """Until the container has ended or its health has changed; at once for a stopped container."""
         ...
 
@@ -171,7 +171,7 @@ class Controller:
         if desired > TaskState.RUNNING:
             self._ending.set()
         self.task = replace(task, desired_state=desired)
-        self._track(self.status)
+        self._track_in_barrier(self.status)
 
     def retire(self) -> None:
         """The task has left this node: stop, remove, end."""
@@ -182,7 +182,7 @@ class Controller:
         while True:
             self._changed.clear()
             try:
-                seen = await self._observe()
+                seen = await self._observe_container()
             except ShoalError as error:
                 log.warning("container not observed task_id=%s error=%s", self.task.id, error)
                 await self._pause()
@@ -192,7 +192,7 @@ class Controller:
             if seen.phase is not Phase.RUNNING and (self._ending.is_set() or self.status.state.terminal):
                 self._exited = True
                 self._barrier.release(self.task)
-            hold = self._barrier.hold(self.task) if is_about_to_start(self.task, self.status, seen) else None
+            hold = self._barrier.why_blocked(self.task) if is_about_to_start(self.task, self.status, seen) else None
             next_ = next_step(self.task, self.status, seen, self._clock.now_ns(), hold.reason if hold else "")
             if next_.status is not None:
                 # The managers start a successor when they hear of the end, so an unhealthy exclusive task stops first.
@@ -200,7 +200,7 @@ class Controller:
                 if stops and await _run_catching_errors(self._perform_action(Action.STOP, seen)) is not None:
                     await self._pause()
                     continue
-                await self._move(next_.status)
+                await self._set_status(next_.status)
             elif next_.action is Action.DONE:
                 return
             else:
@@ -208,7 +208,7 @@ class Controller:
                 self.has_observed = True
                 await self._try_action(next_.action, seen)
 
-    async def _observe(self) -> Observation:
+    async def _observe_container(self) -> Observation:
         seen = await self._engine.observe(self.task)
         if needs_ports(self.task, self.status, seen):
             results = [
@@ -220,18 +220,18 @@ class Controller:
             seen = replace(seen, listens=await self._engine.listens(seen.container_id))
         return seen
 
-    def _track(self, status: TaskStatus) -> None:
+    def _track_in_barrier(self, status: TaskStatus) -> None:
         if not self._exited:
             self._barrier.track(self.task, status)
 
-    async def _move(self, status: TaskStatus) -> None:
+    async def _set_status(self, status: TaskStatus) -> None:
         log.log(
             logging.INFO if status.state in (TaskState.FAILED, TaskState.REJECTED) else logging.DEBUG,
             "task state task_id=%s service=%s from=%s to=%s desired=%s err=%s",
             self.task.id, self.task.service_name, self.status.state.label, status.state.label,
             self.task.desired_state.label, without_logins(status.err),
         )  # fmt: skip
-        self._track(status)  # before any await: other controllers must see this decision
+        self._track_in_barrier(status)  # before any await: other controllers must see this decision
         await self._report(self.task.id, status)
         self.status = status
 
@@ -239,24 +239,26 @@ class Controller:
         error = None
         # secrets and configs come from a manager, who may be away
         if action is Action.START and self.task.spec.container_spec.has_dependencies:
-            error = await self._perform(self._engine.dependencies.ready(self.task), interruptible=True)
+            error = await self._run_interruptibly(self._engine.dependencies.ready(self.task), interruptible=True)
             if self._ending.is_set():
                 return
         if action is Action.START and self._lease is not None:
-            await self._perform(self._lease.wait(), interruptible=True)
+            await self._run_interruptibly(self._lease.wait(), interruptible=True)
             if self._ending.is_set():
                 return
         if error is None:
-            error = await self._perform(self._perform_action(action, seen), interruptible=action in _INTERRUPTIBLE)
+            error = await self._run_interruptibly(
+                self._perform_action(action, seen), interruptible=action in _INTERRUPTIBLE
+            )
         if error is None or (action is Action.PREPARE and self._ending.is_set()):
             return
         if action in (Action.PREPARE, Action.START):
-            await self._fail(action, error)
+            await self._report_start_failure(action, error)
             return
         log.warning("action failed task_id=%s action=%s error=%s", self.task.id, action.value, error)
         await self._pause()
 
-    async def _fail(self, action: Action, error: ShoalError) -> None:
+    async def _report_start_failure(self, action: Action, error: ShoalError) -> None:
         """The task failed with its preparation or start; the exit code is the engine's for such a failure."""
         text = error.message if action is Action.PREPARE else f"starting container failed: {error.message}"
         status = failure_status(self.status, text, self._clock.now_ns())
@@ -264,7 +266,7 @@ class Controller:
             with contextlib.suppress(ShoalError):
                 seen = await self._engine.observe(self.task)
                 status = replace(status, container_id=seen.container_id, exit_code=seen.exit_code)
-        await self._move(status)
+        await self._set_status(status)
 
     async def _perform_action(self, action: Action, seen: Observation) -> None:
         match action:
@@ -280,7 +282,7 @@ class Controller:
                 pause_s = OBSERVE_S if action is Action.WAIT else watch_s(self.status, self._clock.now_ns())
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(pause_s, OBSERVE_S)):
-                        await self._engine.wait(seen.container_id)
+                        await self._engine.wait_for_exit_or_health(seen.container_id)
             case Action.PAUSE:
                 await asyncio.sleep(readiness.pause_s(self.status, self._clock.now_ns()))
             case Action.STOP:
@@ -290,7 +292,7 @@ class Controller:
             case _:
                 await self._changed.wait()
 
-    async def _perform(self, work: Coroutine[Any, Any, None], *, interruptible: bool) -> ShoalError | None:
+    async def _run_interruptibly(self, work: Coroutine[Any, Any, None], *, interruptible: bool) -> ShoalError | None:
         """Run `work`. A request to stop the task cancels interruptible work. Returns the error."""
         if not interruptible:
             return await _run_catching_errors(work)

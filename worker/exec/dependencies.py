@@ -30,7 +30,7 @@ class DependencyStore:
         self._changed = asyncio.Event()
         """Set after a manager's first complete message; before, missing secrets and configs may still come."""
 
-    def hold(self, update: Iterable[Dependency], remove: Iterable[str], *, complete: bool) -> None:
+    def apply_update(self, update: Iterable[Dependency], remove: Iterable[str], *, complete: bool) -> None:
         """Take over a manager's message. `complete`: `update` has all secrets and configs."""
         if complete:
             self._held.clear()

@@ -95,7 +95,7 @@ class TaskImages:
             await self._pull(reference, auth, absent)
         else:
             if may_move(reference) and os.environ.get(PREFER_LOCAL) != "1":
-                await self._ask_again(reference, auth)
+                await self._refresh_if_due(reference, auth)
 
     async def _pull(self, reference: str, auth: AuthConfig | None, absent: NotFound) -> None:
         log.info("pulling image=%s", reference)
@@ -104,7 +104,7 @@ class TaskImages:
         except ShoalError as error:
             raise NotFound(f"{absent.message} ({error.message})") from error
 
-    async def _ask_again(self, reference: str, auth: AuthConfig | None) -> None:
+    async def _refresh_if_due(self, reference: str, auth: AuthConfig | None) -> None:
         now = self._monotonic()
         self._lookups = {
             name: lookup for name, lookup in self._lookups.items() if lookup.until > now or lookup.lock.locked()

@@ -62,7 +62,7 @@ class Hold(msgspec.Struct, frozen=True):
     """Monotonic seconds; None if there is no time limit."""
 
 
-def hold_for(new: LocalTask, others: Iterable[LocalTask], now: float) -> Hold | None:
+def why_blocked(new: LocalTask, others: Iterable[LocalTask], now: float) -> Hold | None:
     """Why `new` must not start yet; None if it may. `others`: at least those of its service, and those with data."""
     for old in others:
         hold = _hold_in_slot(new, old) if _is_same_slot(new.task, old.task) else _hold_for_data(new, old)

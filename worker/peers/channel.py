@@ -199,7 +199,7 @@ class PeerChannel:
         async def start_tls() -> Streams:
             context = tls.make_context(identity, server=False)
             streams = await asyncio.open_connection(sock=link, ssl=context, server_hostname="", limit=READ_AHEAD_BYTES)
-            stack.callback(_abort, streams[1])
+            stack.callback(_abort_connection, streams[1])
             return streams
 
         reader, writer = await _start_tls(link, start_tls())
@@ -236,12 +236,12 @@ class PeerChannel:
             oldest = next(iter(self._handshakes))
             del self._handshakes[oldest]
             oldest.cancel()
-        task = self._owner.spawn(self._serve(connection), name="connection")
+        task = self._owner.spawn(self._serve_connection(connection), name="connection")
         self._handshakes[task] = None
         task.add_done_callback(lambda done: self._handshakes.pop(done, None))
         task.add_done_callback(lambda _: connection.close())
 
-    async def _serve(self, connection: socket.socket) -> None:
+    async def _serve_connection(self, connection: socket.socket) -> None:
         loop, identity = asyncio.get_running_loop(), self._identity()
 
         async def start_tls(stack: AsyncExitStack) -> Streams:
@@ -249,7 +249,7 @@ class PeerChannel:
             protocol, context = asyncio.StreamReaderProtocol(reader), tls.make_context(identity, server=True)
             transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=context)
             writer = asyncio.StreamWriter(transport, protocol, reader, loop)
-            stack.callback(_abort, writer)
+            stack.callback(_abort_connection, writer)
             return reader, writer
 
         with suppress(OSError, ShoalError):  # the client reports these
@@ -293,7 +293,7 @@ async def _start_tls(link: socket.socket, handshake: Coroutine[Any, Any, Streams
             raise
 
 
-def _abort(writer: asyncio.StreamWriter) -> None:
+def _abort_connection(writer: asyncio.StreamWriter) -> None:
     writer.transport.abort()
     writer.close()
 

@@ -68,13 +68,13 @@ class LogArchive:
         self._owner = TaskOwner("task-logs")
 
     def start(self) -> None:
-        self._owner.supervise(self._run, name="retention", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._collect_periodically, name="retention", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         self._stop.set()
         await self._owner.close()
 
-    async def keep(self, record: ContainerRecord, path: Path) -> None:
+    async def archive_log(self, record: ContainerRecord, path: Path) -> None:
         """Call before a container's files are removed. A failure is logged, and does not prevent the removal."""
         if not self._limits.enabled or (task := logged_task(record)) is None:
             return
@@ -97,11 +97,11 @@ class LogArchive:
         """One round: compress new logs, and delete what exceeds the limits."""
         async with self._round:
             try:
-                await to_its_end(asyncio.to_thread(self._collect))
+                await to_its_end(asyncio.to_thread(self._compress_and_prune))
             except OSError as error:
                 log.warning("cannot apply the limits to the logs of removed tasks error=%s", error)
 
-    async def _run(self) -> None:
+    async def _collect_periodically(self) -> None:
         while True:
             self._arrived.clear()
             await self.collect()
@@ -110,7 +110,7 @@ class LogArchive:
                     await self._arrived.wait()
             await asyncio.sleep(PAUSE_S)
 
-    def _collect(self) -> None:
+    def _compress_and_prune(self) -> None:
         known, self._logs, plain = self._logs, {}, []
         for directory in files.list_directories(self.root):
             if directory.name in known:

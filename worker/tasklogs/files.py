@@ -55,7 +55,7 @@ def keep_log(root: Path, task: LoggedTask, log: Path, most_bytes: int) -> KeptLo
         except OSError as error:
             if error.errno not in (errno.EXDEV, errno.EPERM):  # another file system or quota project
                 raise
-            _write(parts, incomplete / COMPRESSED, most_bytes, threading.Event())
+            _write_parts(parts, incomplete / COMPRESSED, most_bytes, threading.Event())
         incomplete.rename(directory)
     finally:
         shutil.rmtree(incomplete, ignore_errors=True)
@@ -65,14 +65,14 @@ def keep_log(root: Path, task: LoggedTask, log: Path, most_bytes: int) -> KeptLo
 def compress(directory: Path, most_bytes: int, stop: threading.Event) -> None:
     """Replaces the links by one file, which has the last `most_bytes` of the log."""
     parts = parts_of(directory / PLAIN)
-    if parts and ((directory / COMPRESSED).exists() or _write(parts, directory / COMPRESSED, most_bytes, stop)):
+    if parts and ((directory / COMPRESSED).exists() or _write_parts(parts, directory / COMPRESSED, most_bytes, stop)):
         with (directory / ABOUT).open("rb") as about:
             os.fsync(about.fileno())
         for part in parts:
             part.unlink()
 
 
-def _write(parts: list[Path], target: Path, most_bytes: int, stop: threading.Event) -> bool:
+def _write_parts(parts: list[Path], target: Path, most_bytes: int, stop: threading.Event) -> bool:
     """False if it was stopped."""
     temporary = target.with_suffix(".new")
     try:

@@ -44,12 +44,12 @@ def select_surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfa
     rest = [kept for kept in logs if now_ns - kept.kept_ns < limits.max_age_ns]
     allowed = min(limits.max_bytes, sum(kept.size for kept in logs) - shortfall_bytes)
     # First by number, then by size.
-    rest = _trim(rest, [1] * len(rest), LOGS_MAX, deleted)
-    _trim(rest, [kept.size for kept in rest], allowed, deleted)
+    rest = _trim_to_budget(rest, [1] * len(rest), LOGS_MAX, deleted)
+    _trim_to_budget(rest, [kept.size for kept in rest], allowed, deleted)
     return deleted
 
 
-def _trim(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[KeptLog]) -> list[KeptLog]:
+def _trim_to_budget(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[KeptLog]) -> list[KeptLog]:
     """Adds to `deleted`, and returns the others. `logs`: the oldest first."""
     total = sum(costs)
     if total <= allowed:

@@ -42,13 +42,13 @@ class LogSearcher:
         job = Job(search, str(self._root), [(task, path) for task, path in tasks if task and search.selects(task)])
         self._running += 1
         try:
-            process = await _start()
+            process = await _start_search_process()
             try:
                 assert process.stdin is not None
                 process.stdin.write(msgspec.msgpack.encode(job))
                 process.stdin.close()
                 while True:
-                    async with run_alongside(_receive(process)) as receiving:
+                    async with run_alongside(_receive_result(process)) as receiving:
                         while not (await asyncio.wait([receiving], timeout=KEEPALIVE_S))[0]:
                             yield LogMatches()
                     if (matches := receiving.result()) is None:
@@ -62,7 +62,7 @@ class LogSearcher:
             self._running -= 1
 
 
-async def _start() -> asyncio.subprocess.Process:
+async def _start_search_process() -> asyncio.subprocess.Process:
     paths = [*(path or os.getcwd() for path in sys.path), str(Path(__file__).parents[2])]
     pipe = asyncio.subprocess.PIPE
     try:
@@ -73,7 +73,7 @@ async def _start() -> asyncio.subprocess.Process:
         raise Internal(f"cannot start the search: {error}") from None
 
 
-async def _receive(process: asyncio.subprocess.Process) -> LogMatches | None:
+async def _receive_result(process: asyncio.subprocess.Process) -> LogMatches | None:
     """None after the last. Raises ShoalError."""
     assert process.stdout is not None
     assert process.stderr is not None

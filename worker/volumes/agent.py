@@ -49,8 +49,10 @@ class VolumeAgent:
         self._volumes = volumes
         self._agent = agent
         self._peers = peers
-        self._jobs = Jobs(node_id, volumes.local, volumes.copies, volumes.backups, peers, self._report, pull)
-        self._inventory = InventoryReporter(volumes.local, self._report)
+        self._jobs = Jobs(
+            node_id, volumes.local, volumes.copies, volumes.backups, peers, self._report_with_retries, pull
+        )
+        self._inventory = InventoryReporter(volumes.local, self._report_with_retries)
         self._orders = VolumeOrders()
         self._changed = asyncio.Event()
         self._owner = TaskOwner("volumes")
@@ -80,7 +82,7 @@ class VolumeAgent:
         self._orders = orders
         self._changed.set()
         self._changed = asyncio.Event()
-        self._inventory.follow(orders)
+        self._inventory.apply_orders(orders)
         self._sources = {order.id: self._sources.get(order.id) or Source(self._volumes.local) for order in orders.serve}
         due = {order.id: order.phase is Phase.FINISHING for order in orders.transfers}
         due |= {order.id: not order.wait for order in orders.backups}
@@ -113,10 +115,10 @@ class VolumeAgent:
         named |= {f"{STANDBY}{order.standby_of}" for order in orders.set_aside}
         for copy_id in self._volumes.copies.ids():
             if copy_id not in named and not copy_id.startswith(TEMPORARY):
-                wanted["unwanted", copy_id] = partial(self._volumes.give_up, copy_id)
+                wanted["unwanted", copy_id] = partial(self._volumes.retire_unused_copy, copy_id)
         return wanted
 
-    async def _report(self, report: VolumeReport) -> None:
+    async def _report_with_retries(self, report: VolumeReport) -> None:
         while True:
             try:
                 await self._agent.ask(VOLUMES_REPORT, report)

@@ -68,7 +68,7 @@ class Backups:
         observer = observer or Observer()
         restic = Restic(order.repository, self._cache, observer.waiting)
         async with self._hold_slot(observer.turn or asyncio.Event()):
-            return await (self._check if order.check else self._back_up)(order, restic, observer)
+            return await (self._check_repository if order.check else self._back_up)(order, restic, observer)
 
     @asynccontextmanager
     async def _hold_slot(self, turn: asyncio.Event) -> AsyncIterator[None]:
@@ -85,7 +85,7 @@ class Backups:
                 await asyncio.wait((first, second), return_when=asyncio.FIRST_COMPLETED)
             yield
 
-    async def _check(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
+    async def _check_repository(self, order: BackupOrder, restic: Restic, observer: Observer) -> VolumeReport:
         await observer.await_turn()
         self._known.check(order, await restic.find())
         await restic.check()
@@ -106,7 +106,7 @@ class Backups:
         async with self._copies.temporary_directory(
             f"backup-{hashlib.sha256(order.name.encode()).hexdigest()[:16]}"
         ) as directory:
-            replica, contents, freeze_ns = await self._copy(order, source, directory, observer)
+            replica, contents, freeze_ns = await self._copy_for_backup(order, source, directory, observer)
             await observer.await_turn()
             async with self._repositories.of(order.repository.location):
                 repository_id = repository_id or await restic.find(expected=False) or await restic.create()
@@ -135,7 +135,7 @@ class Backups:
             freeze_ns=freeze_ns,
         )
 
-    async def _copy(
+    async def _copy_for_backup(
         self, order: BackupOrder, source: Source, directory: Path, observer: Observer
     ) -> tuple[Replica, Snapshot, int]:
         """The copy, a description of it, and the length of the freeze in ns."""

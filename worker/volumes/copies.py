@@ -126,7 +126,7 @@ class Copies:
         await self._mark_incomplete(copy_id)
         await to_its_end(asyncio.to_thread(remove_tree, self._root / copy_id))
 
-    async def give_up(self, copy_id: str) -> None:
+    async def retire_unused(self, copy_id: str) -> None:
         """For a copy that no order names. A complete standby copy may be the last one, so it becomes volumes."""
         complete = self.complete(copy_id) if copy_id.startswith(STANDBY) else None
         if complete is not None:

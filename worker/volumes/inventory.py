@@ -28,7 +28,7 @@ class InventoryReporter:
         self._orders = VolumeOrders()
         self._changed = asyncio.Event()
 
-    def follow(self, orders: VolumeOrders) -> None:
+    def apply_orders(self, orders: VolumeOrders) -> None:
         self._orders = orders
         self.wake()
 

@@ -110,17 +110,17 @@ class Jobs:
                     and not self._has_begun(order)
                     and not self._copies.complete(copy_id)
                 ):
-                    await self._copy(order, finishing)
+                    await self._copy_volumes(order, finishing)
                 await finishing.wait()
                 if not self._has_begun(order):
-                    await self._check(order, copy_id)
+                    await self._check_preconditions(order, copy_id)
             except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
                 await self._report(VolumeReport(id=order.id, error=message_of(error)))
                 return
             complete = self._copies.complete(copy_id) if order.kind is TransferKind.MOVE else None
             while True:  # some volumes may be installed, so only going on is safe
                 try:
-                    await self._install(order, copy_id)
+                    await self._install_copy(order, copy_id)
                     break
                 except Exception as error:  # noqa: BLE001
                     retrying = order.kind is not TransferKind.MOVE  # a move's source still has everything
@@ -138,7 +138,7 @@ class Jobs:
             for record in map(self._local.store.find, names)
         )
 
-    async def _copy(self, order: TransferOrder, finishing: asyncio.Event) -> None:
+    async def _copy_volumes(self, order: TransferOrder, finishing: asyncio.Event) -> None:
         replica = self._make_replica(order.id, "a", order.id, order.source)
         self._copies.require_free_names(order.volumes, order.generation)
         async with self._report_progress(order.id, lambda: replica.progress):
@@ -172,7 +172,7 @@ class Jobs:
             await self._report(VolumeReport(id=order.id, ready=True, progress=replica.progress))
             await asyncio.sleep(REFRESH_S)
 
-    async def _check(self, order: TransferOrder, copy_id: str) -> None:
+    async def _check_preconditions(self, order: TransferOrder, copy_id: str) -> None:
         """Everything that can refuse a transfer, before anything changes."""
         if order.kind is TransferKind.RESTORE:
             if missing := [name for name in order.restored.values() if self._local.store.find(name) is None]:
@@ -202,7 +202,7 @@ class Jobs:
                 "other names, which shoal volume ls lists. Restore a backup, or examine the copy and adopt it"
             )
 
-    async def _install(self, order: TransferOrder, copy_id: str) -> None:
+    async def _install_copy(self, order: TransferOrder, copy_id: str) -> None:
         if order.kind is TransferKind.RESTORE:
             await to_its_end(replace_volumes(self._local, order.restored, order.generation))
         elif (complete := self._copies.complete(copy_id)) is not None:
@@ -234,7 +234,7 @@ class Jobs:
                         )
                         await self._report(done)
                         await asyncio.sleep(_refresh_delay_s(order, last, is_fresh=refreshed))
-                    await self._refresh(order, copy_id, replicas)
+                    await self._refresh_standby_copy(order, copy_id, replicas)
                     refreshed = True
                     failures = 0
                 except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
@@ -244,7 +244,7 @@ class Jobs:
                     # Each attempt may freeze the service, so attempts slow down to the interval.
                     await asyncio.sleep(backoff_delay(failures, RETRY_S, order.interval_ns / NS, factor=4))
 
-    async def _refresh(self, order: StandbyOrder, copy_id: str, replicas: dict[str, Replica]) -> None:
+    async def _refresh_standby_copy(self, order: StandbyOrder, copy_id: str, replicas: dict[str, Replica]) -> None:
         last = self._copies.complete(copy_id)
         side = "b" if last is not None and last.side == "a" else "a"
         replica = replicas[side]
@@ -286,7 +286,9 @@ class Jobs:
         while not reported.done:
             attempts += 1
             try:
-                report = VolumeReport(id=order.id, ready=True, done=await self._put_away(order, renamed=reported.ready))
+                report = VolumeReport(
+                    id=order.id, ready=True, done=await self._retire_old_copy(order, renamed=reported.ready)
+                )
             except Exception as error:  # noqa: BLE001 - the leader must hear of every failure
                 # A node that has just come back is still stopping the old task.
                 text = message_of(error) if attempts > 30 else ""
@@ -295,7 +297,7 @@ class Jobs:
                 await self._report(reported := report)
             await asyncio.sleep(WATCH_S if reported.ready else RETRY_S)
 
-    async def _put_away(self, order: SetAsideOrder, *, renamed: bool) -> bool:
+    async def _retire_old_copy(self, order: SetAsideOrder, *, renamed: bool) -> bool:
         """Returns whether nothing is left of the old copy."""
         store = self._local.store
         if order.standby_of:

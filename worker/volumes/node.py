@@ -40,12 +40,12 @@ class NodeVolumes:
         """Remove what a crash has left, and outside a swarm give up all copies."""
         for copy_id in self.copies.ids():
             if copy_id.startswith(TEMPORARY) or not in_swarm:
-                await self.give_up(copy_id)
+                await self.retire_unused_copy(copy_id)
 
-    async def give_up(self, copy_id: str) -> None:
+    async def retire_unused_copy(self, copy_id: str) -> None:
         try:
             async with self.copies.locks.of(copy_id):
-                await self.copies.give_up(copy_id)
+                await self.copies.retire_unused(copy_id)
         except (ShoalError, OSError) as error:
             log.warning("failed to remove an unused copy of a volume copy=%s error=%s", copy_id, error)
 

@@ -108,7 +108,7 @@ async def _start_child(
         async with run_alongside(_read_excerpt(process.stderr)) as errors:
             yield Child(name, process, errors)
     finally:
-        await to_its_end(_end(process))
+        await to_its_end(_terminate_process(process))
 
 
 def _processes_file() -> str:
@@ -119,7 +119,7 @@ def _processes_file() -> str:
     return str(cgroup / "cgroup.procs")
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _terminate_process(process: asyncio.subprocess.Process) -> None:
     if process.returncode is None:
         with suppress(ProcessLookupError, TimeoutError):
             os.killpg(process.pid, signal.SIGINT)
@@ -154,13 +154,13 @@ async def output(
         assert child.process.stdout is not None
         async with run_alongside(child.process.stdout.read()) as reading:
             if stall_s:
-                await _watch(child, reading, stall_s)
+                await _watch_progress(child, reading, stall_s)
             data = await reading
         code, errors = await child.result()
     return code, data, errors
 
 
-async def _watch(child: Child, reading: asyncio.Task[bytes], stall_s: float) -> None:
+async def _watch_progress(child: Child, reading: asyncio.Task[bytes], stall_s: float) -> None:
     """The kernel's counters show progress for every command and release of a program, whatever it prints."""
     loop = asyncio.get_running_loop()
     last, last_at = (0, 0.0), loop.time()

@@ -121,7 +121,7 @@ class Replica:
     async def digests(self) -> dict[str, str]:
         """Of the files as they are now. Reads those that have changed since the last pass."""
         watch = watchdog.Watchdog(self.directory)
-        await watch.run(self._check(watch))
+        await watch.run(self._verify_checksums(watch))
         return {name: summary.digest for name, summary in self.summaries.items()}
 
     def _first_path(self, paths: Callable[[Summary], list[str]]) -> str:
@@ -131,10 +131,10 @@ class Replica:
         live = mode is Mode.LIVE
         reread = live and time.monotonic() > self._read_at + REREAD_S
         if reread or not self._indexed:  # before the source freezes anything
-            await self._check(watch, reread=reread)
+            await self._verify_checksums(watch, reread=reread)
         self._indexed = False
         request = PassRequest(id=self._order_id, mode=mode, indexed=True, reread=reread, reflinks=[*self.originals])
-        watch.allow(watchdog.PREPARATION_S)
+        watch.set_timeout(watchdog.PREPARATION_S)
         async with self._connect() as stream:
             await stream.send(request)
             manifest = self._check_manifest(await stream.receive(Manifest))
@@ -153,11 +153,11 @@ class Replica:
         self.checked = not live
         if flush:  # the flush waits for the disk, and the check for the CPU
             async with run_alongside(self.flush()) as flushing:
-                await self._check(watch, compare=self.checked)
-                watch.allow(float("inf"))
+                await self._verify_checksums(watch, compare=self.checked)
+                watch.set_timeout(float("inf"))
                 await flushing
         else:
-            await self._check(watch, compare=self.checked)
+            await self._verify_checksums(watch, compare=self.checked)
         self.volumes, self._copied = manifest.volumes, self._total
         self._read_at = time.monotonic() if reread else self._read_at
         return result
@@ -168,7 +168,7 @@ class Replica:
             watch.report_progress()
 
         (directory := self.directory / name).mkdir(mode=0o700, exist_ok=True)
-        watch.allow(watchdog.STALL_S)
+        watch.set_timeout(watchdog.STALL_S)
         changes = await self._index_for(name).prepare(stream, on_received, self.originals.get(name))
         # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
         options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
@@ -180,8 +180,8 @@ class Replica:
     def _index_for(self, name: str) -> Index:
         return self._indexes.setdefault(name, Index(self.directory / name, self.directory.parent))
 
-    async def _check(self, watch: watchdog.Watchdog, *, compare: bool = False, reread: bool = False) -> None:
-        watch.allow(watchdog.STALL_S)
+    async def _verify_checksums(self, watch: watchdog.Watchdog, *, compare: bool = False, reread: bool = False) -> None:
+        watch.set_timeout(watchdog.STALL_S)
         names = sorted(entry.name for entry in self.directory.iterdir())
         self._indexes = {name: self._index_for(name) for name in names}
         self.summaries = {

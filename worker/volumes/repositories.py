@@ -17,8 +17,8 @@ from base.supervise import to_its_end
 class KnownRepositories:
     """The leader knows the repositories of services. This file also covers removed services and manual backups.
 
-    It has the last ID under the location, and each ID that was ever accepted there under `_key`: disks may take turns
-    at one mount point.
+    It has the last ID under the location, and each ID that was ever accepted there under `_repository_key`: disks may
+    take turns at one mount point.
     """
 
     def __init__(self, path: Path) -> None:
@@ -46,7 +46,7 @@ class KnownRepositories:
         if (
             repository_id is not None
             and expected is not None
-            and {_key(location, repository_id), _key(location, expected)} <= known.keys()
+            and {_repository_key(location, repository_id), _repository_key(location, expected)} <= known.keys()
         ):
             return
         if order.new_repository or (
@@ -65,7 +65,7 @@ class KnownRepositories:
             accepted = {repository_id, known.get(location, repository_id)}
             updated = (
                 known
-                | {_key(location, accepted_id): accepted_id for accepted_id in accepted}
+                | {_repository_key(location, accepted_id): accepted_id for accepted_id in accepted}
                 | {location: repository_id}
             )
             if updated != known:
@@ -74,5 +74,5 @@ class KnownRepositories:
                 await to_its_end(asyncio.to_thread(write_durably, self._path, content))
 
 
-def _key(location: str, repository_id: str) -> str:
+def _repository_key(location: str, repository_id: str) -> str:
     return f"{repository_id} {location}"

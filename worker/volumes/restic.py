@@ -166,7 +166,7 @@ class Restic:
             [_format_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())]
         )
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
-        data = await self._run(["backup", *options, "--", *contents.volumes], directory)
+        data = await self._run_command(["backup", *options, "--", *contents.volumes], directory)
         summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
         if not summary.snapshot_id:
             raise Internal("restic did not report a snapshot")
@@ -180,22 +180,24 @@ class Restic:
         if keep:
             rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in backups.RETENTION_UNITS]
             selection = ["--group-by=host", f"--host={name}", f"--tag={_format_tags(owner, data)}"]
-            await self._run(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
+            await self._run_command(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
 
     async def check(self, share: tuple[int, int] | None = None) -> None:
         """The structure, and the content of one of several shares of the files. Raises Damaged."""
         reading = [f"--read-data-subset={share[0]}/{share[1]}"] if share is not None else []
-        await self._run(["check", "--quiet", *reading])
+        await self._run_command(["check", "--quiet", *reading])
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
         snapshots = decoded_output(
-            await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[ListedSnapshot]
+            await self._run_command(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[ListedSnapshot]
         )
         return sorted(map(_to_snapshot, snapshots), key=lambda snapshot: snapshot.time)
 
     async def size(self, snapshot: str) -> int:
-        return decoded_output(await self._run(["stats", "--json", "--no-lock", "--", snapshot]), Summary).total_size
+        return decoded_output(
+            await self._run_command(["stats", "--json", "--no-lock", "--", snapshot]), Summary
+        ).total_size
 
     async def restore(self, snapshot: str, volumes: Sequence[str], directory: Path) -> None:
         selected = [f"--include=/{name}" for name in volumes]
@@ -204,7 +206,9 @@ class Restic:
         if code or "ignoring error" in errors:  # old releases of restic exit with 0 then
             raise Upstream(f"restic restore failed: {programs.first_lines(errors)}")
 
-    async def _run(self, words: Sequence[str], directory: Path | None = None, wait_s: float = LOCK_WAIT_S) -> bytes:
+    async def _run_command(
+        self, words: Sequence[str], directory: Path | None = None, wait_s: float = LOCK_WAIT_S
+    ) -> bytes:
         """`wait_s`: for another lock."""
         loop = asyncio.get_running_loop()
         deadline, lock = loop.time() + wait_s, ""

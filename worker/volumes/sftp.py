@@ -55,14 +55,14 @@ async def serve_sessions(login: str, port: int, credentials: Credentials) -> Asy
         # restic splits the command at spaces, and the option is a field of CSV, in which `"` has a meaning.
         command = " ".join(f"'{word}'" for word in (*PYTHON, COMMAND, theirs.fileno()))
         sessions = Sessions(f"--option=sftp.command={command}", theirs.fileno(), [])
-        async with run_alongside(_serve(ours, [*ssh, "-s", login, "sftp"], sessions.errors)):
+        async with run_alongside(_serve_sessions(ours, [*ssh, "-s", login, "sftp"], sessions.errors)):
             yield sessions
 
 
-async def _serve(requests: socket.socket, ssh: list[str], errors: list[str]) -> None:
+async def _serve_sessions(requests: socket.socket, ssh: list[str], errors: list[str]) -> None:
     """Old releases of restic open a second session after the first. None has two at a time."""
     while True:
-        descriptors = await _receive(requests)
+        descriptors = await _receive_descriptors(requests)
         try:
             if len(descriptors) == _DESCRIPTORS:
                 async with programs.run_child(ssh, stdin=descriptors[0], stdout=descriptors[1], cwd="/") as child:
@@ -75,7 +75,7 @@ async def _serve(requests: socket.socket, ssh: list[str], errors: list[str]) -> 
                 os.close(descriptor)
 
 
-async def _receive(requests: socket.socket) -> list[int]:
+async def _receive_descriptors(requests: socket.socket) -> list[int]:
     loop = asyncio.get_running_loop()
     is_readable = asyncio.Event()
     loop.add_reader(requests.fileno(), is_readable.set)

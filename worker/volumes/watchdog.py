@@ -25,7 +25,7 @@ class Watchdog:
         self._directory = directory
         self._limit_s = self._deadline = 0.0
 
-    def allow(self, seconds: float) -> None:
+    def set_timeout(self, seconds: float) -> None:
         """From now on, the longest time between two signs of progress."""
         self._limit_s = seconds
         self.report_progress()
@@ -35,7 +35,7 @@ class Watchdog:
 
     async def run(self, work: Coroutine[Any, Any, T], stall_s: float | None = None) -> T:
         """Cancels the work and raises Unavailable."""
-        self.allow(stall_s or STALL_S)
+        self.set_timeout(stall_s or STALL_S)
         floor = min(available(self._directory), 0)  # a pass may still free space
         async with run_alongside(work) as task:
             while not (await asyncio.wait([task], timeout=POLL_S))[0]:

@@ -52,7 +52,7 @@ class AccessControl:
         if self._audit_log is not None:
             audit.record_denial(self._audit_log, request, route, error)
 
-    def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
+    def register_connection(self, role: Role, transport: asyncio.Transport) -> Identity:
         """For each new connection to a socket that gives `role`."""
         who = identify(transport, role)
         if who.doubtful_subject:
@@ -95,7 +95,7 @@ class ForwardedAccess(AccessControl):
     def __init__(self) -> None:
         super().__init__(audit_log=None)
 
-    def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
+    def register_connection(self, role: Role, transport: asyncio.Transport) -> Identity:
         return Identity("", "node", role)
 
     async def admit(self, request: web.Request) -> None:

@@ -61,7 +61,7 @@ async def serve(request: web.Request, route: Route, who: Identity, account: Acco
         finally:
             if query_flag(request, "size"):  # threads walk the file systems
                 account.charge(time.monotonic() - began)
-        await _send(request, response)
+        await _send_counted_response(request, response)
     return response
 
 
@@ -77,7 +77,7 @@ async def _serve_redacted_document(rule: Json, work: Callable[[], Awaitable[web.
     return response
 
 
-async def _send(request: web.Request, response: web.Response) -> None:
+async def _send_counted_response(request: web.Request, response: web.Response) -> None:
     """While it counts among the reader's responses: unread ones would pile up in memory."""
     response.headers.update(request[HEADERS])
     try:

@@ -66,14 +66,14 @@ def task_spec(spec: TaskSpec) -> SpecBody:
             _explicit_fields(ulimit, ("name", "hard", "soft")) for ulimit in spec.container_spec.ulimits
         ]
     if spec.container_spec.mounts:
-        container["Mounts"] = [_mount(mount) for mount in spec.container_spec.mounts]
+        container["Mounts"] = [_convert_mount(mount) for mount in spec.container_spec.mounts]
     if spec.restart_policy is not None:
         body["RestartPolicy"] = {"Condition": "any", "MaxAttempts": 0} | body["RestartPolicy"]
     body.setdefault("ForceUpdate", 0)
     return body
 
 
-def _mount(mount: Mount) -> SpecBody:
+def _convert_mount(mount: Mount) -> SpecBody:
     body: SpecBody = {"Type": mount.type, **to_stored_form(mount)}
     body.pop("Consistency", None)
     if mount.bind_options is not None:

@@ -107,9 +107,9 @@ class Importer:
         self._missing: set[str] = set()
         """Volumes without their data."""
 
-    def carry(self, plan: Plan) -> None:
+    def import_all(self, plan: Plan) -> None:
         """Everything of the plan."""
-        self._sweep()
+        self._remove_leftovers()
         self._missing = {skipped.name for skipped in plan.left if skipped.kind == "volume" and skipped.damaged}
         for image, tags in plan.images:
             self._import_object("image", image.name, partial(self._import_image, image, tags))
@@ -121,7 +121,7 @@ class Importer:
             self._import_object("container", container.name, partial(self._import_container, container))
 
     def _import_object(self, kind: Kind, name: str, carry: Callable[[], None]) -> None:
-        self._reporter.begin(kind, name)
+        self._reporter.begin_object(kind, name)
         try:
             carry()
         except (ShoalError, OSError, RecursionError) as error:
@@ -132,7 +132,7 @@ class Importer:
         else:
             self.done.append((kind, name))
 
-    def _sweep(self) -> None:
+    def _remove_leftovers(self) -> None:
         """Take away the leftovers of a killed import."""
         for container in self._engine.get("/containers/json", local=1, all=1, filters={"status": ["created"]}):
             if any(name.strip("/").startswith(HALF_MADE) for name in container["Names"]):
@@ -165,7 +165,7 @@ class Importer:
         if volume.name in self._used:
             self._reporter.note("a running dockerd container uses it, so the copy may be inconsistent")
         try:
-            self._fill(
+            self._fill_directory(
                 volume.data,
                 Path(created["Mountpoint"]),
                 Copying(live=True, owner=make_owner_mapper(*self._roots), on_progress=self._reporter.count),
@@ -200,7 +200,7 @@ class Importer:
             how = Copying(
                 live=True, overlay=True, owner=make_owner_mapper(self._roots[0]), on_progress=self._reporter.count
             )
-            self._fill(container.upper, Path(data["UpperDir"]), how)
+            self._fill_directory(container.upper, Path(data["UpperDir"]), how)
             self._engine.post(f"/containers/{created['Id']}/rename", name=container.name)
         except BaseException:
             with contextlib.suppress(ShoalError):
@@ -221,7 +221,7 @@ class Importer:
             raise NotFound(f"its image {called or container.image} has not been imported") from None
         return container.image
 
-    def _fill(self, source: Path, target: Path, how: Copying) -> None:
+    def _fill_directory(self, source: Path, target: Path, how: Copying) -> None:
         """Put the content of `source` into the empty directory `target`, all at once."""
         beside = target.with_name(target.name + _BESIDE)
         remove_tree(beside)

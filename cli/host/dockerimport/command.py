@@ -30,7 +30,7 @@ _SOCKET = "unix://"
 def main(words: Sequence[str]) -> str:
     """Returns the summary. Raises Upstream after the summary if any object failed, and the reason if the import can't
     begin."""
-    args = _parser().parse(words)
+    args = _build_parser().parse(words)
     if os.geteuid() != 0:
         raise Forbidden("import-docker needs to be run as root: it reads and writes files of both engines")
     kinds = [kind for kind in KINDS if getattr(args, f"{kind}s")] or list(KINDS)
@@ -47,7 +47,7 @@ def main(words: Sequence[str]) -> str:
         roots = root_of(str(path)), root_of(engine.get("/info")["DockerRootDir"])
         importer = Importer(engine, source, there, root.layers, Reporter(sys.stdout, len(plan.lines())), roots=roots)
         try:
-            importer.carry(plan)
+            importer.import_all(plan)
         except KeyboardInterrupt:
             raise Cancelled("interrupted; run the same command again to continue") from None
     text = format_summary(importer.done, [*plan.left, *importer.failed])
@@ -65,7 +65,7 @@ def data_root(source: str) -> Path:
     return Path(Engine(source, version="").get("/info")["DockerRootDir"])
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "import-docker",
         examples=["--dry-run", ""],

@@ -26,7 +26,7 @@ class Reporter:
         self.name = ""
         """The present object."""
 
-    def begin(self, kind: Kind, name: str) -> None:
+    def begin_object(self, kind: Kind, name: str) -> None:
         self._number += 1
         self.name = name
         self._bytes, self._notified = 0, self._clock()

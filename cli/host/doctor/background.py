@@ -14,7 +14,7 @@ _HINTS = {
 }
 
 
-def judge(tasks: BackgroundTasks) -> Iterator[Finding]:
+def diagnose(tasks: BackgroundTasks) -> Iterator[Finding]:
     for problem in tasks.problems:
         level = warning if problem.failures == 1 and not problem.object_id else fault
         yield level("background", problem.message, _HINTS.get(problem.state, ""))

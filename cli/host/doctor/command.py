@@ -136,33 +136,33 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         reached = [*(address for address in reached if address.endswith("/tcp")), f"{tunnel}/udp"]
     return [
         *findings,
-        *(background.judge(tasks) if tasks is not None else ()),
+        *(background.diagnose(tasks) if tasks is not None else ()),
         *(warning("settings", text, "correct the setting, or apply it as described") for text in pending or ()),
         *(background.check_audit_log(about.warnings or ()) if about is not None else ()),
         *(await _check_labels(client) if about is not None else ()),
-        *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
-        *(recovery.judge(lost) if lost is not None else ()),
-        *paths.judge(stalled or ()),
-        *(logs.judge(rotation) if rotation is not None else ()),
-        *host.judge(looking.result(), running=about is not None),
+        *kernel.diagnose(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
+        *(recovery.diagnose(lost) if lost is not None else ()),
+        *paths.diagnose(stalled or ()),
+        *(logs.diagnose(rotation) if rotation is not None else ()),
+        *host.diagnose(looking.result(), running=about is not None),
         *await asyncio.to_thread(updates.check, process, config.exec_root),
         *([await _self_test(client)] if about is not None else ()),
         *(await _check_sandbox() if in_swarm and os.geteuid() == 0 else ()),
-        *firewall.judge(base_chains, running=about is not None, wanted=reached, has_tunnel=bool(tunnel)),
-        *(swarm.judge(asking.result()) if asking is not None else ()),
+        *firewall.diagnose(base_chains, running=about is not None, wanted=reached, has_tunnel=bool(tunnel)),
+        *(swarm.diagnose(asking.result()) if asking is not None else ()),
         *(await _check_site(client) if asking is not None and asking.result().nodes else ()),
     ]
 
 
 async def _check_site(client: swarmfacts.DaemonClient) -> list[Finding]:
     with suppress(Unavailable):  # a daemon before 0.4.0
-        return list(site.judge(await client.get("/swarm/site", SiteReport), time.time_ns()))
+        return list(site.diagnose(await client.get("/swarm/site", SiteReport), time.time_ns()))
     return []
 
 
 async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
     try:
-        return selftest.judge(await client.post("/debug/self-test", SelfTestResult, SELF_TEST_S))
+        return selftest.diagnose(await client.post("/debug/self-test", SelfTestResult, SELF_TEST_S))
     except Unavailable as error:
         hint = "restart shoald if it is older than this command; otherwise see its log (journalctl -u shoald)"
         return warning("containers", f"no test container was run: {error.message}", hint)
@@ -186,7 +186,7 @@ async def _check_labels(client: swarmfacts.DaemonClient) -> list[Finding]:
         volumes = await client.get("/v1.44/volumes", dict[str, Any])
     except Unavailable as error:
         return [warning("labels", f"failed to list containers and volumes: {error.message}", "see the daemon's log")]
-    return list(labels.judge(containers, volumes["Volumes"] or []))
+    return list(labels.diagnose(containers, volumes["Volumes"] or []))
 
 
 def _list_swarm_ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:

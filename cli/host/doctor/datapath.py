@@ -11,7 +11,7 @@ from cli.host.doctor.findings import Finding, fault, ok
 ETHERNET_MTU = 1500
 
 
-def judge(peers: Sequence[PeerCheck]) -> Iterator[Finding]:
+def diagnose(peers: Sequence[PeerCheck]) -> Iterator[Finding]:
     lost = [peer for peer in peers if peer.state in ("silent", "no-contact")]
     for peer in lost:
         what = "has stopped responding" if peer.state == "silent" else "has never responded"

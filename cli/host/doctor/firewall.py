@@ -98,7 +98,7 @@ def _port_numbers(value: Any) -> Iterator[int]:
         yield from _port_numbers(value.get("set") or value.get("elem"))
 
 
-def judge(
+def diagnose(
     base_chains: Sequence[BaseChain], *, running: bool, wanted: Collection[str], has_tunnel: bool = False
 ) -> Iterator[Finding]:
     """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`. `has_tunnel`: whether
@@ -106,13 +106,13 @@ def judge(
     findings: list[Finding] = []
     for base_chain in base_chains:
         if base_chain.hook == "forward":
-            findings += _forward(base_chain, running=running)
+            findings += _check_forward_chain(base_chain, running=running)
         else:
             findings += _check_input_chain(base_chain, wanted, has_tunnel=has_tunnel)
     yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
 
 
-def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
+def _check_forward_chain(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
     foreign_chain, chain = base_chain.foreign_chain, base_chain.chain
     if not chain.refuses_all():
         return

@@ -79,7 +79,7 @@ class HostFacts(msgspec.Struct, frozen=True):
     now_ns: int
 
 
-def judge(host: HostFacts, *, running: bool) -> Iterator[Finding]:
+def diagnose(host: HostFacts, *, running: bool) -> Iterator[Finding]:
     """`running`: the daemon is."""
     yield from _check_cgroups(host.cgroups)
     yield from _check_runtime(host.runtime, host.nftables)

@@ -62,7 +62,7 @@ def has_nftables_loaded(kernel: Kernel) -> bool:
     return "nf_tables" in kernel.present or (kernel.options or {}).get("NF_TABLES") == "y"
 
 
-def judge(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Finding]:
+def diagnose(kernel: Kernel, *, in_swarm: bool, encrypted: bool) -> Iterator[Finding]:
     """`encrypted`: the swarm has encrypted networks."""
     features = FEATURES + (ENCRYPTION if encrypted else ())
     states = {feature: has(kernel, feature) for feature in features}

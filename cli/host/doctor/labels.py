@@ -10,7 +10,7 @@ from cli.host.doctor.findings import Finding, warning
 from manager.labels.names import object_warnings
 
 
-def judge(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str, Any]]) -> Iterator[Finding]:
+def diagnose(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str, Any]]) -> Iterator[Finding]:
     """Both as the API lists them. The managers judge the containers of tasks, by their services."""
     objects = [("container", container["Names"][0].lstrip("/"), container["Labels"] or {}) for container in containers]
     objects += [("volume", volume["Name"], volume["Labels"] or {}) for volume in volumes]

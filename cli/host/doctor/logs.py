@@ -8,7 +8,7 @@ from api.types.system import LogRotation
 from cli.host.doctor.findings import Finding, warning
 
 
-def judge(rotation: LogRotation) -> Iterator[Finding]:
+def diagnose(rotation: LogRotation) -> Iterator[Finding]:
     if rotation.unlimited_by_default:
         yield warning(
             "logs",

@@ -9,5 +9,5 @@ from cli.host.doctor.findings import Finding, fault
 from daemon.features.hostchecks import rules
 
 
-def judge(stalled: Sequence[StalledPath]) -> Iterator[Finding]:
+def diagnose(stalled: Sequence[StalledPath]) -> Iterator[Finding]:
     return (fault("mounts", finding.what, finding.hint) for finding in rules.report_stalled_mounts(stalled))

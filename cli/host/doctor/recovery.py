@@ -8,7 +8,7 @@ from api.server.routers.recovery import Losses, Rebuilt
 from cli.host.doctor.findings import Finding, ok, warning
 
 
-def judge(losses: Losses) -> Iterator[Finding]:
+def diagnose(losses: Losses) -> Iterator[Finding]:
     """No finding for an engine without any loss."""
     for rebuilt in losses.rebuilt:
         yield from _report_rebuilt_database(rebuilt)

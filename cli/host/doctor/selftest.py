@@ -8,7 +8,7 @@ from cli.host.doctor.findings import Finding, fault, ok, warning
 _LOG = "see the log of shoald (journalctl -u shoald)"
 
 
-def judge(result: SelfTestResult) -> Finding:
+def diagnose(result: SelfTestResult) -> Finding:
     match result.step:
         case "":
             return ok("containers", "a test container ran, and resolved its name")

@@ -9,7 +9,7 @@ from cli.host.doctor.findings import Finding, ok, warning
 from cli.swarm.site import protection
 
 
-def judge(report: SiteReport, now: int) -> Iterator[Finding]:
+def diagnose(report: SiteReport, now: int) -> Iterator[Finding]:
     if last := protection.last_backup(report, now):
         yield ok("backup", last)
     for what, hint in protection.find_warnings(report):

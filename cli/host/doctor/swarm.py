@@ -51,7 +51,7 @@ class SwarmFacts(msgspec.Struct, frozen=True):
     """Secrets and configs whose names an earlier release has made from their data alone."""
 
 
-def judge(facts: SwarmFacts) -> Iterator[Finding]:
+def diagnose(facts: SwarmFacts) -> Iterator[Finding]:
     swarm = facts.swarm
     for path in facts.logs_set_aside:
         yield warning(
@@ -89,7 +89,7 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
             yield fault(
                 "overlay", f"WireGuard does not work here: {facts.check.wireguard_error}", "see shoal wireguard"
             )
-        yield from datapath.judge(facts.check.peers)
+        yield from datapath.diagnose(facts.check.peers)
         for finding in facts.check.findings:
             if finding.check in FROM_DAEMON:
                 yield warning(HOST_CHECKS[finding.check].about, finding.what, finding.hint)

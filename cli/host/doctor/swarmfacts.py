@@ -68,7 +68,7 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
     swarm, root = about.swarm, Path(about.docker_root_dir)
     async with asyncio.TaskGroup() as group:
         reached = [group.create_task(_probe_peer(peer)) for peer in swarm.remote_managers or ()]
-        check = group.create_task(_check(client))
+        check = group.create_task(_fetch_node_check(client))
         asking = group.create_task(_ask_managers(client)) if swarm.control_available else None
         unkeyed = group.create_task(_find_unkeyed(client)) if swarm.control_available else None
     nodes, problems, refused = asking.result() if asking is not None else ([], None, "")
@@ -116,7 +116,7 @@ async def _probe_peer(peer: RemoteManager) -> Reached:
     return Reached(peer.node_id, peer.addr, took_s)
 
 
-async def _check(client: DaemonClient) -> NodeCheck | None:
+async def _fetch_node_check(client: DaemonClient) -> NodeCheck | None:
     """None from a daemon of an older release."""
     with suppress(Unavailable):
         node_check = await client.get("/debug/node", NodeCheck)

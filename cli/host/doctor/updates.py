@@ -31,7 +31,7 @@ _HINTS = {
 
 def check(daemon: int, exec_root: Path) -> list[Finding]:
     """`daemon`: its process ID, or 0. Blocking."""
-    findings = list(judge(old_code(daemon, exec_root)))
+    findings = list(diagnose(old_code(daemon, exec_root)))
     with suppress(ProgramError):
         run_program(["/bin/sh", "-c", NEEDS_REBOOT], timeout_s=CHECK_S)
         findings.append(warning("host", "installed updates need a reboot", "shoal node reboot --if-required"))
@@ -62,7 +62,7 @@ def _helper_kind(process: Path, exec_root: Path) -> str:
     return ""
 
 
-def judge(replaced: Mapping[str, set[str]]) -> Iterator[Finding]:
+def diagnose(replaced: Mapping[str, set[str]]) -> Iterator[Finding]:
     for kind, files in sorted(replaced.items()):
         names = ", ".join(os.path.basename(path) for path in sorted(files)[:NAMED_MAX])
         if len(files) > NAMED_MAX:

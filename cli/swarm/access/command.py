@@ -37,19 +37,19 @@ PATH: Final = "/swarm/access"
 
 
 def main(words: Sequence[str]) -> str:
-    args = _parser().parse(words)
-    with connect(args, changes=args.run is not _list) as client:
+    args = _build_parser().parse(words)
+    with connect(args, changes=args.run is not _list_clients) as client:
         return str(args.run(client, args))
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "access",
         "Issue, list and revoke client certificates for the managers' API.",
         ["add ann", "add grafana --reader", "add ci --stack shop", "allow ci port:8080", "ls", "revoke ann"],
     )
     parser.add_target()
-    parser.set_defaults(run=_list, json=False)
+    parser.set_defaults(run=_list_clients, json=False)
     commands = parser.add_subparsers(metavar="COMMAND")
 
     add = commands.add_parser(
@@ -104,7 +104,14 @@ def _parser() -> Parser:
     for command in (allow, deny):
         command.add_argument("name", help="as given to add")
         command.add_argument("grants", nargs="+", metavar="GRANT", help="KIND:VALUE")
-    runs = ((add, _add), (allow, _allow), (deny, _deny), (ls, _list), (resume, _resume), (revoke, _revoke))
+    runs = (
+        (add, _add_client),
+        (allow, _add_grants),
+        (deny, _remove_grants),
+        (ls, _list_clients),
+        (resume, _resume_certificate),
+        (revoke, _revoke_certificate),
+    )
     for command, run in runs:
         command.add_target(nested=True)
         command.set_defaults(run=run)
@@ -117,7 +124,7 @@ def _path_of(name: str) -> str:
     return f"{PATH}/{segment(name)}"
 
 
-def _list(client: Client, args: argparse.Namespace) -> str:
+def _list_clients(client: Client, args: argparse.Namespace) -> str:
     body = client.request("GET", PATH)
     if args.json:
         return output.as_json(body)
@@ -140,7 +147,7 @@ def _list(client: Client, args: argparse.Namespace) -> str:
     return output.format_table(rows)
 
 
-def _add(client: Client, args: argparse.Namespace) -> str:
+def _add_client(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
     role = READER if args.reader else ADMIN
     stack, grants = "", []
@@ -206,7 +213,7 @@ def _warn_of_risks(name: str, grants: Sequence[str]) -> None:
         output.warn(f"a leak of {name} now also affects other stacks that use {', '.join(foreign)}")
 
 
-def _allow(client: Client, args: argparse.Namespace) -> str:
+def _add_grants(client: Client, args: argparse.Namespace) -> str:
     for grant in args.grants:
         check_grant(grant)
     client.request("POST", f"{_path_of(args.name)}/grants", GrantsBody(allow=args.grants))
@@ -214,7 +221,7 @@ def _allow(client: Client, args: argparse.Namespace) -> str:
     return f"{args.name} may use {shlex.join(args.grants)}"
 
 
-def _deny(client: Client, args: argparse.Namespace) -> str:
+def _remove_grants(client: Client, args: argparse.Namespace) -> str:
     client.request("POST", f"{_path_of(args.name)}/grants", GrantsBody(deny=list(map(make_printable, args.grants))))
     return f"{args.name} may no longer use {shlex.join(args.grants)}. Running services keep what they have"
 
@@ -241,14 +248,14 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
         raise
 
 
-def _resume(client: Client, args: argparse.Namespace) -> str:
+def _resume_certificate(client: Client, args: argparse.Namespace) -> str:
     client.request("POST", f"{_path_of(args.name)}/resume")
     if any(view.name == args.name and view.expired for view in client.get(PATH, list[ClientView])):
         raise InvalidArgument(f"the certificate of {args.name} has expired: revoke it, and add a new one")
     return f"the certificate of {args.name} is accepted"
 
 
-def _revoke(client: Client, args: argparse.Namespace) -> str:
+def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
     roles = {view.name: view.role for view in decode(client.request("GET", PATH), list[ClientView])}
     client.request("DELETE", path)

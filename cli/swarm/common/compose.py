@@ -80,7 +80,7 @@ class Project:
             # Unlike --file, the variable does not change which .env files Compose reads.
             variables = {"COMPOSE_FILE": "\n".join([*paths, override.name]), "COMPOSE_PATH_SEPARATOR": "\n"}
             options = [f"--file={override.name}"] if self._files else []
-            done = self._run(*options, "config", "--format=json", "--no-consistency", variables=variables)
+            done = self._run_compose(*options, "config", "--format=json", "--no-consistency", variables=variables)
         if done.returncode:
             raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {done.stderr.strip()}")
         config = json.loads(done.stdout.replace("$$", "$"))
@@ -94,7 +94,7 @@ class Project:
                 keys.update(_MAPPING_KEY.findall(Path(path).read_text(encoding="utf-8", errors="replace")))
         if "include" in keys:
             # Without interpolation Compose lists all keys, but it rejects many valid files.
-            raw = self._run("config", "--format=json", "--no-interpolate")
+            raw = self._run_compose("config", "--format=json", "--no-interpolate")
             if raw.returncode:
                 output.warn(
                     "cannot list the secrets and configs of included files. A label finds one that no service mounts "
@@ -111,7 +111,7 @@ class Project:
         # The variables may be in a .env file, which Compose before 2.29 reveals only by interpolation.
         labels = {"files": "${COMPOSE_FILE:-}", "separator": "${COMPOSE_PATH_SEPARATOR:-}"}
         text = json.dumps({"name": "paths", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
-        done = self._run("--file=-", "config", "--format=json", text=text)
+        done = self._run_compose("--file=-", "config", "--format=json", text=text)
         if done.returncode:
             raise InvalidArgument(f"cannot read the variable COMPOSE_FILE: {done.stderr.strip()}")
         values = json.loads(done.stdout.replace("$$", "$"))["services"].get(_EXTRA_SERVICE, {}).get("labels", {})
@@ -141,7 +141,7 @@ class Project:
     def all_services(self) -> dict[str, Any]:
         """Of all profiles. Their `env_file` may be missing, which Compose before 2.35 does not allow."""
         for options in (["--no-env-resolution"], []):
-            if not (done := self._run("--profile=*", "config", "--format=json", *options)).returncode:
+            if not (done := self._run_compose("--profile=*", "config", "--format=json", *options)).returncode:
                 return dict(json.loads(done.stdout).get("services", {}))
         raise InvalidArgument(f"cannot read the Compose file with all profiles: {done.stderr.strip()}")
 
@@ -159,8 +159,8 @@ class Project:
         return "" if done.returncode else done.stdout.strip()
 
     def _run_compose_config(self, *, show_warnings: bool = True) -> dict[str, Any]:
-        done = self._run("config", "--format=json")
-        if done.returncode and self._run("version", options=False).returncode:
+        done = self._run_compose("config", "--format=json")
+        if done.returncode and self._run_compose("version", options=False).returncode:
             raise NotFound(
                 "cannot read the Compose file: the docker CLI has no compose plugin. Install Docker Compose 2 or later "
                 "(Debian 13: apt install docker-compose docker-buildx)"
@@ -189,7 +189,7 @@ class Project:
 
     def read_templates(self) -> list[Any]:
         """Returns the file before interpolation, as one or more documents."""
-        done = self._run("config", "--format=json", "--no-interpolate")
+        done = self._run_compose("config", "--format=json", "--no-interpolate")
         if not done.returncode:
             return [json.loads(done.stdout)]
         # Without interpolation Compose rejects many valid files. This way misses the files that they include.
@@ -215,7 +215,7 @@ class Project:
         """The file, read with `mark(NAME)` as the value of each variable that Compose has found unset."""
 
         def read(names: Sequence[str]) -> list[dict[str, Any]]:
-            done = self._run("config", "--format=json", variables={name: mark(name) for name in names})
+            done = self._run_compose("config", "--format=json", variables={name: mark(name) for name in names})
             if not done.returncode:
                 return [json.loads(done.stdout.replace("$$", "$"))]
             # A mark is no valid port or number, so the other variables are read without that one.
@@ -228,7 +228,7 @@ class Project:
     def build(self, changes: Mapping[str, str], options: Sequence[str]) -> None:
         """`changes`: for each service to build, YAML that overrides its keys. Compose's output goes to the user.
         Raises InvalidArgument."""
-        merged = self._run("config")  # the files that Compose finds by itself cannot be combined with --file
+        merged = self._run_compose("config")  # the files that Compose finds by itself cannot be combined with --file
         if merged.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {merged.stderr.strip()}")
         with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
@@ -242,7 +242,7 @@ class Project:
             if subprocess.run(command, env=self._environment, input=merged.stdout.encode(), check=False).returncode:
                 raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
 
-    def _run(
+    def _run_compose(
         self,
         *arguments: str,
         options: bool = True,
@@ -292,7 +292,7 @@ class Project:
         # Compose before 2.29 reveals the file's variables only by interpolation. The + marks one that is set.
         labels = {name: f"${{{name}++}}${{{name}-}}" for name in others}
         text = json.dumps({"name": "variables", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
-        done = self._run("--file=-", "config", "--format=json", directory=self.directory, text=text)
+        done = self._run_compose("--file=-", "config", "--format=json", directory=self.directory, text=text)
         services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
         marked = services.get(_EXTRA_SERVICE, {}).get("labels", {})
         return values | {name: str(marked[name])[1:] for name in others if marked.get(name)}
@@ -305,7 +305,7 @@ class Project:
 
     @cached_property
     def _relative_sources(self) -> set[Path]:
-        done = self._run("config", "--format=json", "--no-path-resolution", directory=self.directory)
+        done = self._run_compose("config", "--format=json", "--no-path-resolution", directory=self.directory)
         services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
         mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
         sources = [mount["source"] for mount in mounts if mount.get("type") == "bind"]

@@ -43,7 +43,7 @@ def pump(stream: socket.socket, *, terminal: bool, resize: Callable[[int, int], 
                 if not data:
                     return
                 for number, piece in [(STDOUT, data)] if terminal else frames.receive_data(data):
-                    _write(STDERR if number == STDERR else STDOUT, piece)
+                    _write_all(STDERR if number == STDERR else STDOUT, piece)
             try:
                 if writable:
                     pending = pending[stream.send(pending) :]
@@ -56,7 +56,7 @@ def pump(stream: socket.socket, *, terminal: bool, resize: Callable[[int, int], 
                     stream.shutdown(socket.SHUT_WR)
 
 
-def _write(descriptor: int, data: bytes) -> None:
+def _write_all(descriptor: int, data: bytes) -> None:
     while data:
         select.select([], [descriptor], [])
         data = data[os.write(descriptor, data) :]

@@ -28,7 +28,7 @@ from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.swarm import Json, services_of
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "deploy",
         "Build the images of a Compose file, deploy it as a stack, and wait for it.",
@@ -67,7 +67,7 @@ def _parser() -> Parser:
 
 def main(words: Sequence[str]) -> str:
     """Prints the plan and the progress, and returns the last line. Raises ShoalError if the deployment fails."""
-    args = parse(_parser(), words)
+    args = parse(_build_parser(), words)
     args.services += args.service
     if args.name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", args.name):
         raise InvalidArgument(f"invalid stack name {args.name!r}: use lowercase letters, digits, - and _")

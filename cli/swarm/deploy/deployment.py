@@ -63,12 +63,12 @@ class Deployment:
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
         revision.allow_closed_ports = self._args.allow_broken_addresses
         revision.ignore_majority = self._args.ignore_majority
-        self._lock.begin(revision)
+        self._lock.begin_revision(revision)
         try:
-            rows = self._apply(changes, site if has_verdict else None, before, atomic=atomic)
+            rows = self._roll_out_and_verify(changes, site if has_verdict else None, before, atomic=atomic)
         except KeyboardInterrupt:
             raise Cancelled(leftstate.describe_interruption(self._client, changes)) from None
-        return self._conclude(changes, rows)
+        return self._record_success(changes, rows)
 
     def _confirm_withdrawals(self, changes: Changes, site: SiteCheck) -> None:
         """Two projects in directories of the same name are one stack, and a mistyped label removes a route. A service
@@ -81,7 +81,7 @@ class Deployment:
         if subjects and not prompt.confirm(f"This takes away {', '.join(subjects)}, where {self._name} serves now."):
             raise Cancelled("nothing was deployed")
 
-    def _apply(
+    def _roll_out_and_verify(
         self, changes: Changes, site: SiteCheck | None, before: StackHistory, *, atomic: bool
     ) -> list[tuple[str, str]]:
         """Rolls out, and waits for the verdict. Returns `addresses.report`."""
@@ -102,7 +102,7 @@ class Deployment:
         allows_refusals = self._args.allow_broken_addresses
         return addresses.report(self._client, changes.stack, changes.changed, allows_refusals=allows_refusals)
 
-    def _conclude(self, changes: Changes, rows: list[tuple[str, str]]) -> str:
+    def _record_success(self, changes: Changes, rows: list[tuple[str, str]]) -> str:
         """Records a success, and prints the last lines but one. Returns that one."""
         rows = [
             *rows,

@@ -51,7 +51,7 @@ def main(words: Sequence[str]) -> str:
         if not history.revisions and not history.present and history.lock is None:
             raise NotFound(f"stack {args.name} not found: {output.program} ls lists the names")
         if args.clear:
-            return _clear(client, args.name)
+            return _clear_history(client, args.name)
     if not args.numbers:
         revisions = [replace(revision, services=[]) for revision in history.revisions]
         return output.as_json(revisions) if args.json else _format_table(args.name, history)
@@ -80,7 +80,7 @@ def _describe_result(revision: RevisionView) -> list[str]:
     return lines
 
 
-def _clear(client: Client, stack: str) -> str:
+def _clear_history(client: Client, stack: str) -> str:
     """Raises Conflict if a service can still return to an earlier spec."""
     client.request("DELETE", f"{stack_path(stack)}/revisions")
     remove_old_versions(client, stack, [])

@@ -59,9 +59,9 @@ class Lock:
                 poll.note(f"waiting: {error.message}")
             poll.pause()
         self._held = True
-        threading.Thread(target=self._renew, name="lock", daemon=True).start()
+        threading.Thread(target=self._renew_periodically, name="lock", daemon=True).start()
 
-    def _renew(self) -> None:
+    def _renew_periodically(self) -> None:
         """On connections of its own. `confirm` reports a lost lock."""
         body = msgspec.json.encode(LockBody(token=self._token, renew=True))
         while not self._released.wait(RENEW_S):
@@ -75,7 +75,7 @@ class Lock:
                 lambda: self._client.request("POST", f"{self._path}/lock", LockBody(token=self._token, renew=True))
             )
 
-    def begin(self, body: RevisionBody) -> None:
+    def begin_revision(self, body: RevisionBody) -> None:
         body.token = self._token
         if self._held:
             try:

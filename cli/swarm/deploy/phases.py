@@ -118,7 +118,7 @@ class FilePhases:
         """Adds what depends on the images, the running services and the nodes."""
         entries = self._selected_entries(stack)
         self._planner.standing_notes += _check_references(self._client, stack.name, entries, self._config, current)
-        lookups = images.look_up(self._client, stack, current, builds, pull=self._args.pull)
+        lookups = images.prefetch_digests(self._client, stack, current, builds, pull=self._args.pull)
         last_specs = cache(partial(_last_specs, self._client, stack.name))
         for service in stack.services:
             before = current.get(service.spec.name)

@@ -255,9 +255,12 @@ class _Addition:
             yield f"{action}, with the address {self._address}", self._enter_swarm
         elif self._promotes:
             yield "promote it to a manager", self._promote
-        yield f"record {host.name} in the node's label {SSH}, and wait until the node is ready", self._record
+        yield (
+            f"record {host.name} in the node's label {SSH}, and wait until the node is ready",
+            self._record_role_and_labels,
+        )
         if self._encrypts:
-            yield "turn on WireGuard" if self._client is None else "wait for its WireGuard link", self._encrypt
+            yield "turn on WireGuard" if self._client is None else "wait for its WireGuard link", self._ensure_wireguard
         is_waiting = self._node is not None and _awaits_activation(self._node)
         if is_waiting or (self._encrypts and self._client is not None and not self._node_id):
             yield "let it take tasks", self._activate
@@ -334,7 +337,7 @@ class _Addition:
     def _promote(self) -> None:
         promotion.promote(self._manager, self._node_id, self._host, self._args.timeout)
 
-    def _record(self) -> None:
+    def _record_role_and_labels(self) -> None:
         def list_missing() -> list[str]:
             node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
             if node.spec["Role"] != self.role:
@@ -357,7 +360,7 @@ class _Addition:
         if self.role == "manager" and sum(map(is_manager, self._manager.get("/nodes", list[NodeView]))) == 2:
             output.warn("a swarm with two managers needs both. Add a third one")
 
-    def _encrypt(self) -> None:
+    def _ensure_wireguard(self) -> None:
         if self._client is not None:
             find_fault = tunnel.find_fault if self._joined_paused else tunnel.find_lasting_fault
             if fault := find_fault(self._client, self._node_id, self._args.timeout):

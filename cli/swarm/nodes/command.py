@@ -20,7 +20,7 @@ from cli.swarm.nodes.remove import remove
 TIMEOUT_S: Final = 900
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "node",
         "List nodes. Add, upgrade, reboot and remove hosts over SSH.",
@@ -78,7 +78,7 @@ def _parser() -> Parser:
 
 
 def main(words: Sequence[str]) -> str:
-    args = _parser().parse(words)
+    args = _build_parser().parse(words)
     if args.timeout <= 0:
         raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.+-]+", name := getattr(args, "name", "shoal")):

@@ -105,13 +105,13 @@ class Host:
         if uid == "0":
             return
         self._sudo = ["sudo", "-n"]
-        if self._call(["true"]).returncode == 0:
+        if self._run_remote_command(["true"]).returncode == 0:
             return
         if not sys.stdin.isatty():
             raise Forbidden(f"{self.user} cannot use sudo on {self.name} without a password. Use a terminal, or root")
         self._sudo = ["sudo", "-k", "-S", "-p", ""]
         self._ssh.password = getpass.getpass(f"sudo password of {self.name}: ").encode() + b"\n"
-        if (done := self._call(["true"])).returncode:
+        if (done := self._run_remote_command(["true"])).returncode:
             raise Forbidden(f"{self.user} cannot use sudo on {self.name}: {_last_lines(done)}")
         # Only now: after a wrong password, sudo would count the padding as further attempts.
         self._ssh.password += _PADDING
@@ -126,9 +126,9 @@ class Host:
 
     def attempt_script(self, script: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         """Raises Unavailable if ssh fails."""
-        return self._call(["sh", "-c", _PRELUDE + script, "sh", *arguments], stdin)
+        return self._run_remote_command(["sh", "-c", _PRELUDE + script, "sh", *arguments], stdin)
 
-    def _call(self, words: Sequence[str], data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    def _run_remote_command(self, words: Sequence[str], data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         command = self._ssh.command_line(shlex.join([*self._sudo, *words]))
         with tempfile.TemporaryFile() as errors:  # a new master connection would keep a pipe open
             sent = self._ssh.password + data

@@ -201,7 +201,7 @@ class Offer:
                 after it has joined.
         """
         if self._file is not None:
-            self._upload(self._file.path.read_bytes())
+            self._upload_package(self._file.path.read_bytes())
         elif not self._in_apt:
             self._provide_package(managers, builder)
         options = ["--reinstall"] if self.has_changes else []
@@ -221,30 +221,30 @@ class Offer:
         for manager in managers:
             if package := buildcache.load(buildcache.compute_key(manager, self._platform, self._source)):
                 output.note(f"  copying the package that {manager.ssh} has built")
-                self._upload(package)
+                self._upload_package(package)
                 return
         if builder is not None and builder.ssh == self._host.name:
-            self._build(self._host)
-            self._built = _download(self._host)
+            self._build_package(self._host)
+            self._built = _download_package(self._host)
             self.keep_build(builder)
         elif builder is not None and (package := self._build_elsewhere(builder.ssh)):
             self._built = package
             self.keep_build(builder)
-            self._upload(package)
+            self._upload_package(package)
         else:
-            self._build(self._host)
+            self._build_package(self._host)
 
     def _build_elsewhere(self, builder: str) -> bytes | None:
         try:
             with Host(builder) as manager:
                 if manager.run(_PLATFORM, what="check the host") == self._platform:
-                    self._build(manager)
-                    return _download(manager)
+                    self._build_package(manager)
+                    return _download_package(manager)
         except ShoalError as error:
             output.warn(f"{self._host.name} has to build its own package: {error.message}")
         return None
 
-    def _build(self, host: Host) -> None:
+    def _build_package(self, host: Host) -> None:
         output.note(f"  building the package on {host.name}, which can take a few minutes")
         try:
             host.run(_BUILD, what=f"build Shoal's package (see {LOG})", stdin=self._source)
@@ -252,11 +252,11 @@ class Offer:
             hint = "The host has to reach its apt sources and PyPI. If it cannot, pass --package FILE"
             raise Upstream(f"{error.message}\n{hint}") from None
 
-    def _upload(self, package: bytes) -> None:
+    def _upload_package(self, package: bytes) -> None:
         self._host.run(_UPLOAD, hashlib.sha256(package).hexdigest(), what="copy the package", stdin=package)
 
 
-def _download(host: Host) -> bytes | None:
+def _download_package(host: Host) -> bytes | None:
     done = host.attempt_script(f"cat {_FILE}")
     return done.stdout if done.returncode == 0 else None
 

@@ -26,19 +26,19 @@ def remove(args: argparse.Namespace) -> str:
         state = call_with_retries(lambda: swarm.read(client))
         node = state.node(args.node)
         name, is_up = name_of(node), node.status.state == "ready"
-        _check(state, node, client.get("/info", SystemInfo).swarm.node_id, force=args.force)
+        _check_removable(state, node, client.get("/info", SystemInfo).swarm.node_id, force=args.force)
         quorum.check(state.nodes, [node], removes=True)
         host = _log_in(stack, node) if is_up else None
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id not in (node.id, ""):
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
         others = [other for other in state.nodes if other.id != node.id]
         guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
-        if not swarm.confirm(_plan(state, node, guarded), args):
+        if not swarm.confirm(_describe_removal_steps(state, node, guarded), args):
             return "dry run: nothing was changed"
         earlier_logs = _unused_logs(host) if host is not None else set()
         if is_up:
-            _drain(client, state, node, args)
-        _take_out(client, node, host, guarded, args.timeout)
+            _drain_node(client, state, node, args)
+        _remove_from_swarm(client, node, host, guarded, args.timeout)
         if host is not None:
             _delete_raft_logs(host, name, earlier_logs)
         elif is_manager(node):
@@ -52,11 +52,13 @@ def remove(args: argparse.Namespace) -> str:
 def undo_join(client: Client, node: NodeView, host: Host, guarded: list[NodeView], timeout_s: int) -> None:
     """For a node that has had no tasks. `guarded`: the nodes whose firewalls were opened for it."""
     earlier_logs = _unused_logs(host)
-    _take_out(client, node, host, guarded, timeout_s)
+    _remove_from_swarm(client, node, host, guarded, timeout_s)
     _delete_raft_logs(host, name_of(node), earlier_logs)
 
 
-def _take_out(client: Client, node: NodeView, host: Host | None, guarded: list[NodeView], timeout_s: int) -> None:
+def _remove_from_swarm(
+    client: Client, node: NodeView, host: Host | None, guarded: list[NodeView], timeout_s: int
+) -> None:
     if is_manager(node) or node.spec["Role"] == "manager":
         demote(client, node.id, host, timeout_s)
     if host is not None:
@@ -115,7 +117,7 @@ def _delete_raft_logs(host: Host, name: str, earlier: Collection[str]) -> None:
         )
 
 
-def _drain(client: Client, before: State, node: NodeView, args: argparse.Namespace) -> None:
+def _drain_node(client: Client, before: State, node: NodeView, args: argparse.Namespace) -> None:
     """Raises Conflict at the time limit, after giving the node its availability back."""
     output.note(f"{name_of(node)}: draining")
     swarm.update(client, node.id, Availability="drain")
@@ -129,7 +131,7 @@ def _drain(client: Client, before: State, node: NodeView, args: argparse.Namespa
         ) from None
 
 
-def _check(state: State, node: NodeView, this_node: str, *, force: bool) -> None:
+def _check_removable(state: State, node: NodeView, this_node: str, *, force: bool) -> None:
     name = name_of(node)
     if node.id == this_node:
         others = [other for other in state.nodes if is_manager(other) and is_healthy(other) and other.id != node.id]
@@ -153,7 +155,7 @@ def _data_left(state: State, node: NodeView) -> list[str]:
     )
 
 
-def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str]:
+def _describe_removal_steps(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str]:
     name = name_of(node)
     if node.status.state == "ready":
         if moved := state.data_on(node, "move"):

@@ -37,7 +37,7 @@ def upgrade(args: argparse.Namespace) -> str:
         return f"upgrade {name_of(node)} from {version} to {package}"
 
     asked: set[Manager] = set()
-    return _roll(args, plan, lambda turn: turn.upgrade(asked), "upgraded")
+    return _run_node_by_node(args, plan, lambda turn: turn.upgrade(asked), "upgraded")
 
 
 def reboot(args: argparse.Namespace) -> str:
@@ -64,10 +64,10 @@ def reboot(args: argparse.Namespace) -> str:
             parts.append(f"{', '.join(unprotected)} may start on another node with empty volumes (see shoal.volumes)")
         return "; ".join(parts)
 
-    return _roll(args, plan, _Turn.reboot, "rebooted")
+    return _run_node_by_node(args, plan, _Turn.reboot, "rebooted")
 
 
-def _roll(
+def _run_node_by_node(
     args: argparse.Namespace, plan: Callable[[State, NodeView], str], act: Callable[[_Turn], bool], done: str
 ) -> str:
     with connect(args, changes=True) as client:
@@ -161,7 +161,7 @@ class _Turn:
         if required:
             self._await_majority(lambda: swarm.read(self._client).find_needed_members(self._node))
             if self._node.spec["Availability"] != "drain":
-                self._prepare(availability)
+                self._prepare_for_downtime(availability)
             with self._reserve_members():
                 output.note(f"{self._name}: rebooting")
                 self._host.run(f"touch {_MARKER}", what="prepare the reboot")
@@ -210,7 +210,7 @@ class _Turn:
             except Conflict as error:
                 raise Conflict(f"{error.message}. If they are broken anyway, pass --ignore-majority") from None
 
-    def _prepare(self, availability: str) -> None:
+    def _prepare_for_downtime(self, availability: str) -> None:
         """Without a drain, the host's shutdown takes its tasks out of the load balancers."""
         # The managers would hold a drain back for the majority's sake.
         is_held = self._args.ignore_majority and self._before.find_needed_members(self._node)

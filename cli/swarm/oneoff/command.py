@@ -39,7 +39,7 @@ STATUS_S: Final = 15.0
 _ENDED: Final = ("complete", "failed", "rejected", "shutdown", "orphaned", "remove")
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser(
         "run",
         examples=["shop_web -- ./manage.py migrate", "-u root shop_web -- sh"],
@@ -62,9 +62,9 @@ def _parser() -> Parser:
 def main(words: Sequence[str]) -> NoReturn:
     """Exits with the command's status."""
     at = words.index("--") if "--" in words else len(words)
-    args = _parser().parse(words[:at])
+    args = _build_parser().parse(words[:at])
     args.command += words[at + 1 :]
-    run_and_exit(_run, args)
+    run_and_exit(_run_one_off_command, args)
 
 
 def run_and_exit(run: Callable[[Client, argparse.Namespace], int], args: argparse.Namespace) -> NoReturn:
@@ -80,7 +80,7 @@ def run_and_exit(run: Callable[[Client, argparse.Namespace], int], args: argpars
     raise SystemExit(status)
 
 
-def _run(client: Client, args: argparse.Namespace) -> int:
+def _run_one_off_command(client: Client, args: argparse.Namespace) -> int:
     if args.entrypoint == "" and not args.command:
         raise InvalidArgument("an empty --entrypoint needs a command")
     view = client.get(service_path(project.full_name(client, args.service)), ServiceView)
@@ -108,10 +108,10 @@ def _run(client: Client, args: argparse.Namespace) -> int:
     try:
         identifier = client.post("/services/create", ServiceCreated, spec, headers, localImage=bool(build)).id
         task = _wait_until_prepared(client, identifier)
-        _attach(client, task.id, tty=overrides.tty)
+        _attach_to_task(client, task.id, tty=overrides.tty)
         return _wait_for_exit_status(client, task.id)
     finally:
-        _remove(client, spec.name)
+        _remove_service(client, spec.name)
 
 
 def parse_variable(text: str) -> str:
@@ -146,7 +146,7 @@ def _wait_until_prepared(client: Client, service_id: str) -> TaskView:
         poll.pause(min(POLL_S + poll.elapsed_s / 20, 1))
 
 
-def _attach(client: Client, task_id: str, *, tty: bool) -> None:
+def _attach_to_task(client: Client, task_id: str, *, tty: bool) -> None:
     def resize(rows: int, columns: int) -> bool:
         try:
             client.request("POST", f"/containers/task/{task_id}/resize", h=rows, w=columns)
@@ -174,7 +174,7 @@ def _wait_for_exit_status(client: Client, task_id: str) -> int:
     raise Unavailable(f"lost the connection to task {task_id}. It is being stopped, and may not have finished")
 
 
-def _remove(client: Client, name: str) -> None:
+def _remove_service(client: Client, name: str) -> None:
     """Stops the command if it still runs."""
     try:
         client.request("DELETE", f"/services/{name}")

@@ -22,7 +22,7 @@ _SOURCE: Final = "--repository s3:s3.example.com/my-bucket --credentials backup.
 Run = Callable[[Client, argparse.Namespace], str]
 
 
-def _parser() -> Parser:
+def _build_parser() -> Parser:
     parser = Parser("site", "Back up the whole site to one repository, and restore it on new hosts.", ["", "backup"])
     parser.add_target()
     parser.set_defaults(run=backup.show_status, json=False)
@@ -101,7 +101,7 @@ def _add_restore(parser: Parser) -> None:
 
 
 def main(words: Sequence[str]) -> str:
-    args = _parser().parse(words)
+    args = _build_parser().parse(words)
     if getattr(args, "timeout", TIMEOUT_S) <= 0:
         raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
     with connect(args, changes=args.run not in (backup.show_status, backup.list_snapshots)) as client:

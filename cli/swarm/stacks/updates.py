@@ -65,8 +65,8 @@ def scale(words: Sequence[str]) -> str:
         # A service that stops goes first, because one that starts may take over its data.
         for service, count in sorted(wanted, key=lambda pair: pair[1] > 0):
             change = _with_replicas(count)
-            sent[service.spec["Name"]] = _update(client, service.id, change, replaces_tasks=False)
-        return _finish(client, sent, args, "scaled")
+            sent[service.spec["Name"]] = _update_service(client, service.id, change, replaces_tasks=False)
+        return _wait_for_updates(client, sent, args, "scaled")
 
 
 def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], args: argparse.Namespace) -> None:
@@ -126,9 +126,9 @@ def restart(words: Sequence[str]) -> str:
         sent = {}
         for name, service in restarted.items():
             change = _with_force_update(service.spec["TaskTemplate"].get("ForceUpdate", 0) + 1)
-            sent[name] = _update(client, service.id, change, replaces_tasks=True)
+            sent[name] = _update_service(client, service.id, change, replaces_tasks=True)
             _promote_restart(client, service, sent[name])
-        return _finish(client, sent, args, "restarted")
+        return _wait_for_updates(client, sent, args, "restarted")
 
 
 def _refuse_waiting_canary(client: Client, service: ServiceView) -> None:
@@ -186,7 +186,7 @@ def _with_force_update(number: int) -> Callable[[Spec], Spec]:
     return lambda spec: spec | {"TaskTemplate": spec["TaskTemplate"] | {"ForceUpdate": number}}
 
 
-def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, replaces_tasks: bool) -> _Sent:
+def _update_service(client: Client, service_id: str, change: Callable[[Spec], Spec], *, replaces_tasks: bool) -> _Sent:
     """The spec is read together with its version, so that a concurrent deployment is not undone."""
     path = service_path(service_id)
     old_tasks = frozenset(task.id for task in call_with_retries(lambda: tasks_of(client, service_id)))
@@ -208,7 +208,7 @@ def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, 
     return call_with_retries(send)
 
 
-def _finish(client: Client, sent: Mapping[str, _Sent], args: argparse.Namespace, verb: str) -> str:
+def _wait_for_updates(client: Client, sent: Mapping[str, _Sent], args: argparse.Namespace, verb: str) -> str:
     """Raises InvalidArgument with the reason of each service that has failed, or is not ready in time."""
     if args.detach:
         return f"submitted; {output.program} status shows the progress"
@@ -219,7 +219,7 @@ def _finish(client: Client, sent: Mapping[str, _Sent], args: argparse.Namespace,
         while True:
             waiting, failed = [], []
             for name, update in sent.items():
-                state, watch_s = call_with_retries(partial(_observe, client, update))
+                state, watch_s = call_with_retries(partial(_observe_update, client, update))
                 now = poll.elapsed_s
                 poll.extend(watch_s)
                 if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
@@ -244,13 +244,13 @@ def _finish(client: Client, sent: Mapping[str, _Sent], args: argparse.Namespace,
     return f"{verb} {', '.join(sent)}"
 
 
-def _observe(client: Client, update: _Sent) -> tuple[Progress, int]:
+def _observe_update(client: Client, update: _Sent) -> tuple[Progress, int]:
     """Also returns `extra_watch_s`."""
     (report,) = client.get("/swarm/status", list[ServiceReport], service=update.id)
-    return _judge_progress(client, update, report), extra_watch_s(report)
+    return _assess_progress(client, update, report), extra_watch_s(report)
 
 
-def _judge_progress(client: Client, update: _Sent, report: ServiceReport) -> Progress:
+def _assess_progress(client: Client, update: _Sent, report: ServiceReport) -> Progress:
     tasks = tasks_of(client, update.id)
     stored = client.get(service_path(update.id), ServiceView).spec
     # A count holds whatever tasks a deployment brings meanwhile. A restart is over once another spec has replaced it.

@@ -77,7 +77,7 @@ class ScopeGate:
         owner = Ownership.of_client(await self._manager().current_view(), client)
         name = f"{route.method} {route.path}"
         if name not in RULES:
-            raise owner.scope.refusal(_describe(request, route))
+            raise owner.scope.refusal(_describe_request(request, route))
         with use_scoper(partial(self._scope_operation, client)):
             return await RULES[name](Call(request, name, work, owner, self.images(client), self._list_volumes))
 
@@ -117,7 +117,7 @@ class ScopeGate:
                 owner.require_stack(stack_of(present.spec.labels))
             if present is None or not is_unchanged(owner, present.spec, spec):
                 owner.scope.require(f"service {spec.name}", await self._volume_needs(owner, spec, present))
-            await self.images(client).verify(image_of(spec), login)
+            await self.images(client).check_image_allowed(image_of(spec), login)
         method, arguments = ops.WIRE_NAMES[type(operation)], msgspec.msgpack.encode(operation)
         return ops.Scoped(client=client, method=method, arguments=arguments, images=list(map(image_of, specs)))
 
@@ -145,7 +145,7 @@ class ScopeGate:
             return []
         return list(needs_of_mounts(owner, mounts, await self._list_volumes()))
 
-    async def needs(self, stacks: str) -> StackNeeds:
+    async def required_grants(self, stacks: str) -> StackNeeds:
         """What the running stacks have beyond a scope without grants."""
         check_stacks(stacks)
         owner = Ownership(await self._manager().current_view(), Scope("", stacks))
@@ -176,7 +176,7 @@ class ScopeGate:
         return collected
 
 
-def _describe(request: web.Request, route: Route) -> str:
+def _describe_request(request: web.Request, route: Route) -> str:
     features = (text for pattern, text in _FEATURES.items() if re.search(pattern, route.path))
     return next(features, f"{request.method} {request.path[:200]}")
 

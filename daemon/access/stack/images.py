@@ -88,7 +88,7 @@ class ScopedImages:
             return False
         return not any(_has_repository(spec, name) for spec in owner.other_specs)
 
-    async def verify(self, use: ImageUse, login: AuthConfig | None) -> None:
+    async def check_image_allowed(self, use: ImageUse, login: AuthConfig | None) -> None:
         """For a spec. Raises Forbidden."""
         owner, name = self._owner(), parse_name(use.name)
         if use in owner.images:

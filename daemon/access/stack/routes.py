@@ -176,7 +176,7 @@ async def _remove_network(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
-async def _plan(call: Call) -> web.StreamResponse:
+async def _authorize_plan(call: Call) -> web.StreamResponse:
     """As for an update, the handler uses a service's login before the leader's rules apply."""
     for change in (await read_json(call.request, PlanRequest)).changes:
         if change.kind == "services" and change.verb == "update":
@@ -228,7 +228,7 @@ async def _remove_image(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
-async def _push(call: Call) -> web.StreamResponse:
+async def _authorize_push(call: Call) -> web.StreamResponse:
     """Without a tag, the handler would push all of the repository's."""
     tag, scope = query_text(call.request, "tag"), call.owner.scope
     if not tag:
@@ -308,7 +308,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /secrets/{id}/update": leave_to_leader,
     "POST /services/create": leave_to_leader,
     "POST /services/{id}/promote": leave_to_leader,
-    "POST /swarm/plan": _plan,
+    "POST /swarm/plan": _authorize_plan,
     "POST /swarm/stacks/{name}/lock": leave_to_leader,
     "POST /swarm/stacks/{name}/result": leave_to_leader,
     "POST /swarm/stacks/{name}/revisions": leave_to_leader,
@@ -319,7 +319,7 @@ RULES: Final[dict[str, Rule]] = {
     "GET /distribution/{name:.+}/json": _ask_registry,
     "GET /distribution/{name:.+}/volumes": _ask_registry,
     "POST /auth": _log_in,
-    "POST /images/{name:.+}/push": _push,
+    "POST /images/{name:.+}/push": _authorize_push,
     "POST /grpc": leave_to_builder,
     "POST /session": leave_to_builder,
 }

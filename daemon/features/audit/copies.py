@@ -56,13 +56,13 @@ class Copies:
         with suppress(ShoalError):
             while queue and node is not None:
                 sent = queue[:BATCH]
-                await run_with_timeout(2 * WAIT_S, _deliver(nodes, node, sent))
+                await run_with_timeout(2 * WAIT_S, _deliver_to_node(nodes, node, sent))
                 ids = {entry.id for entry in sent}
                 queue[:] = [entry for entry in queue if entry.id not in ids]
             del self._queues[node_id], self._retry_s[node_id]
 
 
-async def _deliver(nodes: Nodes, node: Node, entries: list[AuditEntry]) -> None:
+async def _deliver_to_node(nodes: Nodes, node: Node, entries: list[AuditEntry]) -> None:
     async with nodes.connect(node, AUDIT_COPY_SERVICE) as stream:
         await stream.send(AuditBatch(entries=entries))
         await stream.receive(AuditBatch)

@@ -42,13 +42,15 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)
             await exchange.request(request.method, request.rel_url.raw_path_qs, headers, body)
-            async with run_alongside(_upload(request, exchange, stream)) if body is None else nullcontext():
+            async with (
+                run_alongside(_upload_request_body(request, exchange, stream)) if body is None else nullcontext()
+            ):
                 await exchange.read_head()
             if exchange.status == 101 and endpoint in HIJACKING:
                 connection = await hijack(request, framed=exchange.headers.get("content-type") == MULTIPLEXED)
-                await _join(connection, stream, exchange.after_head)
+                await _copy_both_ways(connection, stream, exchange.after_head)
                 return connection.response
-            return await _respond(request, exchange)
+            return await _relay_response(request, exchange)
     except (Unavailable, Forbidden) as error:
         raise Unavailable(f"failed to reach the container on node {node.shown_name}: {error.message}") from None
 
@@ -61,7 +63,7 @@ def role_headers(request: web.Request) -> dict[str, str]:
     return {ROLE_HEADER: who.role.value, CLIENT_HEADER: quote(who.user, errors="replace")}
 
 
-async def _upload(request: web.Request, exchange: Exchange, stream: PeerStream) -> None:
+async def _upload_request_body(request: web.Request, exchange: Exchange, stream: PeerStream) -> None:
     try:
         await exchange.upload(request.content.iter_any())
     except Exception:
@@ -69,7 +71,7 @@ async def _upload(request: web.Request, exchange: Exchange, stream: PeerStream) 
         raise
 
 
-async def _respond(request: web.Request, exchange: Exchange) -> web.StreamResponse:
+async def _relay_response(request: web.Request, exchange: Exchange) -> web.StreamResponse:
     """A response that the node did not stream is read whole, so that authorization plugins see it."""
     headers = {name: exchange.headers[name.lower()] for name in _RETURNED if name.lower() in exchange.headers}
     if request.method == "HEAD" or not exchange.streams:
@@ -86,7 +88,7 @@ async def _respond(request: web.Request, exchange: Exchange) -> web.StreamRespon
     return response
 
 
-async def _join(connection: RawStream, stream: PeerStream, first_output: bytes) -> None:
+async def _copy_both_ways(connection: RawStream, stream: PeerStream, first_output: bytes) -> None:
     """Copy both ways until the process has ended, or the client or the node is gone."""
 
     async def up() -> None:

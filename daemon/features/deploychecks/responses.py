@@ -44,7 +44,7 @@ async def probe_urls(swarm: Swarm, service: Service) -> list[UrlResponse]:
             if destinations.is_port_closed(view, receiver, receiving_route):
                 response.error = f"port {receiving_route.backend.port} is closed"
             responses.append(response)
-    await asyncio.gather(*(_request(address, response) for response in responses if not response.error))
+    await asyncio.gather(*(_probe_address(address, response) for response in responses if not response.error))
     return responses
 
 
@@ -68,7 +68,7 @@ async def _accepts_connections(address: str, port: int) -> bool:
     return True
 
 
-async def _request(address: str, response: UrlResponse) -> None:
+async def _probe_address(address: str, response: UrlResponse) -> None:
     """Fills in the status or the error."""
     if not address:
         response.error = "no node that is up runs the HTTP proxy"

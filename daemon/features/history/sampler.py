@@ -32,7 +32,7 @@ async def sample_periodically(engine: Engine, store: HistoryStore, clock: Clock,
             for record in engine.containers.records()
             if record.pid and record.is_task and (service_id := (record.config.labels or {}).get(SERVICE_ID_LABEL))
         }
-        now = await asyncio.to_thread(_read, engine, clock, running, requests if known else None)
+        now = await asyncio.to_thread(_take_reading, engine, clock, running, requests if known else None)
         if before is not None:
             middle_s = clock.now_ns() / NS - min(now.monotonic_s - before.monotonic_s, SAMPLE_S) / 2
             store.add_sample(int(middle_s), usage_between(before, now))
@@ -41,7 +41,7 @@ async def sample_periodically(engine: Engine, store: HistoryStore, clock: Clock,
         await asyncio.sleep(wait_s if wait_s > 1 else wait_s + SAMPLE_S)
 
 
-def _read(
+def _take_reading(
     engine: Engine, clock: Clock, running: Mapping[str, tuple[str, int]], requests: Mapping[str, RequestCounts] | None
 ) -> Reading:
     busy, _ = hoststats.parse_cpu_ticks(hoststats.STAT.read_text())

@@ -81,7 +81,7 @@ class HistoryStore:
             await self.flush()
             if self._clock.monotonic() - trimmed_s >= TRIM_S or self._untrimmed >= TRIM_ENTRIES:
                 trimmed_s, self._untrimmed = self._clock.monotonic(), 0
-                await self._try(lambda database: database.trim(self._clock.now_ns()))
+                await self._try_database_call(lambda database: database.trim(self._clock.now_ns()))
 
     async def flush(self) -> None:
         await to_its_end(self._flush())
@@ -92,20 +92,22 @@ class HistoryStore:
             entries, events, samples = self._entries.copy(), self._events.copy(), self._samples.copy()
             for pending in (self._entries, self._events, self._samples):
                 pending.clear()
-            if (entries or events or samples) and not await self._try(lambda db: db.write(entries, events, samples)):
+            if (entries or events or samples) and not await self._try_database_call(
+                lambda db: db.write(entries, events, samples)
+            ):
                 self._entries = entries + self._entries
                 self._events = events + self._events
                 self._samples = samples + self._samples
 
     async def end_problems(self) -> None:
         await self.flush()
-        await self._try(Database.end_problems)
+        await self._try_database_call(Database.end_problems)
 
     async def events(self) -> list[EventMessage]:
         """Empty if there are none, or they cannot be read."""
         events: list[EventMessage] = []
         if self._path.exists():
-            await self._try(lambda database: events.extend(database.events()))
+            await self._try_database_call(lambda database: events.extend(database.events()))
         return events
 
     async def read(self, query: HistoryQuery) -> HistoryPage:
@@ -120,7 +122,7 @@ class HistoryStore:
             )
 
         await self.flush()
-        return await self._thread.run(self._call, read)
+        return await self._thread.run(self._call_database, read)
 
     async def clear(self) -> None:
         """The node has left its swarm."""
@@ -135,9 +137,9 @@ class HistoryStore:
         await self._thread.run(self._close)
         self._thread.close()
 
-    async def _try(self, work: Callable[[Database], None]) -> bool:
+    async def _try_database_call(self, work: Callable[[Database], None]) -> bool:
         try:
-            await self._thread.run(self._call, work)
+            await self._thread.run(self._call_database, work)
         except Internal as error:
             if not self._failing:
                 log.warning("%s", error.message)
@@ -146,7 +148,7 @@ class HistoryStore:
             self._failing = False
         return not self._failing
 
-    def _call(self, work: Callable[[Database], T]) -> T:
+    def _call_database(self, work: Callable[[Database], T]) -> T:
         try:
             self._database = self._database or Database(self._path)
             return work(self._database)

@@ -45,10 +45,10 @@ class DiskUsers:
                 self._users = {}
             elif (began := time.monotonic()) >= due:
                 with suppress(ShoalError, OSError):  # the problem is reported without its users
-                    self._users = await self._measure()
+                    self._users = await self._measure_disk_usage()
                 due = time.monotonic() + max(PAUSE_S, PAUSE_FACTOR * (time.monotonic() - began))
 
-    async def _measure(self) -> shortages.Amounts:
+    async def _measure_disk_usage(self) -> shortages.Amounts:
         usage = await self._engine.usage.of(("container", "volume", "image", "build-cache"))
         layers = {summary.id: summary.size_rw or 0 for summary in usage.containers or ()}
         logs = self._engine.containers.log_files()

@@ -55,12 +55,12 @@ class HostChecks:
                 group.create_task(self._disk_users.run(), name="disk users")
                 group.create_task(share_process_ids(self._engine), name="process shares")
                 while True:
-                    self.findings = member.findings = (await self._check(member))[:FINDINGS_MAX]
+                    self.findings = member.findings = (await self._collect_findings(member))[:FINDINGS_MAX]
                     await asyncio.sleep(CHECK_S)
         finally:
             self.findings = member.findings = []
 
-    async def _check(self, member: SwarmMember) -> list[HostFinding]:
+    async def _collect_findings(self, member: SwarmMember) -> list[HostFinding]:
         containers = self._engine.containers
         findings = [
             *await asyncio.to_thread(self._check_kernel),

@@ -194,15 +194,17 @@ class VolumeApi:
     # --- moves and failovers ------------------------------------------------------------------------------------
 
     async def move(self, body: TransferBody) -> TransferView:
-        return await self._start(_request(TransferKind.MOVE, body), dry_run=body.dry_run)
+        return await self._start(_to_transfer_request(TransferKind.MOVE, body), dry_run=body.dry_run)
 
     async def start_failover(self, body: TransferBody) -> TransferView:
         return await self._start(
-            _request(TransferKind.FAILOVER, body), dry_run=body.dry_run, allow_empty=body.allow_empty_volumes
+            _to_transfer_request(TransferKind.FAILOVER, body),
+            dry_run=body.dry_run,
+            allow_empty=body.allow_empty_volumes,
         )
 
     async def adopt(self, body: TransferBody) -> TransferView:
-        request, manager = _request(TransferKind.RESTORE, body), self._manager()
+        request, manager = _to_transfer_request(TransferKind.RESTORE, body), self._manager()
         if not body.node:
             raise InvalidArgument("name the node that has the data: shoal volume ls lists the copies")
         view = await manager.current_view()
@@ -364,7 +366,7 @@ class VolumeApi:
         )
 
 
-def _request(kind: TransferKind, body: TransferBody) -> TransferRequest:
+def _to_transfer_request(kind: TransferKind, body: TransferBody) -> TransferRequest:
     if not body.service:
         raise InvalidArgument("the service's name is empty: docker service ls lists the names")
     return TransferRequest(

@@ -100,7 +100,7 @@ def _with_link_check(owner: Ownership, mount: swarm.Mount, need: Need) -> Iterat
             yield Need(f"security:mount-below={above}")
 
 
-def _mount(owner: Ownership, mount: swarm.Mount) -> Iterator[Need]:
+def _needs_of_mount(owner: Ownership, mount: swarm.Mount) -> Iterator[Need]:
     if mount.type == "bind":
         # `..` after a link leads elsewhere than its text says, and a colon could pass for the grant's suffix.
         if ".." in mount.source.split("/") or ":" in mount.source:
@@ -244,8 +244,8 @@ FIELDS: Final[dict[type, Fields]] = {
     ),
     swarm.Mount: Fields(
         "target read_only consistency bind_options tmpfs_options",
-        type=_mount,
-        source=_mount,
+        type=_needs_of_mount,
+        source=_needs_of_mount,
         volume_options=_volume_options,
     ),
     swarm.BindOptions: Fields(

@@ -349,10 +349,10 @@ async def test_a_cache_in_a_directory(buildx: Buildx, images: ImageService) -> N
         ((directory, digest),) = request.client_caches.items()
         for built_image in (IMAGE, OTHER):
             await images.remove(built_image.id, force=True, prune=True)
-        cache = await CacheImporter(registries).from_backend(client.caches(directory), digest)
+        cache = await CacheImporter(registries).from_backend(client.open_cache_directory(directory), digest)
         found.append(cache and cache.images)
         with pytest.raises(NotFound):
-            await CacheImporter(registries).from_backend(client.caches(directory), "sha256:" + "0" * 64)
+            await CacheImporter(registries).from_backend(client.open_cache_directory(directory), "sha256:" + "0" * 64)
 
     await buildx("build", "--cache-to", "type=local,dest=cache,mode=max", ".")
     await buildx("build", "--cache-from", "type=local,src=cache", ".", act=read)

@@ -79,7 +79,7 @@ async def test_a_root_whose_process_was_adopted_is_mounted_afresh_for_its_next_r
     roots: Rootfs, layer: Path, tmp_path: Path
 ) -> None:
     await roots.create("a")
-    roots.keep("a")
+    roots.mark_in_use("a")
     await roots.unmount("a")
     root = (await roots.mount("a", [layer])).host_path()
     assert mounts(tmp_path) == [str(root)]

@@ -74,7 +74,7 @@ def test_sigusr1_dumps_the_stacks_to_a_private_file(tmp_path: Path) -> None:
         path = Path(log.read_text().partition("stack dump path=")[2].split()[0])
         assert path.stat().st_mode & 0o777 == 0o600
         told = path.read_text()
-        assert "_serve (process.py:" in told
+        assert "_run_daemon (process.py:" in told
         assert "thread MainThread" in told
 
 

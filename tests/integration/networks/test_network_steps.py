@@ -40,7 +40,7 @@ START = [
     (Overlays, "join"),
     (SandboxKernel, "join"),
     (SandboxKernel, "publish"),
-    (Overlays, "settle"),
+    (Overlays, "write_vip_table"),
     (EmbeddedResolver, "serve"),
     (files, "write_files"),
 ]

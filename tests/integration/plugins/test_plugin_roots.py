@@ -26,7 +26,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[PluginPath
         root.symlink_to(real)
     place = PluginPaths(root / "home", root / "sockets")
     yield place
-    roots.take_down(place)
+    roots.unmount_all(place)
 
 
 @pytest.fixture
@@ -48,8 +48,8 @@ def test_a_plugins_root_is_created_once_and_torn_down(place: PluginPaths, layer:
     subprocess.run(["unshare", "--mount", "--propagation", "unchanged", "sh", "-c", script], check=True)
     assert (place.propagated / "v/f").exists()
 
-    roots.take_down(place)
-    roots.take_down(place)
+    roots.unmount_all(place)
+    roots.unmount_all(place)
     assert roots.mounts_below(place.directory) == []
     assert list((place.propagated / "v").iterdir()) == []
     roots.prepare(place, [layer], propagated=False)

@@ -19,7 +19,7 @@ from api.types.volumelocations import LOCATION_LABEL
 from api.types.volumesets import Phase
 from manager import operations as ops
 from manager.migrations.store import migrate
-from manager.problems.rules import Observations, judge
+from manager.problems.rules import Observations, find_problems
 from manager.stacks.mutations import handlers
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
@@ -40,7 +40,7 @@ NODE_VOLUME = replace(LOCAL, source="data-{{.Node.ID}}")
 
 
 def reported(swarm, check="two-writers"):
-    found = judge(swarm.store.view(), [], Observations("n1"), swarm.clock.now_ns())
+    found = find_problems(swarm.store.view(), [], Observations("n1"), swarm.clock.now_ns())
     return [problem for problem in found if problem.key.startswith(f"{check}/")]
 
 

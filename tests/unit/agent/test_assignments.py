@@ -99,7 +99,7 @@ def test_a_complete_message_and_the_removal_of_a_network_stay_separate() -> None
 
 
 def test_every_field_of_a_message_has_a_rule() -> None:
-    """A new field needs one in `_combine` and in `messages` above, or a busy node loses its earlier value."""
+    """A new field needs one in `_merge_messages` and in `messages` above, or a busy node loses its earlier value."""
     changes = {
         f"{verb}_{kind}" for verb in ("update", "remove") for kind in ("tasks", "networks", "services", "dependencies")
     }

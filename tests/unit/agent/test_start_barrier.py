@@ -274,7 +274,7 @@ async def hold_after_running_together(of_db, before, after):
     barrier.release(old)
     barrier.track(new, new.status)
     await barrier.resolve_links(new)
-    return barrier.hold(new)
+    return barrier.why_blocked(new)
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ async def test_sharing_modes_of_cache_mounts(tmp_path: Path, disk: Pool) -> None
     caches = await opened(tmp_path, disk)
 
     def taken(sharing: str, key: str = "a") -> contextlib.AbstractAsyncContextManager[Path]:
-        return caches.take(key, sharing, "about", Path.mkdir)
+        return caches.acquire(key, sharing, "about", Path.mkdir)
 
     async with taken("shared") as one, taken("shared") as two, taken("private") as own, taken("shared", "b") as other:
         assert one == two
@@ -51,7 +51,7 @@ async def test_steps_that_share_a_cache_mount_can_end_concurrently(tmp_path: Pat
     caches = await opened(tmp_path, disk)
 
     async def step(ended: asyncio.Barrier) -> None:
-        async with caches.take("a", "shared", "about", Path.mkdir):
+        async with caches.acquire("a", "shared", "about", Path.mkdir):
             await ended.wait()
 
     for _ in range(50):
@@ -71,13 +71,13 @@ async def test_steps_that_share_a_cache_mount_can_end_concurrently(tmp_path: Pat
 
 async def test_cache_mounts_outlive_the_daemon(tmp_path: Path, disk: Pool) -> None:
     caches = await opened(tmp_path, disk)
-    async with caches.take("a", "shared", "about", Path.mkdir) as files:
+    async with caches.acquire("a", "shared", "about", Path.mkdir) as files:
         (files / "data").write_text("12345")
     (tmp_path / "cut-short/files").mkdir(parents=True)
     caches = await opened(tmp_path, disk)
     (record,) = await caches.records()
     assert (record.description, record.size, record.usage_count, record.in_use) == ("about", 5, 1, False)
-    async with caches.take("a", "shared", "", Path.mkdir) as files:
+    async with caches.acquire("a", "shared", "", Path.mkdir) as files:
         assert (files / "data").read_text() == "12345"
     assert await caches.remove([record.id, "nothing"]) == [record.id]
     assert list(tmp_path.iterdir()) == []
@@ -86,7 +86,7 @@ async def test_cache_mounts_outlive_the_daemon(tmp_path: Path, disk: Pool) -> No
 async def test_a_failed_cache_mount_leaves_nothing(tmp_path: Path, disk: Pool) -> None:
     caches = await opened(tmp_path, disk)
     with pytest.raises(FileNotFoundError):
-        async with caches.take("a", "shared", "", lambda path: (path / "x").mkdir()):
+        async with caches.acquire("a", "shared", "", lambda path: (path / "x").mkdir()):
             pass
     assert list(tmp_path.iterdir()) == []
 

@@ -35,7 +35,7 @@ def analyze(text, budget=None):
     declare_arguments(arguments, todo.meta, todo.escape)
     stages = stages_for(todo, todo.stages[-1], arguments, lambda name: named_context({}, name) is not None)
     findings = [*lint(parsed, stages), *shell_forms(todo), *invalid_defaults(todo, {}, arguments.budget)]
-    checks_of(parsed, {}).select(findings)
+    checks_of(parsed, {}).filter_findings(findings)
     context_paths(stages)
     for stage in stages:
         state = State({"Env": ["v=value"]}, arguments.for_stage(), last_wins=True)

@@ -151,7 +151,7 @@ def test_a_context_directory_is_requested_before_its_contents() -> None:
 def linted(text: str) -> list[Finding]:
     parsed = parse(text)
     todo = plan(parsed, "", {"label": "ours"})
-    return checks_of(parsed, {}).select([*lint(parsed, todo.stages), *shell_forms(todo)])
+    return checks_of(parsed, {}).filter_findings([*lint(parsed, todo.stages), *shell_forms(todo)])
 
 
 def test_dockerfile_warnings() -> None:

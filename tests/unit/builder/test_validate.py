@@ -15,7 +15,7 @@ from worker.engine.builder.dockerfile.validate import validate_stage
 def warning_texts(*lines: str, stage: int = 0, named: str = "") -> list[str]:
     todo = plan(parse("\n".join(("FROM a AS one", *lines))), "", {})
     state = State({"Env": ["PATH=/bin"]}, BuildArguments({}), last_wins=True)
-    state.stand_on(state.config)
+    state.inherit_config(state.config)
     found = validate_stage(todo.stages[stage].steps, state, todo, stage, lambda name: name == named)
     return [warning.short for warning in found]
 

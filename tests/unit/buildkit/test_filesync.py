@@ -147,7 +147,7 @@ async def test_the_next_build_takes_the_directory_over(source: Path, tmp_path: P
         await travel(source, receiver, disk)
 
     async def half(receiver: Receiver) -> None:
-        receiver.take([Packet(stat=Stat(path="a-b", mode=FILE, size=7, modified_ns=1))])
+        receiver.process_packets([Packet(stat=Stat(path="a-b", mode=FILE, size=7, modified_ns=1))])
         raise Upstream("gone")
 
     async with trees.receive_tree("key", receive) as first:
@@ -190,7 +190,7 @@ async def test_a_directory_evicted_during_its_transfer_still_serves_its_build(
 
 async def test_a_directory_that_did_not_arrive_is_not_kept(trees: Trees) -> None:
     async def receive(receiver: Receiver) -> None:
-        receiver.take([Packet(stat=Stat(path="a", mode=FILE, size=5))])
+        receiver.process_packets([Packet(stat=Stat(path="a", mode=FILE, size=5))])
         raise Upstream("gone")
 
     with pytest.raises(Upstream):
@@ -228,7 +228,7 @@ def test_names_that_lead_elsewhere_are_refused(tmp_path: Path, entries: list[Sta
     receiver = Receiver(root)
     try:
         with pytest.raises((InvalidArgument, OSError)):
-            receiver.take([Packet(stat=entry) for entry in entries])
+            receiver.process_packets([Packet(stat=entry) for entry in entries])
     finally:
         receiver.close()
     assert [path.name for path in tmp_path.iterdir()] == ["root"]

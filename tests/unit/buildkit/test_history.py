@@ -41,7 +41,7 @@ async def test_the_history_records_a_builds_outcome() -> None:
         with kept.record_build("one", []):
             kept.record_request("one", "dockerfile.v0", {"target": "t"})
             kept.record_progress("one", StatusResponse(vertexes=steps))
-            assert kept.log("one") is None, "it still runs"
+            assert kept.progress_of("one") is None, "it still runs"
             raise InvalidArgument("no such stage")
 
     with pytest.raises(InvalidArgument):
@@ -51,7 +51,7 @@ async def test_the_history_records_a_builds_outcome() -> None:
     assert record.error is not None
     assert record.error.message == "no such stage"
     assert record.options == {"target": "t"}
-    assert kept.log("one") == [StatusResponse(vertexes=steps)]
+    assert kept.progress_of("one") == [StatusResponse(vertexes=steps)]
 
 
 async def test_old_records_go_unless_they_are_pinned() -> None:
@@ -73,7 +73,7 @@ async def test_old_records_go_unless_they_are_pinned() -> None:
 async def test_long_output_is_not_kept_to_its_end() -> None:
     kept, log = History(SystemClock()), VertexLog(vertex="a", msg=b"x" * (history.LOG_BYTES_MAX // 2))
     built(kept, "one", *[StatusResponse(logs=[log])] * 3)
-    assert [len(news.logs) for news in kept.log("one") or ()] == [1, 1, 0]
+    assert [len(news.logs) for news in kept.progress_of("one") or ()] == [1, 1, 0]
 
 
 async def test_changes_are_reported_as_they_come() -> None:

@@ -25,13 +25,13 @@ async def test_progress_of_a_step_from_start_to_end() -> None:
     waiting = asyncio.get_running_loop().create_task(progress.fetch())
     await asyncio.sleep(0)
     assert not waiting.done()
-    first = progress.begin("one")
+    first = progress.begin_step("one")
     begun = await waiting
     assert begun is not None
     assert (begun.vertexes[0].name, begun.vertexes[0].completed) == ("one", None)
-    second = progress.begin("two", [first, object()])
+    second = progress.begin_step("two", [first, object()])
     for count in range(5):
-        second.amount("bytes", count)
+        second.report_amount("bytes", count)
     first.mark_cached()
     first.mark_failed("too late")
     second.mark_failed("why")
@@ -45,7 +45,7 @@ async def test_progress_of_a_step_from_start_to_end() -> None:
 
 async def test_large_step_output_is_split_into_several_messages() -> None:
     progress = Progress(SystemClock())
-    step = progress.begin("one")
+    step = progress.begin_step("one")
     written = b"x" * (3 * MESSAGE_BYTES_MAX + 5)
     step.output(written)
     step.output(b"end", stderr=True)
@@ -59,7 +59,7 @@ async def test_large_step_output_is_split_into_several_messages() -> None:
 
 async def test_progress_with_a_client_that_does_not_read() -> None:
     progress = Progress(SystemClock())
-    step = progress.begin("one")
+    step = progress.begin_step("one")
     for _ in range(100):
         step.output(b"x" * MESSAGE_BYTES_MAX)
     logs = [log.msg for news in await read_statuses(progress) for log in news.logs]

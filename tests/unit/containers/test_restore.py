@@ -141,11 +141,11 @@ async def test_objects_without_a_record_are_left_alone(bench: Bench) -> None:
 
     found = {container.id: container.running for container in await after.unknown.list()}
     assert found == {runs: True, stopped: False}
-    await after.unknown.remove(*after.unknown.select([runs[:12]]))
+    await after.unknown.remove(*after.unknown.resolve_ids([runs[:12]]))
     assert runs not in bench.runtime.processes
     assert after.unknown.ids == {stopped}
     with pytest.raises(NotFound, match="nothing unknown has this id"):
-        after.unknown.select(["web"])
+        after.unknown.resolve_ids(["web"])
 
 
 async def test_a_container_is_known_again_by_its_directory(bench: Bench) -> None:

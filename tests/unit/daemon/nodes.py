@@ -30,7 +30,7 @@ class Node:
 
     @asynccontextmanager
     async def up(self, advertise_addr: str = "") -> AsyncIterator[Membership]:
-        """As `daemon.swarm.Swarm` does."""
+        """As `daemon.swarm.swarm.Swarm` does."""
         description = NodeDescription(hostname="host1", level=LEVEL)
         membership = Membership(
             Config(data_root=self.root, swarm_default_advertise_addr=advertise_addr),

@@ -51,7 +51,7 @@ async def is_back(membership: Membership) -> None:
 
 @pytest.mark.parametrize("missing", ["state.json", "certificates/swarm-node.crt"])
 async def test_a_membership_that_is_half_made_is_removed(node: Node, missing: str) -> None:
-    files.begin(node.directory)
+    files.begin_membership(node.directory)
     for path in node.directory.glob(f"**/{Path(missing).name}*"):
         path.unlink()
     async with node.up() as membership:
@@ -60,7 +60,7 @@ async def test_a_membership_that_is_half_made_is_removed(node: Node, missing: st
 
 
 async def test_a_membership_that_was_complete_when_the_daemon_ended_counts(node: Node) -> None:
-    files.begin(node.directory)
+    files.begin_membership(node.directory)
     async with node.up() as membership:
         await is_back(membership)
         assert not files.is_half_made(node.directory)

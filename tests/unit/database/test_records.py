@@ -65,7 +65,7 @@ async def test_pending_changes_are_written_when_the_disk_has_room_again(tmp_path
 async def test_changes_left_by_a_killed_daemon_are_taken_up_unless_the_database_has_later_ones(tmp_path: Path) -> None:
     path = tmp_path / "late"
     left = Spool(path)
-    left.keep([("things", "one", b"1"), ("things", "two", None)], sequence=7, fleeting=False)
+    left.add_changes([("things", "one", b"1"), ("things", "two", None)], sequence=7, fleeting=False)
     for sequence, found in ((7, 2), (8, 0)):
         next_one = Spool(path)
         next_one.load(sequence)

@@ -179,7 +179,7 @@ async def test_when_copies_are_lost_as_well_nothing_counts_as_known(tmp_path: Pa
     (tmp_path / "engine.db").unlink()
     async with opened(tmp_path) as records:
         assert not records.whole, "a second rebuild does not bring back what the first one missed"
-        await records.settle()
+        await records.accept_record_loss()
         assert records.whole
     async with opened(tmp_path) as records:
         assert records.whole

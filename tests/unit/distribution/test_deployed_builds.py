@@ -27,7 +27,7 @@ class Manager:
     def __init__(self, cluster, member):
         self.cluster, self.member = cluster, member
         self.registry_has_name = False
-        registries = SimpleNamespace(puller=SimpleNamespace(exists=self._exists, look=self._look))
+        registries = SimpleNamespace(puller=SimpleNamespace(exists=self._exists, fetch_config=self._look))
         swarm = SimpleNamespace(identity=SimpleNamespace(node_id=member.name), manager=cluster)
         self.pins = ImagePins(member.store, registries, swarm, None)
 
@@ -90,7 +90,7 @@ async def test_the_build_of_another_or_a_failed_deployment_is_not_taken(manager,
 
 async def test_a_build_that_an_earlier_release_deployed_is_not_taken(manager, deployed):
     await manager.member.build("app", V2)
-    await manager.member.store.amend(V2.id, named_by_hand={})
+    await manager.member.store.update_record(V2.id, named_by_hand={})
     manager.cluster._put("services", await manager.deploy(V2))
     assert await manager.build_after_force(deployed) == V1.id
 

@@ -16,7 +16,7 @@ async def test_the_next_timeout_does_not_end_the_caller():
         raise Unavailable("the other node is gone")
 
     with pytest.raises(Unavailable):
-        async with LayerFetcher(None, RegistryConfig())._transfer(None, None, None) as transfer:
+        async with LayerFetcher(None, RegistryConfig())._transfer_layers(None, None, None) as transfer:
             transfer.group.create_task(download())
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0):

@@ -133,7 +133,7 @@ async def test_an_image_that_a_user_has_also_built_is_not_managed(cluster: Clust
         image = await ingestion.register(IMAGES[0].config, built=True)
     for build in builds:
         if build == "earlier release":
-            await m1.store.amend(image, cache_only=False)
+            await m1.store.update_record(image, cache_only=False)
             continue
         await m1.store.count_result(image)
         if build == "deployment":

@@ -207,7 +207,7 @@ async def test_a_node_keeps_running_its_own_build(cluster: Cluster) -> None:
     assert await w1.source.ensure_pinned("app", pin) == V2.id
     assert await w1.source.ensure_pinned("app", replace(pin, exact=True)) == V1.id
     assert (await w1.store.resolve("app")).id == V2.id
-    await w1.store.amend(V2.id, pinned_as=(pin.name,))
+    await w1.store.update_record(V2.id, pinned_as=(pin.name,))
     assert await w1.source.ensure_pinned("app", pin) == V1.id, "a build that was deployed from here is outdated"
 
 

@@ -129,7 +129,7 @@ async def test_a_worker_cannot_pass_off_another_image_under_a_digest(
     name = publish(registry, "manifest")
     await w1.build("other", OTHER)
     w1.store.index.references[name.replace(":v1", "")] = OTHER.id
-    await w1.store.amend(OTHER.id, manifest=manifest)
+    await w1.store.update_record(OTHER.id, manifest=manifest)
     go_down(registry)
     cluster.deploy(name, None, w2, ran=(w1,))
     with pytest.raises(Upstream):

@@ -151,7 +151,7 @@ class FakeEngine:
     async def start_fenced(self, container_id: str, lease: Path) -> None:
         await self.start(container_id)
 
-    async def wait(self, container_id: str) -> None:
+    async def wait_for_exit_or_health(self, container_id: str) -> None:
         _, box = self._box(container_id)
         await box.changed.wait()
         if box.phase is Phase.RUNNING:

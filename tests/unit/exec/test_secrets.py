@@ -38,7 +38,7 @@ def payload(dependency_id: str, data: bytes, *, template: bool = False) -> Depen
 
 def holding(*dependencies: Dependency) -> DependencyStore:
     held = DependencyStore()
-    held.hold(dependencies, (), complete=True)
+    held.apply_update(dependencies, (), complete=True)
     return held
 
 
@@ -76,12 +76,12 @@ async def test_a_secret_counts_as_missing_only_if_a_manager_confirms_it() -> Non
     await held.ready(TASK)
     with pytest.raises(Unavailable):
         held.files_for(USING)
-    held.hold([payload("s", b"1")], (), complete=True)
+    held.apply_update([payload("s", b"1")], (), complete=True)
     with pytest.raises(NotFound, match="config app not found"):
         await held.ready(USING)
-    held.hold([payload("c", b"2")], (), complete=False)
+    held.apply_update([payload("c", b"2")], (), complete=False)
     await held.ready(USING)
-    held.hold((), ["s"], complete=False)
+    held.apply_update((), ["s"], complete=False)
     with pytest.raises(NotFound, match="secret secret not found"):
         await held.ready(USING)
     held.forget()
@@ -104,7 +104,7 @@ async def test_a_start_after_a_restart_waits_for_the_manager(ends: bool) -> None
             await driven.reaches(S.SHUTDOWN)
             assert engine.calls == []
         else:
-            engine.dependencies.hold([payload("s", b"1"), payload("c", b"2")], (), complete=True)
+            engine.dependencies.apply_update([payload("s", b"1"), payload("c", b"2")], (), complete=True)
             await driven.reaches(S.RUNNING)
 
 

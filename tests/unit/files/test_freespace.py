@@ -69,14 +69,14 @@ def test_a_file_that_would_fill_the_disk_is_refused_at_its_header(fake: Disk, ro
 def test_many_small_files_count_and_the_disk_is_seldom_asked(fake: Disk) -> None:
     writer = freespace.FreeSpace(Path("/"))
     for _ in range(1000):
-        writer.take(10)
+        writer.reserve(10)
     assert fake.looks == 1
     fake.free = 5 * MIB
     for _ in range(freespace.STEP // (4096 + 10) - 1000):
-        writer.take(10)
+        writer.reserve(10)
     assert fake.looks == 1
     with pytest.raises(freespace.WouldFill):
-        writer.take(10 * MIB)
+        writer.reserve(10 * MIB)
 
 
 def test_a_blob_leaves_room_and_a_small_one_is_always_written(fake: Disk, tmp_path: Path) -> None:

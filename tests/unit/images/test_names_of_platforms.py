@@ -207,7 +207,7 @@ async def test_attestations_stay_as_long_as_a_name_needs_them(store: ImageStore,
 
     async def kept(store: ImageStore) -> object:
         return (
-            await store.statements.resolve_tag(store.index.get_reference("docker.io/library/second:1"))
+            await store.statements.load_tag_target(store.index.get_reference("docker.io/library/second:1"))
         ).attestations
 
     assert await kept(store) == told

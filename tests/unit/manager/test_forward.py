@@ -44,7 +44,7 @@ def link(*outcomes: Any) -> tuple[LeaderLink, list[Any]]:
         return outcome
 
     made = LeaderLink(Leads(), lambda addr: pytest.fail("nobody else is asked"))
-    made.bind(dict.fromkeys(ops.OPERATIONS, run))
+    made.set_handlers(dict.fromkeys(ops.OPERATIONS, run))
     return made, left
 
 

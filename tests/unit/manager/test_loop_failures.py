@@ -111,7 +111,7 @@ async def test_an_error_in_the_feed_of_the_web_ui_does_not_stop_the_manager(
         assert swarm.first.manager is not None
         overview = swarm.first.manager._running_parts().overview_watch
         with monkeypatch.context() as patch:
-            patch.setattr(problemlist, "judge", lambda *_: 1 / 0)
+            patch.setattr(problemlist, "find_problems", lambda *_: 1 / 0)
             async for _ in overview.read():
                 pass
         await swarm.first.control().create_service(service_spec())

@@ -41,14 +41,14 @@ async def test_a_change_wakes_the_streams_of_its_nodes_alone() -> None:
         signals.wake(["a", "gone"])
         assert (a.due, another.due, b.due) == (True, True, False)
         await a.wait()
-        assert a.take()
-        assert not a.take()
+        assert a.consume()
+        assert not a.consume()
         await b.wait(0.001)
         assert not b.due, "the time was up"
         waiting = asyncio.gather(b.wait())
         signals.wake_all()
         await waiting
-        assert b.take()
+        assert b.consume()
     signals.wake_all()
     assert not signals._by_node, "streams that ended are forgotten"
 
@@ -173,7 +173,7 @@ async def test_one_more_assignment_costs_the_same_beside_5_and_50_others() -> No
         tasks = [networks.task(f"t{number}", f"10.1.0.{number + 3}") for number in range(count + 1)]
         store, state = await networks.make_network_state(*tasks[1:])
         orders = AssignmentSet("n1", state, Draining(0.0), store.clock.now_ns)
-        orders.complete(store.view(), 0.0)
+        orders.complete_message(store.view(), 0.0)
         store._memory.rows["tasks"].put(tasks[0])
         with counted_calls("manager", "base") as calls:
             (message,) = orders.next(store.view(), 0.0)

@@ -66,7 +66,9 @@ async def deploy(swarm: Swarm, version: int, result: str = "succeeded") -> int:
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
     body = RevisionBody(token="t", commit="abc", services=[web(version)])
-    assert await api.begin("shop", body) == await api.begin("shop", body), "a repeated request adds nothing"
+    assert await api.begin_revision("shop", body) == await api.begin_revision("shop", body), (
+        "a repeated request adds nothing"
+    )
     if result == "succeeded":
         await submit(swarm, web(version))
     number = await api.finish("shop", ResultBody(token="t", result=result)) if result else 0
@@ -102,7 +104,7 @@ async def test_a_lock_names_its_holder_on_every_manager_and_expires(swarm: Swarm
     await expire(swarm)
     await second.lock("shop", LockBody(token="b", holder="bob"))
     with pytest.raises(Conflict, match="bob has taken over"):
-        await first.begin("shop", RevisionBody(token="a"))
+        await first.begin_revision("shop", RevisionBody(token="a"))
     await second.unlock("shop", "b")
     with pytest.raises(Conflict, match="another deployment has taken over"):
         await first.lock("shop", LockBody(token="a", renew=True))
@@ -124,7 +126,7 @@ async def test_a_restart_or_a_scheduled_run_makes_no_revision_of_an_unchanged_de
     await submit(swarm, restarted)
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
-    await api.begin("shop", RevisionBody(token="t", services=[restarted]))
+    await api.begin_revision("shop", RevisionBody(token="t", services=[restarted]))
     assert await api.finish("shop", ResultBody(token="t", result="succeeded")) == 0
     assert await results(swarm) == {1: "succeeded"}
 
@@ -186,7 +188,7 @@ async def test_bad_requests_and_old_managers_are_refused(swarm: Swarm) -> None:
         with pytest.raises(InvalidArgument):
             await api.lock(stack, LockBody(token="t", holder=holder))
     with pytest.raises(InvalidArgument, match="too large for its history"):
-        await api.begin("shop", RevisionBody(token="t", services=[service_spec(env=["A=" + "a" * 600_000])]))
+        await api.begin_revision("shop", RevisionBody(token="t", services=[service_spec(env=["A=" + "a" * 600_000])]))
 
 
 async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm: Swarm) -> None:
@@ -205,7 +207,7 @@ async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm
 async def finish_with(swarm: Swarm, version: int, **result: object) -> None:
     api = stacks(swarm.first)
     await api.lock("shop", LockBody(token="t", holder="ann"))
-    await api.begin("shop", RevisionBody(token="t", services=[web(version)]))
+    await api.begin_revision("shop", RevisionBody(token="t", services=[web(version)]))
     await api.finish("shop", ResultBody(token="t", **result))
     await api.unlock("shop", "t")
 
@@ -238,8 +240,8 @@ async def test_a_revision_with_an_invalid_spec_is_refused_for_every_client(swarm
     await api.lock("shop", LockBody(token="t", holder="ann"))
     invalid = replace(web(1), labels=web(1).labels | {"shoal.volumes": "sometimes"})
     with pytest.raises(InvalidArgument, match="sometimes"):
-        await api.begin("shop", RevisionBody(token="t", services=[invalid]))
-    assert await api.begin("shop", RevisionBody(token="t", services=[web(1)])) == 1
+        await api.begin_revision("shop", RevisionBody(token="t", services=[invalid]))
+    assert await api.begin_revision("shop", RevisionBody(token="t", services=[web(1)])) == 1
 
 
 @pytest.mark.parametrize(
@@ -266,5 +268,5 @@ async def test_a_deployment_without_a_change_ends_the_report_of_a_failed_update(
     await store.update(Component.CONTROL_API, fail)
     assert problems() == ["The update of shop_web failed, and was rolled back"]
     await stacks(swarm.first).lock("shop", LockBody(token="t", holder="ann"))
-    await stacks(swarm.first).begin("shop", RevisionBody(token="t", **body))
+    await stacks(swarm.first).begin_revision("shop", RevisionBody(token="t", **body))
     assert bool(problems()) == is_reported

@@ -267,16 +267,16 @@ def test_ports_are_allocated_per_family_and_dual_stack_bindings_get_one_number()
     ports = HostPorts()
     only = range(port, port + 1)
     try:
-        assert ports.take(PortRequest("tcp", 80, "::", only)) == port
-        assert ports.take(PortRequest("tcp", 80, "127.0.0.1", only)) == port
+        assert ports.reserve(PortRequest("tcp", 80, "::", only)) == port
+        assert ports.reserve(PortRequest("tcp", 80, "127.0.0.1", only)) == port
         for address in ("::", "fd00::9"):
             with pytest.raises(PortInUse, match="already allocated"):
-                ports.take(PortRequest("tcp", 80, address, only))
-        ports.give_back("tcp", "127.0.0.1", port)
+                ports.reserve(PortRequest("tcp", 80, address, only))
+        ports.release_port("tcp", "127.0.0.1", port)
         with pytest.raises(PortInUse, match="already allocated"):
-            ports.take(PortRequest("tcp", 80, "0.0.0.0", only, "::"))
-        ports.give_back("tcp", "::", port)
-        assert ports.take(PortRequest("tcp", 80, "0.0.0.0", only, "::")) == port
+            ports.reserve(PortRequest("tcp", 80, "0.0.0.0", only, "::"))
+        ports.release_port("tcp", "::", port)
+        assert ports.reserve(PortRequest("tcp", 80, "0.0.0.0", only, "::")) == port
     finally:
         ports.close()
 
@@ -289,7 +289,7 @@ def test_a_dual_stack_binding_is_released_if_one_family_fails() -> None:
         other.listen()
         ports = HostPorts()
         with pytest.raises(PortInUse, match="address already in use"):
-            ports.take(PortRequest("tcp", 80, "0.0.0.0", range(port, port + 1), "::"))
+            ports.reserve(PortRequest("tcp", 80, "0.0.0.0", range(port, port + 1), "::"))
         with socket.create_server(("0.0.0.0", port)):
             pass
 

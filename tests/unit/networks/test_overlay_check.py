@@ -40,7 +40,7 @@ async def test_a_container_that_ends_during_the_check_is_no_failure(tmp_path: Pa
     overlays.state.networks["net"] = _network("net")
     try:
         with pytest.raises(FileNotFoundError):
-            await overlays.settle(held[0])
+            await overlays.write_vip_table(held[0])
         del overlays.state.networks["net"]
         (failure,) = (await overlays.check()).failures
         assert failure.startswith("balancing of web.1: ")

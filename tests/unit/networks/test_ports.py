@@ -66,16 +66,16 @@ def ports() -> HostPorts:
 def test_a_port_is_held_until_given_back(ports: HostPorts) -> None:
     port = free_port()
     wish = PortRequest("tcp", 80, "127.0.0.1", range(port, port + 1))
-    assert ports.take(wish) == port
+    assert ports.reserve(wish) == port
     with pytest.raises(PortInUse, match=f"Bind for 127.0.0.1:{port} failed: port is already allocated"):
-        ports.take(wish)
+        ports.reserve(wish)
     with pytest.raises(PortInUse, match="already allocated"):
-        ports.take(PortRequest("tcp", 80, ANY, range(port, port + 1)))
+        ports.reserve(PortRequest("tcp", 80, ANY, range(port, port + 1)))
     with pytest.raises(OSError, match="in use"), socket.create_server(("127.0.0.1", port)):
         pass
-    ports.give_back("tcp", "127.0.0.1", port)
-    ports.give_back("tcp", "127.0.0.1", port)
-    assert ports.take(wish) == port
+    ports.release_port("tcp", "127.0.0.1", port)
+    ports.release_port("tcp", "127.0.0.1", port)
+    assert ports.reserve(wish) == port
     ports.close()
 
 
@@ -83,32 +83,32 @@ def test_a_port_of_another_program_is_refused(ports: HostPorts) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with pytest.raises(PortInUse, match="address already in use"):
-            ports.take(PortRequest("tcp", 80, "127.0.0.1", range(port, port + 1)))
+            ports.reserve(PortRequest("tcp", 80, "127.0.0.1", range(port, port + 1)))
     ports.close()
 
 
 def test_a_range_takes_its_first_free_port_and_protocols_are_apart(ports: HostPorts) -> None:
     port = free_port()
     wish = PortRequest("tcp", 80, "127.0.0.1", range(port, min(port + 50, 65535)))
-    first, second = ports.take(wish), ports.take(wish)
+    first, second = ports.reserve(wish), ports.reserve(wish)
     assert first < second
-    assert ports.take(PortRequest("udp", 80, "127.0.0.1", range(first, first + 1))) == first
+    assert ports.reserve(PortRequest("udp", 80, "127.0.0.1", range(first, first + 1))) == first
     ports.close()
 
 
 def test_ephemeral_ports_are_allocated_in_order_without_immediate_reuse(ports: HostPorts) -> None:
     """In order, also when one was given back: whoever still calls the last container finds nobody, not another."""
     wish = PortRequest("udp", 53, "127.0.0.1", range(0))
-    got = [ports.take(wish) for _ in range(20)]
+    got = [ports.reserve(wish) for _ in range(20)]
     assert got == sorted(set(got))
     assert all(port in EPHEMERAL for port in got)
-    ports.give_back("udp", "127.0.0.1", got[-1])
-    assert ports.take(wish) > got[-1]
+    ports.release_port("udp", "127.0.0.1", got[-1])
+    assert ports.reserve(wish) > got[-1]
     ports.close()
 
 
 async def test_connections_are_reset_until_a_proxy_gets_the_socket(ports: HostPorts) -> None:
-    port = ports.take(PortRequest("tcp", 80, "127.0.0.1", range(0)))
+    port = ports.reserve(PortRequest("tcp", 80, "127.0.0.1", range(0)))
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     ports.reset_connections("127.0.0.1", port)
     with pytest.raises(ConnectionResetError):

@@ -198,7 +198,7 @@ def test_a_node_that_leaves_the_ring_says_so_once() -> None:
 @pytest.mark.parametrize(("paths", "checks"), [(12, 6), (60, 2), (100, 2)])
 def test_many_paths_are_checked_less_often(paths, checks) -> None:
     measured, sent = PathMtu(), 0
-    measured.keep([str(number) for number in range(paths)])
+    measured.set_nodes([str(number) for number in range(paths)])
     for second in range(60):
         for size in measured.next_sizes("0", second):
             measured.record_reply("0", size, second)

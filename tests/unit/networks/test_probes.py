@@ -138,7 +138,7 @@ def test_the_rate_is_bounded_with_a_thousand_nodes(round_trip_s: float | None, v
 )
 def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, most_probes: int) -> None:
     measured, sent = PathMtu(), 0
-    measured.keep([THERE])
+    measured.set_nodes([THERE])
     assert measured.smallest_mtu([THERE]) == 0
     for second in range(20):
         for size in measured.next_sizes(THERE, second):
@@ -147,7 +147,7 @@ def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, mos
                 measured.record_reply(THERE, size, second)
     assert measured.smallest_mtu([THERE]) == found
     assert sent <= most_probes
-    measured.keep([THERE, THIRD])
+    measured.set_nodes([THERE, THIRD])
     assert measured.smallest_mtu([THERE, THIRD]) == 0, "one path is not measured yet"
     assert measured.smallest_mtu([THERE]) == found
 
@@ -155,7 +155,7 @@ def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, mos
 @pytest.mark.parametrize(("mtu", "narrowest"), [(1500, []), (1400, [THIRD])])
 def test_the_narrowest_path_is_named_if_the_paths_differ(mtu: int, narrowest: list[str]) -> None:
     measured = PathMtu()
-    measured.keep([THERE, THIRD])
+    measured.set_nodes([THERE, THIRD])
     for second in range(20):
         for node, limit in ((THERE, 1500), (THIRD, mtu)):
             for size in measured.next_sizes(node, second):
@@ -166,7 +166,7 @@ def test_the_narrowest_path_is_named_if_the_paths_differ(mtu: int, narrowest: li
 
 def test_a_lower_path_mtu_is_found_soon_and_a_higher_one_later() -> None:
     measured, found = PathMtu(), []
-    measured.keep([THERE])
+    measured.set_nodes([THERE])
     for tick in range(4000):
         now_s, mtu = tick * TICK_S, 1300 if 300 <= tick < 900 else 1500
         for size in measured.next_sizes(THERE, now_s):

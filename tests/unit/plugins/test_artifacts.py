@@ -66,7 +66,9 @@ def archive(**changes: object) -> bytes:
 async def test_a_plugin_is_created_pushed_garbage_collected_and_pulled(host: Host) -> None:
     async with RegistryServer() as registry:
         reference = references.parse(f"{registry.host}/acme/p:1")
-        made = await host.artifacts.make(body(gzip.compress(archive(RootFS={"type": "layers", "diff_ids": ["x"]}))))
+        made = await host.artifacts.create_from_archive(
+            body(gzip.compress(archive(RootFS={"type": "layers", "diff_ids": ["x"]})))
+        )
         assert (await host.artifacts.read_config(made)).description == "made"
         (layer,) = await host.artifacts.layers(made)
         assert sorted(path.name for path in layer.iterdir()) == ["run"]
@@ -94,7 +96,7 @@ async def test_a_plugin_is_created_pushed_garbage_collected_and_pulled(host: Hos
 
 async def test_two_removals_at_a_time_collect_the_same(host: Host) -> None:
     for number in range(3):
-        await host.artifacts.make(body(archive(description=str(number))))
+        await host.artifacts.create_from_archive(body(archive(description=str(number))))
     await asyncio.gather(*(host.artifacts.collect(()) for _ in range(4)))
     await host.close()
     await host.open()
@@ -105,7 +107,7 @@ async def test_a_tag_moves_to_a_plugin_that_needs_more_privileges(host: Host) ->
     async with RegistryServer() as registry:
         modest, greedy = references.parse(f"{registry.host}/acme/p:1"), references.parse(f"{registry.host}/acme/p:2")
         for reference, changes in ((modest, {}), (greedy, {"ipchost": True})):
-            made = await host.artifacts.make(body(archive(**changes)))
+            made = await host.artifacts.create_from_archive(body(archive(**changes)))
             await host.artifacts.push(reference, made, None, ignore_progress)
         await host.artifacts.collect(())
 
@@ -161,7 +163,7 @@ async def test_dockerds_diff_ids_are_those_of_compressed_layers(host: Host) -> N
 )
 async def test_archives_that_make_no_plugin(host: Host, data: bytes, text: str) -> None:
     with pytest.raises(InvalidArgument) as error:
-        await host.artifacts.make(body(data))
+        await host.artifacts.create_from_archive(body(data))
     assert text in error.value.message
     await host.artifacts.collect(())
     await host.close()

@@ -56,7 +56,7 @@ def test_wire_names_do_not_follow_class_names():
     try:
         for kind in names:
             kind.__name__ = "Renamed"
-        assert forward._request(operations.RotateRoot()).method == "RotateRoot"
+        assert forward._encode_request(operations.RotateRoot()).method == "RotateRoot"
         assert rpc_errors.to_status(errors.NotFound("no such node"))[1] == "NotFound: no such node"
     finally:
         for kind, name in names.items():

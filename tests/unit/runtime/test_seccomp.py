@@ -143,7 +143,7 @@ def test_a_compiled_program_is_found_again_by_the_next_daemon_and_only_for_its_p
     assert wanted == spec_with(profile)
     compiled = tmp_path / "seccomp.bpf"
     compiled.write_bytes(b"12345678" * 3)
-    cache.keep(key, compiled)
+    cache.store_optimized(key, compiled)
 
     later = BpfCache(tmp_path / "cache", "crun version 1")
     assert later.apply(wanted) == ""
@@ -160,7 +160,7 @@ def test_several_containers_bring_the_same_program_at_once(tmp_path: Path) -> No
     compiled.write_bytes(b"12345678" * 300)
     key = cache.apply(spec_with(seccomp.build_profile(())))
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda _: cache.keep(key, compiled), range(200)))
+        list(pool.map(lambda _: cache.store_optimized(key, compiled), range(200)))
     assert [path.name for path in (tmp_path / "cache").iterdir()] == [key]
 
 
@@ -170,8 +170,8 @@ def test_other_runtimes_and_damaged_programs_use_no_cache(tmp_path: Path) -> Non
     assert wanted["annotations"] == {"own": "1"}
     cache = BpfCache(tmp_path, "crun version 1")
     key = cache.apply(wanted)
-    cache.keep(key, tmp_path / "nothing")
+    cache.store_optimized(key, tmp_path / "nothing")
     (tmp_path / "odd").write_bytes(b"123")
-    cache.keep(key, tmp_path / "odd")
+    cache.store_optimized(key, tmp_path / "odd")
     assert cache.apply(wanted) == key
     assert cache.apply({"linux": {}}) == ""

@@ -53,7 +53,9 @@ async def test_the_printed_command_allows_exactly_what_was_refused(tmp_path):
         message = (await world.ci("POST", world.update(), spec(change=wanted)))[2]["message"]
         await world.allow(*shlex.split(message.partition("shoal access allow ci ")[2]))
         await world.ok(world.ci, "POST", world.update(), spec(change=wanted))
-        assert (await world.gate.needs("shop")).grants == {"shop_web": ["bind:/srv/a b:ro", "host:shop.example.com"]}
+        assert (await world.gate.required_grants("shop")).grants == {
+            "shop_web": ["bind:/srv/a b:ro", "host:shop.example.com"]
+        }
         await world.ok(world.admin, "POST", world.update("blog_web"), spec("blog_web", site("blog.example.com")))
         await world.allow("host:*.example.com", "bind:/mnt", "bind:/mnt/below")
         for change, grant in (
@@ -72,7 +74,9 @@ async def test_a_privileged_service_can_only_be_scaled_and_restarted(tmp_path):
     async with world_in(tmp_path) as world:
         privileged = spec(change=mount(VolumeOptions={"DriverConfig": {"Options": {"device": "/etc"}}}))
         await world.ok(world.admin, "POST", world.update(), privileged)
-        assert (await world.gate.needs("shop")).withheld == {"shop_web": ["volume-option:shop_data:device=/etc"]}
+        assert (await world.gate.required_grants("shop")).withheld == {
+            "shop_web": ["volume-option:shop_data:device=/etc"]
+        }
         for change in (container(Args=["sh"]), {"Labels": {"a": "b"}}, container(Mounts=[])):
             await world.refuses("POST", world.update(), deep_merge(privileged, change))
         await world.refuses("POST", "/services/create", spec("shop_new", mount()))
@@ -120,7 +124,7 @@ async def test_the_offered_grants_give_no_more_than_the_stack_has(tmp_path):
         await world.ok(world.admin, "POST", world.update(), present)
         secret = named_spec("shop_password") | {"Data": "eA=="}
         await world.ok(world.admin, "POST", "/secrets/create", secret | {"Name": "password-000000000000"})
-        for grants in (await world.gate.needs("shop")).grants.values():
+        for grants in (await world.gate.required_grants("shop")).grants.values():
             await world.allow(*grants)
         await world.ok(world.ci, "POST", world.update(), deep_merge(present, container(Args=["new"])))
         await world.ok(world.ci, "POST", "/secrets/create", secret | {"Name": "password-111111111111"})
@@ -149,22 +153,22 @@ async def test_image_names_that_a_stack_certificate_may_use(tmp_path):
         await world.ok(
             world.admin, "POST", world.update(), spec(change=container(Image="shop-web", CapabilityAdd=["ALL"]))
         )
-        await images.verify(ImageUse("shop-new", (BLOG_IMAGE,), is_pinned=True), None)
+        await images.check_image_allowed(ImageUse("shop-new", (BLOG_IMAGE,), is_pinned=True), None)
         for name, is_pinned, grant in (
             ("shop-web", True, "capability:ALL"),
             ("public", True, "tag:public"),
             ("shop-new", False, "image:shop-new"),
         ):
             with pytest.raises(Forbidden, match=grant):
-                await images.verify(ImageUse(name, (BLOG_IMAGE,), is_pinned), None)
+                await images.check_image_allowed(ImageUse(name, (BLOG_IMAGE,), is_pinned), None)
 
 
 async def test_an_outdated_label_does_not_give_a_build_the_name_of_another_image(tmp_path):
     async with world_in(tmp_path) as world:
         await world.ok(world.admin, "POST", world.update(), spec(change=container(Labels={IMAGE_ID_LABEL: BLOG_IMAGE})))
-        await world.gate.images("ci").verify(ImageUse(PUBLIC, (BLOG_IMAGE,), is_pinned=False), None)
+        await world.gate.images("ci").check_image_allowed(ImageUse(PUBLIC, (BLOG_IMAGE,), is_pinned=False), None)
         with pytest.raises(Forbidden, match="a digest as the name of a build"):
-            await world.gate.images("ci").verify(ImageUse(PUBLIC, (BLOG_IMAGE,), is_pinned=True), None)
+            await world.gate.images("ci").check_image_allowed(ImageUse(PUBLIC, (BLOG_IMAGE,), is_pinned=True), None)
 
 
 async def test_the_approval_of_a_registry_expires_and_belongs_to_one_certificate(tmp_path, monkeypatch):
@@ -186,7 +190,7 @@ async def test_the_approval_of_a_registry_expires_and_belongs_to_one_certificate
 async def test_a_registry_needs_its_grant_also_for_an_image_that_the_stack_has(tmp_path):
     async with world_in(tmp_path) as world:
         await world.ok(world.admin, "POST", world.update(), spec(change=container(Image=f"a.test/{PUBLIC}")))
-        assert (await world.gate.needs("shop")).grants == {"shop_web": ["registry:a.test"]}
+        assert (await world.gate.required_grants("shop")).grants == {"shop_web": ["registry:a.test"]}
         changed = spec(change=container(Image=f"a.test/{PUBLIC}", Env=["A=1"]))
         await world.refuses("POST", world.update(), changed, saying="shoal access allow ci registry:a.test")
         await world.allow("registry:a.test")
@@ -230,7 +234,7 @@ async def test_the_name_of_a_service_leads_to_no_other_data(tmp_path):
         )
         await world.ok(world.ci, "POST", world.update(), spec(change=volume))
         await world.ok(world.admin, "POST", world.update(), spec(change=directory))
-        assert (await world.gate.needs("shop")).grants == {"shop_web": ["bind:/srv/shop_web"]}
+        assert (await world.gate.required_grants("shop")).grants == {"shop_web": ["bind:/srv/shop_web"]}
         await world.refuses("POST", "/services/create", spec("shop_eu", volume), saying="volume:shop_eu_data")
         device = mount(VolumeOptions={"DriverConfig": {"Options": {"device": "/srv/{{.Service.Name}}"}}})
         await world.refuses("POST", "/services/create", spec("shop_eu", device), saying="device=/srv/shop_eu")

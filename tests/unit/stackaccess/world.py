@@ -76,7 +76,7 @@ class Engine:
 
 
 class BySocket(AccessControl):
-    def connect(self, role, transport):
+    def register_connection(self, role, transport):
         return Identity("ci", "tls", role)
 
 

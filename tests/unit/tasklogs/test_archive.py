@@ -48,8 +48,8 @@ class Node:
 
     async def remove(self, task_id):
         record, path = self.present.pop(task_id)
-        await self.archive.keep(record, path)
-        await self.archive.keep(record, path)  # as after a crash
+        await self.archive.archive_log(record, path)
+        await self.archive.archive_log(record, path)  # as after a crash
         shutil.rmtree(path.parent)
 
     async def matches(self, **options):

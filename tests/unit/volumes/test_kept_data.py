@@ -39,7 +39,7 @@ async def test_a_standby_copy_that_no_order_names_becomes_a_volume(store):
     (directory := copies.side_directory(copy_id) / "data").mkdir(parents=True)
     (directory / "rows").write_text("the last rows")
     await copies.mark_complete(copy_id, Complete(side="a", volumes=[VolumeInfo(name="data")]))
-    await copies.give_up(copy_id)
+    await copies.retire_unused(copy_id)
     assert [(store.data(record.name) / "rows").read_text() for record in store.all()] == ["the last rows"]
 
 

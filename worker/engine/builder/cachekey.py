@@ -66,7 +66,7 @@ class Copied(msgspec.Struct, frozen=True):
 def heredoc_source(name: str, data: bytes) -> Copied:
     """A document in the Dockerfile, as a file to copy."""
     encoded = base64.b64encode(data).decode()
-    action = {"path": make_absolute(name), "mode": 0o644, "data": encoded, "timestamp": _NONE}
+    action = {"path": normalize_from_root(name), "mode": 0o644, "data": encoded, "timestamp": _NONE}
     return Copied(_make_keys(_file_operation([action], [[_NONE, _NONE, 0]]), []), [name], plain=True)
 
 
@@ -102,11 +102,11 @@ def run(
         return UNKNOWN
     inputs = [[Link(key, _ALL) for key in files.keys]]
     inputs += [
-        _links_of_source(origin, _selector_digest([make_absolute(path) for path in origin.sources]))
+        _links_of_source(origin, _selector_digest([normalize_from_root(path) for path in origin.sources]))
         for origin in (mounted or {}).values()
     ]
     positions = {origin: number for number, origin in enumerate(mounted or {}, 1)}
-    described = [_mount(mount, positions) for mount in sort_mounts(mounts) if mount.target]
+    described = [_describe_mount(mount, positions) for mount in sort_mounts(mounts) if mount.target]
     secrets = [
         _omit_empty({"ID": mount.id, "name": mount.env, "optional": not mount.required})
         for mount in mounts
@@ -147,7 +147,7 @@ def sort_mounts(mounts: Sequence[MountRequest]) -> list[MountRequest]:
     )
 
 
-def _mount(mount: MountRequest, positions: Mapping[str, int]) -> dict[str, Any]:
+def _describe_mount(mount: MountRequest, positions: Mapping[str, int]) -> dict[str, Any]:
     """The description of a mount; empty for one that has none here."""
     about: dict[str, Any] = {"input": _NONE, "dest": mount.target}
     if mount.kind in _SECRET_KINDS:
@@ -205,11 +205,11 @@ def copy(
         own = copy(Files(), copied, destination, chown=chown, unpack=unpack)
         merge = {"Type": "buildkit.merge.v0", "Merge": {"inputs": [{}, {"input": 1}]}}
         return _make_keys(_encode_go_json(merge), [_links_to_all(files), _links_to_all(own)]) if own.known else UNKNOWN
-    names = [posixpath.basename(make_absolute(source)) for origin in copied for source in origin.sources]
+    names = [posixpath.basename(normalize_from_root(source)) for origin in copied for source in origin.sources]
     below = 0 if files.keys else _NONE
     inputs = [_links_to_all(files)] if files.keys else []
     for origin in copied:
-        paths = sorted((make_absolute(source) for source in origin.sources), reverse=True)
+        paths = sorted((normalize_from_root(source) for source in origin.sources), reverse=True)
         inputs.append(_links_of_source(origin, _selector_digest(paths)))
     # BuildKit's keys don't tell apart `/a/x` and `/b/x` of the stage's own base, or the order of two files `x`.
     if len(set(names)) < len(names) or not all(inputs) or _has_common_key(inputs):
@@ -222,7 +222,7 @@ def copy(
     for position, origin in enumerate(copied, len(inputs) - len(copied)):
         for source in origin.sources:
             about: dict[str, Any] = {
-                "src": posixpath.basename(make_absolute(source)) or "/",
+                "src": posixpath.basename(normalize_from_root(source)) or "/",
                 "dest": destination,
                 "owner": _encode_owner(chown, below),
                 "createDestPath": True,
@@ -246,7 +246,7 @@ def _has_common_key(inputs: Sequence[Sequence[Link]]) -> bool:
     return len(set(keys)) < len(keys)
 
 
-def make_absolute(path: str) -> str:
+def normalize_from_root(path: str) -> str:
     """A path from the top directory, normalized."""
     return "/" + posixpath.normpath(f"/{path}").lstrip("/")
 

@@ -83,7 +83,7 @@ class CacheProbe:
         config = await self._probe_base(stage, layers)
         if config.get("OnBuild"):
             raise _Unforeseen
-        state.stand_on({**default_settings(), **config, "OnBuild": None})
+        state.inherit_config({**default_settings(), **config, "OnBuild": None})
         for instruction in stage.steps:
             layers.files = await self._probe_step(layers, instruction, stage.index)
             if not layers.files.known:
@@ -118,7 +118,7 @@ class CacheProbe:
                 view = await tools.local_image(name, platform)
                 return dict(view.config), layers.files_of(view.id, platform)
         login = await self._job.client.login(references.parse(name).tagged().domain)
-        image, digest = await tools.registries.look(name, login, platform)
+        image, digest = await tools.registries.fetch_config(name, login, platform)
         chains = chain_ids(image.rootfs.diff_ids)
         return image.config or {}, base_image(chains[-1] if chains else "", [digest], platform.usual)
 

@@ -63,7 +63,9 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
         async with open_context(
             request.locations.get(CONTEXT, ""), body, request.dockerfile, tools.workspace, tools.disk
         ) as context, tools.store.ingest() as pins:  # fmt: skip
-            image = await (_solve if request.buildkit else _build)(tools, request, context, pins, progress)
+            image = await (_build_like_buildx if request.buildkit else _build_image)(
+                tools, request, context, pins, progress
+            )
             await tools.store.count_result(image)
             for tag in tags:
                 await tools.store.tag(image, tag.repository, tag.tag, by_hand=not is_deployment(tags))
@@ -82,7 +84,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
     return image
 
 
-async def _build(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
+async def _build_image(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
     todo = await tools.disk.run(lambda: plan(parse(context.dockerfile), request.target, request.labels))
     known = automatic_arguments(HOST, wanted_platform(request.platform) or HOST, request.target or todo.stages[-1].name)
     requester = Requester(
@@ -118,7 +120,9 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
     return image
 
 
-async def _solve(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
+async def _build_like_buildx(
+    tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report
+) -> str:
     """The image that buildx would get."""
     async with tools.workspace.directory() as scratch:
         await tools.disk.run((scratch / DEFAULT_DOCKERFILE).write_bytes, context.dockerfile.encode())
@@ -127,7 +131,7 @@ async def _solve(tools: Tools, request: BuildRequest, context: Context, pins: In
         try:
             image = (await solve(tools, replace(request, dockerfile="", build_args=arguments), client)).image
         except BuildFailed as error:
-            raise error.__cause__ or error  # noqa: B904 - as in `_build`
+            raise error.__cause__ or error  # noqa: B904 - as in `_build_image`
         pins.pin(image)
     report({"id": "moby.image.id", "aux": {"ID": image}})
     report({"stream": f"Successfully built {short_id(image)}\n"})

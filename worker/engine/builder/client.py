@@ -22,7 +22,7 @@ class Step(Protocol):
         """Output of the step's command."""
         ...
 
-    def amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
+    def report_amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
         """The progress of a part, in bytes where a part has bytes: `transferring context:`."""
         ...
 
@@ -68,11 +68,11 @@ class Client(ClientRequests, Protocol):
     noted: InlineCache | None
     """Takes the steps of the build for the caches that the client wants; None if he wants none."""
 
-    def caches(self, directory: str) -> ContentStore:
+    def open_cache_directory(self, directory: str) -> ContentStore:
         """A directory with build caches."""
         ...
 
-    def layout(self, directory: str) -> ContentStore:
+    def open_image_layout(self, directory: str) -> ContentStore:
         """A directory with images."""
         ...
 

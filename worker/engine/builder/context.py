@@ -64,7 +64,7 @@ async def open_context(
             await git.fetch(source, files)
             files = await disk.run(git.resolve_subdirectory, files, source.directory)
         elif remote:
-            await _fetch(remote, spool, disk)
+            await _fetch_remote_context(remote, spool, disk)
             text = await disk.run(_unpack_or_read, spool, files, remote)
         else:
             async with open_blocking_stream(body, "build-context") as came:
@@ -74,7 +74,7 @@ async def open_context(
         yield Context(files, text)
 
 
-async def _fetch(remote: str, spool: Path, disk: Pool) -> None:
+async def _fetch_remote_context(remote: str, spool: Path, disk: Pool) -> None:
     if not is_web_address(remote):
         raise InvalidArgument(f"remoteURL ({remote}) could not be recognized as URL")
     try:
@@ -112,7 +112,7 @@ def take_dockerfile(files: Path, name: str) -> str:
         with directory_fd(files) as root:
             for file_name in (path.strip("/"), IGNORE_FILE):
                 if ignored(file_name):
-                    _remove(root, file_name)
+                    _remove_from_context(root, file_name)
     return text
 
 
@@ -154,7 +154,7 @@ def _decode_file(data: bytes, name: str) -> str:
         raise InvalidArgument(f"{name}: {error}") from None
 
 
-def _remove(root: int, path: str) -> None:
+def _remove_from_context(root: int, path: str) -> None:
     above, _, name = path.rpartition("/")
     with contextlib.suppress(OSError), closing_fd(open_directory(root, above)) as directory:
         os.unlink(name, dir_fd=directory)

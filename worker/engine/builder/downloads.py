@@ -50,7 +50,7 @@ async def download(address: str, target: Path, disk: Pool, wait_s: float = 60) -
             free_space = FreeSpace(file.fileno())
 
             def append(data: bytes) -> None:
-                free_space.take(len(data))
+                free_space.reserve(len(data))
                 file.write(data)
 
             async for data in response.content.iter_chunked(_CHUNK):

@@ -83,27 +83,27 @@ async def fetch(source: GitSource, target: Path, agent: Agent | None = None, *, 
         if agent is not None and source.url.startswith(("git@", "ssh://")):
             with contextlib.suppress(NotFound, NotSupported):
                 sock = await stack.enter_async_context(agent("default"))
-        return await _fetch(source, target, {"SSH_AUTH_SOCK": str(sock)} if sock else {}, keep=keep)
+        return await _fetch_commit(source, target, {"SSH_AUTH_SOCK": str(sock)} if sock else {}, keep=keep)
 
 
-async def _fetch(source: GitSource, target: Path, more: Mapping[str, str], *, keep: bool) -> str:
+async def _fetch_commit(source: GitSource, target: Path, more: Mapping[str, str], *, keep: bool) -> str:
     git = shutil.which("git")
     if git is None:
         raise NotSupported(f"unable to use {source.url} as a context: git is not installed on this host")
-    await _run(git, target, "init", "--quiet")
+    await _run_git(git, target, "init", "--quiet")
     try:
-        await _run(git, target, *_LIMITS, "fetch", "--quiet", "--depth", "1", source.url, source.ref, more=more)
+        await _run_git(git, target, *_LIMITS, "fetch", "--quiet", "--depth", "1", source.url, source.ref, more=more)
     except Upstream:  # plain file servers don't support shallow fetches
-        await _run(git, target, *_LIMITS, "fetch", "--quiet", source.url, source.ref, more=more)
-    await _run(git, target, "checkout", "--quiet", "--detach", "FETCH_HEAD")
+        await _run_git(git, target, *_LIMITS, "fetch", "--quiet", source.url, source.ref, more=more)
+    await _run_git(git, target, "checkout", "--quiet", "--detach", "FETCH_HEAD")
     if os.path.lexists(target / ".gitmodules"):
-        await _run(git, target, "remote", "add", "origin", source.url)  # some submodules are named from there
+        await _run_git(git, target, "remote", "add", "origin", source.url)  # some submodules are named from there
         update = (*_LIMITS, "submodule", "--quiet", "update", "--init", "--recursive")
         try:
-            await _run(git, target, *update, "--depth", "1", more=more)
+            await _run_git(git, target, *update, "--depth", "1", more=more)
         except Upstream:
-            await _run(git, target, *update, more=more)
-    commit = await _run(git, target, "rev-parse", "HEAD")
+            await _run_git(git, target, *update, more=more)
+    commit = await _run_git(git, target, "rev-parse", "HEAD")
     if not keep:
         await asyncio.to_thread(remove_tree, target / ".git")
     return commit.strip()
@@ -119,7 +119,7 @@ def resolve_subdirectory(files: Path, directory: str) -> Path:
     return path
 
 
-async def _run(git: str, directory: Path, *args: str, more: Mapping[str, str] | None = None) -> str:
+async def _run_git(git: str, directory: Path, *args: str, more: Mapping[str, str] | None = None) -> str:
     """`more`: variables for its environment."""
     # Git gets no other settings of this host, of root or of the repository.
     proxies = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}

@@ -144,7 +144,7 @@ class Job(msgspec.Struct):
         """Whether keys of steps are of use."""
         return bool(self.caches) or self.noted is not None
 
-    def keep(self, image: str) -> None:
+    def pin_image(self, image: str) -> None:
         """Keep the layers of an image until the build ends, even for a removed image. A prune spares the image."""
         index = self.tools.store.index
         record = index.images.get(image)

@@ -169,9 +169,9 @@ class StepReporter:
             return
         if self._position is not None:
             self._position.reported.add(title)
-        self._show(title)
+        self._show_step(title)
 
-    def _show(self, title: str) -> None:
+    def _show_step(self, title: str) -> None:
         self._known = ""
         self._step = self.last = self._client.step(title, inputs=[self.last] if self.last is not None else [])
 
@@ -184,7 +184,7 @@ class StepReporter:
         layer, detail = message.get("id", ""), message.get("progressDetail")
         if self._step is not None and layer and detail is not None:
             over = message.get("status") in _LAYER_IS_HERE
-            self._step.amount(layer, detail.get("current", 0), detail.get("total", 0), done=over)
+            self._step.report_amount(layer, detail.get("current", 0), detail.get("total", 0), done=over)
 
     def note(self, text: str) -> None:
         return
@@ -198,7 +198,7 @@ class StepReporter:
 
     def on_cache_miss(self) -> None:
         if self._known:
-            self._show(self._known)
+            self._show_step(self._known)
 
     def mark_cached(self) -> None:
         self._known = ""

@@ -57,7 +57,7 @@ async def scan(job: Job, client: Client, images: Sequence[str]) -> dict[str, lis
     """The statements about each image. Raises the errors of pulls, and InvalidArgument for a scanner that fails."""
     name = job.request.scanner
     scanner = await _get_scanner_image(job, name)
-    return {image: await _scan(job, client, name, scanner, image) for image in dict.fromkeys(images)}
+    return {image: await _run_scanner(job, client, name, scanner, image) for image in dict.fromkeys(images)}
 
 
 async def _get_scanner_image(job: Job, name: str) -> ImageView:
@@ -67,11 +67,11 @@ async def _get_scanner_image(job: Job, name: str) -> ImageView:
         view = await job.tools.local_image(name, HOST)
     except NotFound:
         view = await store.resolve(await job.pull(name, None, ignore_progress))
-    job.keep(view.id)
+    job.pin_image(view.id)
     return view
 
 
-async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: str) -> list[Attestation]:
+async def _run_scanner(job: Job, client: Client, name: str, scanner: ImageView, image: str) -> list[Attestation]:
     tools, config = job.tools, scanner.config
     words = [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
     if not words:
@@ -80,7 +80,7 @@ async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: 
     try:
         async with contextlib.AsyncExitStack() as stack:
             view = await tools.store.resolve(image)
-            root = await stack.enter_async_context(tools.workspace.root(view.layers, tools.remap))
+            root = await stack.enter_async_context(tools.workspace.writable_root(view.layers, tools.remap))
             # Not the workspace's directory itself, whose cleanup trusts the names in it.
             target = await stack.enter_async_context(tools.workspace.directory()) / "out"
             await tools.disk.run(target.mkdir, 0o700)
@@ -94,7 +94,7 @@ async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: 
                 tmpfs={"/tmp": "exec"},
             )
             async with job.runner.run(scanner.id, command, _Listener(step)):
-                attestations = await tools.disk.run(_read, target, name)
+                attestations = await tools.disk.run(_read_statements, target, name)
     except CommandFailed as error:
         step.mark_failed(error.message)
         raise InvalidArgument(f"scanner {name} ended with exit code {error.code}") from error
@@ -105,7 +105,7 @@ async def _scan(job: Job, client: Client, name: str, scanner: ImageView, image: 
     return attestations
 
 
-def _read(directory: Path, scanner: str) -> list[Attestation]:
+def _read_statements(directory: Path, scanner: str) -> list[Attestation]:
     """The scanner's statements. It may have put links in the directory, which lead nowhere else."""
     top, attestations = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), []
     try:

@@ -52,7 +52,7 @@ async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
     InvalidArgument, NotFound."""
     _parse_source_date(request.build_args.get(EPOCH))
     text, ignore = await _read_build_files(tools, request, client)
-    analysis = await tools.disk.run(_analyze, text, request, _each_platform(request, client))
+    analysis = await tools.disk.run(_analyze_dockerfile, text, request, _each_platform(request, client))
     parts = analysis.parts
     warn(client, analysis.checks, analysis.findings)
     async with contextlib.AsyncExitStack() as stack, tools.store.ingest() as pins:
@@ -71,14 +71,14 @@ async def solve(tools: Tools, request: BuildRequest, client: Client) -> Built:
             noted=client.noted,
             checks=analysis.checks,
             classic=False,
-            layouts=partial(sources.layout, client),
+            layouts=partial(sources.import_from_layout, client),
         )
         stack.push_async_callback(sources.drop, job.stages)
         async with run_alongside(job.contexts.ahead()) if analysis.takes_files else contextlib.nullcontext():
             await sources.find(request, client)
             for image in sources.images:
                 pins.pin(image)
-            images = await _build(job, parts, client)
+            images = await _build_all_platforms(job, parts, client)
         attestations = await scan(job, client, images) if request.scanner else {}
     declared = analysis.declared
     if request.scanner and any(name.startswith("BUILDKIT_SBOM_SCAN_") for name in (*declared, *request.build_args)):
@@ -124,7 +124,7 @@ class _Analysis(msgspec.Struct, frozen=True):
     """The names of all ARGs."""
 
 
-def _analyze(text: str, request: BuildRequest, each_platform: Sequence[BuildRequest]) -> _Analysis:
+def _analyze_dockerfile(text: str, request: BuildRequest, each_platform: Sequence[BuildRequest]) -> _Analysis:
     """Takes time in proportion to the text, so it runs in a thread. Raises BuildFailed, InvalidArgument."""
     try:
         parsed = parse(text)
@@ -141,7 +141,7 @@ def _analyze(text: str, request: BuildRequest, each_platform: Sequence[BuildRequ
         plan=todo,
         parts=parts,
         checks=checks,
-        findings=checks.select(findings),
+        findings=checks.filter_findings(findings),
         paths=context_paths(wanted, todo.escape),
         takes_files=takes_files(wanted, todo.escape),
         declared={word.partition("=")[0] for step in parsed.instructions if step.name == "ARG" for word in step.args},
@@ -182,7 +182,7 @@ def _analyze_part(todo: Plan, request: BuildRequest, budget: Budget) -> _Part:
     return _Part(request, arguments, stages, platforms)
 
 
-async def _build(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
+async def _build_all_platforms(job: Job, parts: Sequence[_Part], client: Client) -> list[str]:
     """Build for all platforms at once; returns the images."""
     if len(parts) == 1 and not job.request.platforms:
         last = await build(job, parts[0].stages, lambda stage: _make_reporter(client, job, stage, {}), at_once=True)
@@ -290,15 +290,15 @@ class _Sources:
         for name in request.cache_from:
             try:
                 try:
-                    await self._use((await self._tools.local_image(name, None)).id)
+                    await self._use_image_as_cache((await self._tools.local_image(name, None)).id)
                 except NotFound:
-                    await self._pull(name, client)
+                    await self._pull_cache(name, client)
             except ShoalError as error:
                 client.warn(f"no cache from {name}: {error.message}")
         for directory, digest in request.client_caches.items():
             try:
                 if not await self._import_cache(
-                    CacheImporter(self._tools.registries).from_backend(client.caches(directory), digest)
+                    CacheImporter(self._tools.registries).from_backend(client.open_cache_directory(directory), digest)
                 ):
                     raise InvalidArgument("not a build cache")
             except ShoalError as error:
@@ -307,28 +307,28 @@ class _Sources:
             try:
                 before = set(self._tools.store.index.images)
                 for cache in await CacheImporter(self._tools.registries).from_github_actions(settings, self._stack):
-                    self._add(cache, before)
+                    self._add_cache(cache, before)
             except ShoalError as error:
                 client.warn(f"no cache from GitHub's cache service: {error.message}")
 
-    async def layout(self, client: Client, address: str, platform: Platform, report: Report) -> str:
+    async def import_from_layout(self, client: Client, address: str, platform: Platform, report: Report) -> str:
         """Bring an image from a directory of the client's; returns its id."""
         directory, _, digest = address.removeprefix(LAYOUT).partition("@")
         before = set(self._tools.store.index.images)
-        content_store = client.layout(directory.partition(":")[0])
+        content_store = client.open_image_layout(directory.partition(":")[0])
         image = await self._tools.registries.puller.read_image(content_store, digest, platform, report)
         self._brought.update({image} - before)
         return image
 
-    async def _pull(self, name: str, client: Client) -> None:
+    async def _pull_cache(self, name: str, client: Client) -> None:
         registries = self._tools.registries
         login = await client.login(references.parse(name).tagged().domain)
         if not await self._import_cache(
             CacheImporter(registries).from_registry(name, login, ignore_progress, self._stack)
         ):
-            await self._use(await self._tools.pull(name, login, ignore_progress))
+            await self._use_image_as_cache(await self._tools.pull(name, login, ignore_progress))
 
-    async def _use(self, image: str) -> None:
+    async def _use_image_as_cache(self, image: str) -> None:
         """Take the steps of an image."""
         self.images.append(image)
         steps = steps_within(await self._tools.store.config_bytes(image))
@@ -340,10 +340,10 @@ class _Sources:
         cache = await reading
         if cache is None:
             return False
-        self._add(cache, before)
+        self._add_cache(cache, before)
         return True
 
-    def _add(self, cache: BuildCache, before: Collection[str]) -> None:
+    def _add_cache(self, cache: BuildCache, before: Collection[str]) -> None:
         """`before`: the images of this host before the cache was read."""
         self._brought.update(set(cache.images).difference(before))
         self.images += cache.images

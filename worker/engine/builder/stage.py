@@ -67,7 +67,7 @@ class StageBuild:
         """Build the stage. Raises BuildFailed, whose cause is the error of the step."""
         with self._attribute_errors_to(self._stage.start):
             self._reporter.begin(self._stage.start)
-            triggers = await self._begin()
+            triggers = await self._resolve_base()
         if not self._job.classic:
             await self._validate_stage([*triggers, *self._stage.steps])
         for instruction in triggers:
@@ -103,7 +103,7 @@ class StageBuild:
         if image is None:
             return False
         self._reporter.begin(instruction)
-        self._layers.take(image, files)
+        self._layers.continue_from_cached(image, files)
         return True
 
     def _find_origins(self) -> list[list[Stage]]:
@@ -134,12 +134,12 @@ class StageBuild:
         try:
             await job.tools.disk.run(findings.extend, validating)
         except BadLine as error:
-            self._warn(findings)  # those up to the error
+            self._report_lint_findings(findings)  # those up to the error
             raise BuildFailed(error.message, error.line, error.last) from error
-        self._warn(findings)
+        self._report_lint_findings(findings)
 
-    def _warn(self, findings: Iterable[Finding]) -> None:
-        warn(self._job.client, self._job.checks, self._job.checks.select(findings))
+    def _report_lint_findings(self, findings: Iterable[Finding]) -> None:
+        warn(self._job.client, self._job.checks, self._job.checks.filter_findings(findings))
 
     @contextlib.contextmanager
     def _attribute_errors_to(self, instruction: Instruction) -> Iterator[None]:
@@ -164,7 +164,7 @@ class StageBuild:
 
     # --- FROM ---
 
-    async def _begin(self) -> list[Instruction]:
+    async def _resolve_base(self) -> list[Instruction]:
         """Take the base that FROM names; returns the triggers of the base. Named contexts win over stages, stages over
         images."""
         job, name = self._job, await self._base_name()
@@ -184,7 +184,7 @@ class StageBuild:
         name = await job.tools.disk.run(job.arguments.expand_meta, start.args[0], job.plan.escape, missing)
         if missing:
             known = job.arguments.declared_meta()
-            self._warn(
+            self._report_lint_findings(
                 await job.tools.disk.run(check_undeclared, sorted(missing), start.line, known, job.arguments.budget)
             )
         if not name:
@@ -199,7 +199,7 @@ class StageBuild:
     def _from_scratch(self) -> list[Instruction]:
         self._layers.files = Files(known=self._job.uses_cache_keys)
         self._reporter.note(" ---> \n")
-        self.state.stand_on(self.state.config if self._job.classic else {**self.state.config, "WorkingDir": "/"})
+        self.state.inherit_config(self.state.config if self._job.classic else {**self.state.config, "WorkingDir": "/"})
         return []
 
     async def _from_stage(self, base: StageBuild) -> list[Instruction]:
@@ -211,7 +211,7 @@ class StageBuild:
         self.state.order, self.state.placed = dict(base.state.order), base.state.placed
         if not self._job.classic:
             self.state.args = self._job.arguments.for_stage(base.state.args)
-        return await self._inherit(view)
+        return await self._inherit_from_base(view)
 
     async def _from_image(self, name: str, reference: str) -> list[Instruction]:
         """`name`: as the Dockerfile calls the image."""
@@ -225,13 +225,13 @@ class StageBuild:
         if wanted is not None and not self._job.classic:
             self._layers.relabelled = own.usual != wanted
             if wanted.rank(own) is None:
-                self._warn([other_platform(name, own, wanted, self._stage.start.line)])
+                self._report_lint_findings([other_platform(name, own, wanted, self._stage.start.line)])
         self._layers.files = self._layers.files_of(base.id, wanted)
-        return await self._inherit(base)
+        return await self._inherit_from_base(base)
 
     async def _from_context(self, name: str) -> list[Instruction]:
         """Make the base of a directory of the client's."""
-        self.state.stand_on(self.state.config)
+        self.state.inherit_config(self.state.config)
         layers, disk = self._layers, self._job.tools.disk
         files = await self._job.contexts.get(name)
         async with contextlib.AsyncExitStack() as stack:
@@ -239,17 +239,17 @@ class StageBuild:
                 sources.find_sources, open_on_stack(stack, files), ".", what="FROM", unpack=False, from_context=True
             )
             command = layers.nop_command(f"{NOP}FROM {sources.combined_digest(matches)}")
-            async with layers.turn(command) as done:
+            async with layers.lock_step(command) as done:
                 if not done:
                     async with layers.root() as root:
                         await disk.run(copystep.copy_all, root, matches, "/", FileAttrs())
                         await layers.commit_root(command, root)
         return []
 
-    async def _inherit(self, base: ImageView) -> list[Instruction]:
+    async def _inherit_from_base(self, base: ImageView) -> list[Instruction]:
         """Stand on the base's layers and configuration; returns the base's triggers, which end with this stage."""
-        self._layers.stand_on(base.id)
-        self.state.stand_on({**default_settings(), **base.config, "OnBuild": None, "Image": base.id})
+        self._layers.set_base_image(base.id)
+        self.state.inherit_config({**default_settings(), **base.config, "OnBuild": None, "Image": base.id})
         self._reporter.mark_done("")
         texts = base.config.get("OnBuild")
         if not texts:
@@ -297,7 +297,7 @@ class StageBuild:
             command[-1] += f" --chown={user}"
         path = join("/", config["WorkingDir"]) if instruction.name == "WORKDIR" else ""
         files = cachekey.keys_after_workdir(layers.files, path, user) if path else None
-        async with layers.turn(command, files=files) as done:
+        async with layers.lock_step(command, files=files) as done:
             if done:
                 return
             if not path:

@@ -33,7 +33,7 @@ class _TextStep:
         if lines:
             self._write_line(f"\n#{self._number} ".join(line.decode(errors="replace") for line in lines))
 
-    def amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
+    def report_amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
         if done:
             self._write_line(f"{what} done")
 
@@ -86,7 +86,7 @@ class TextClient:
     async def login(self, registry: str) -> AuthConfig | None:
         return login_for(registry, self._auths)
 
-    def caches(self, directory: str) -> ContentStore:
+    def open_cache_directory(self, directory: str) -> ContentStore:
         raise NotSupported(f"a build without a session cannot read the client's directory {directory}")
 
-    layout = caches
+    open_image_layout = open_cache_directory

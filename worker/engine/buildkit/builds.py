@@ -93,7 +93,7 @@ class Build:
         except TimeoutError:
             raise NotFound(f"no such job {self.ref[:64]}") from None
 
-    def give_back(self, result: ReturnRequest) -> None:
+    def set_client_result(self, result: ReturnRequest) -> None:
         """The client's last word: the image to export, or an error."""
         if not self._returned.done():
             self._returned.set_result(result)
@@ -101,7 +101,7 @@ class Build:
     async def wait_for_return(self) -> ReturnRequest:
         return await asyncio.shield(self._returned)
 
-    def keep(self, image: str) -> None:
+    def pin_image(self, image: str) -> None:
         """Save the image from prunes until the build ends."""
         if self._pins is not None and not self.over:
             self._pins.pin(image)

@@ -120,7 +120,7 @@ class Connection:
         """Send as much as the peer accepts now; returns the number of sent bytes. Raises Cancelled."""
         async with self._writing:
             self.check()
-            size, data = self._frames.data(exchange, body, last=last)
+            size, data = self._frames.encode_data(exchange, body, last=last)
             try:
                 if data:
                     await self._write(data)
@@ -157,7 +157,7 @@ class Call(Generic[Send, M]):
                 await asyncio.sleep(0)
                 return [decode(self._kind, data) for data in messages]
             if self._exchange.ended:
-                _check(self._exchange)
+                _raise_peer_error(self._exchange)
                 return []
             self._connection.check()
             self._connection.read_all(self._exchange)
@@ -170,7 +170,7 @@ class Call(Generic[Send, M]):
         async with self._sending:
             while body or last:
                 if self._exchange.ended:
-                    _check(self._exchange)
+                    _raise_peer_error(self._exchange)
                     raise Upstream("the client ended the exchange")
                 self._capacity.clear()
                 sent = await self._connection.send(self._exchange, body, last=last)
@@ -210,7 +210,7 @@ def _take_messages(came: bytearray) -> list[bytes]:
     return messages
 
 
-def _check(exchange: Exchange) -> None:
+def _raise_peer_error(exchange: Exchange) -> None:
     """Raise the peer's error if the call has ended with an error."""
     code = exchange.said.get("grpc-status")
     message = urllib.parse.unquote(exchange.said.get("grpc-message", ""), errors="surrogateescape")

@@ -66,7 +66,7 @@ class History:
         entry = self._entries[ref] = _Entry(begun)
         while len(self._entries) > RECORDS_MAX and (old := self._find_oldest_removable()):
             self._remove(old)
-        self._emit(_STARTED, entry)
+        self._emit_event(_STARTED, entry)
         error: Status | None = Status(code=_CANCELLED_CODE, message=CANCELED)
         try:
             yield
@@ -81,7 +81,7 @@ class History:
             entry.record.error = error
             entry.record.completed = self._current_timestamp()
             if self._entries.get(ref) is entry:
-                self._emit(_COMPLETE, entry)
+                self._emit_event(_COMPLETE, entry)
 
     def record_request(self, ref: str, frontend: str, options: Mapping[str, str]) -> None:
         """Note what the build was asked for. buildx says so after the build has begun."""
@@ -111,7 +111,7 @@ class History:
 
     # --- clients ---
 
-    def log(self, ref: str) -> Sequence[StatusResponse] | None:
+    def progress_of(self, ref: str) -> Sequence[StatusResponse] | None:
         """The progress of a build that has ended; None for any other."""
         entry = self._entries.get(ref)
         return entry.news if entry is not None and entry.record.completed is not None else None
@@ -151,9 +151,9 @@ class History:
         return next(gone, "")
 
     def _remove(self, ref: str) -> None:
-        self._emit(_DELETED, self._entries.pop(ref))
+        self._emit_event(_DELETED, self._entries.pop(ref))
 
-    def _emit(self, kind: int, entry: _Entry) -> None:
+    def _emit_event(self, kind: int, entry: _Entry) -> None:
         for queue in self._listeners:
             queue.put_nowait(HistoryEvent(type=kind, record=entry.record))
 

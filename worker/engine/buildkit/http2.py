@@ -93,7 +93,7 @@ class Frames:
             out += _encode_frame(_CONTINUATION if index else _HEADERS, last, exchange.number, part)
         return exchange, bytes(out)
 
-    def data(self, exchange: Exchange, body: memoryview, *, last: bool) -> tuple[int, bytes]:
+    def encode_data(self, exchange: Exchange, body: memoryview, *, last: bool) -> tuple[int, bytes]:
         """Number of body bytes that can be sent now, and their frames. `last`: the body ends here."""
         size = max(min(len(body), self._window, exchange.window), 0)
         self._window -= size

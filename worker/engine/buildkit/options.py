@@ -33,7 +33,7 @@ def read(
     `inputs`: images of earlier builds of the same client, by the client's names. `host_network`: the client allows
     steps the host's network. Raises: InvalidArgument, NotSupported.
     """
-    _refuse(frontend, options)
+    _refuse_unsupported_options(frontend, options)
     contexts, paths = _parse_named_contexts(options, inputs)
     context = options.get("context", "")
     paths[CONTEXT] = context or options.get("contextkey", CONTEXT)
@@ -101,7 +101,7 @@ def is_address(path: str) -> bool:
     return "://" in path or path.startswith(("git@", "github.com/"))
 
 
-def _refuse(frontend: str, options: Mapping[str, str]) -> None:
+def _refuse_unsupported_options(frontend: str, options: Mapping[str, str]) -> None:
     image = options.get("source", "") if frontend == GATEWAY else ""
     if image and not is_built_in(image):
         raise _other_frontend(image)

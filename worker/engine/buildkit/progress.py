@@ -54,7 +54,7 @@ class Progress:
     def now(self) -> Timestamp:
         return Timestamp.of(self._clock.now_ns())
 
-    def begin(self, name: str, inputs: Sequence[object] = ()) -> ProgressStep:
+    def begin_step(self, name: str, inputs: Sequence[object] = ()) -> ProgressStep:
         return ProgressStep(self, name, [step.digest for step in inputs if isinstance(step, ProgressStep)])
 
     def warn(self, short: str, url: str, source: SourceInfo | None, line: int) -> None:
@@ -162,7 +162,7 @@ class ProgressStep:
                 )
             )
 
-    def amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
+    def report_amount(self, what: str, current: int, total: int = 0, *, done: bool = False) -> None:
         now = self._progress.now()
         self._progress.report_status(
             VertexStatus(

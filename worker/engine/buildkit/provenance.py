@@ -148,7 +148,7 @@ def build_provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attest
         data = base64.b64encode(story.source.data).decode()
         about["source"] = {"infos": [{"filename": story.source.filename, "language": "Dockerfile", "data": data}]}
     parameters, nothing_left_out = _build_parameters(options, story, own)
-    start = _start(story, materials)
+    start = _config_source(story, materials)
     times = [rfc3339nano(time_ns) for time_ns in (story.started_ns, story.finished_ns)]
     described = [material.as_json() for material in materials]
     if options.version == "v1":
@@ -235,7 +235,7 @@ def _is_elsewhere(path: str) -> bool:
     return is_address(path) and not path.startswith(f"http://{SESSION_HOST}/")
 
 
-def _start(story: BuildMetadata, materials: Sequence[Material]) -> dict[str, Any]:
+def _config_source(story: BuildMetadata, materials: Sequence[Material]) -> dict[str, Any]:
     """The file that the build began with, and its address."""
     address = story.locations.get(CONTEXT, "")
     config_source: dict[str, Any] = {}

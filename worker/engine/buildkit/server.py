@@ -104,7 +104,7 @@ class Server:
         try:
             await self._sessions.serve(_CallStream(context), *names)
         except ShoalError as error:
-            await _abort(context, to_status(error))
+            await _abort_with_status(context, to_status(error))
 
 
 class _CallStream:
@@ -155,7 +155,7 @@ def _unary_handler(kind: type[Message], act: Callable[[Any, str], Awaitable[Mess
         try:
             return encode(await act(decode(kind, data), _build_of(context)))
         except Exception as error:
-            await _fail(context, error)
+            await _abort_with_error(context, error)
             raise
 
     return grpc.unary_unary_rpc_method_handler(respond)
@@ -176,23 +176,23 @@ def _stream_handler(
                 async for message in messages:
                     yield encode(message)
         except Exception as error:
-            await _fail(context, error)
+            await _abort_with_error(context, error)
             raise
 
     return grpc.unary_stream_rpc_method_handler(respond)
 
 
-async def _fail(context: grpc.aio.ServicerContext, error: Exception) -> None:
+async def _abort_with_error(context: grpc.aio.ServicerContext, error: Exception) -> None:
     if isinstance(error, grpc.aio.BaseError):
         raise error  # the call has its response already, or the server has stopped
     if isinstance(error, Failed):
-        await _abort(context, error.status)
+        await _abort_with_status(context, error.status)
     if not isinstance(error, ShoalError):
         log.error("a call of BuildKit's protocol failed", exc_info=error)
         error = Internal(f"internal error: {type(error).__name__}: {error}")
-    await _abort(context, to_status(error))
+    await _abort_with_status(context, to_status(error))
 
 
-async def _abort(context: grpc.aio.ServicerContext, status: Status) -> None:
+async def _abort_with_status(context: grpc.aio.ServicerContext, status: Status) -> None:
     details = (("grpc-status-details-bin", encode(status)),)
     await context.abort(code_of(status), status.message, trailing_metadata=details)

@@ -122,7 +122,7 @@ class Service:
             check_names(self._sessions.limits, exporters, caches)
             built: Built | None
             if request.frontend:
-                built = await self._build(build, owner, _read(request, owner), request)
+                built = await self._build(build, owner, _parse_solve_request(request, owner), request)
             else:
                 built = _images_chosen_by_client(build, await build.wait_for_return())
             response = await self._export(build, owner, built, caches)
@@ -175,7 +175,7 @@ class Service:
         if any(entry.type == INLINE for entry in caches):
             built = await exporting.with_cache(built, steps)
             for image in (built.image, *built.platforms.values()):
-                build.keep(image)
+                build.pin_image(image)
         response = await exporting.export(built, build.exporters) if build.exporters else {}
         for entry in caches:
             if entry.type != INLINE:
@@ -184,7 +184,7 @@ class Service:
 
     async def status(self, request: StatusRequest) -> AsyncIterator[StatusResponse]:
         """The progress of a build; of an ended build, what was reported before."""
-        if (log := self.history.log(request.ref)) is not None:
+        if (log := self.history.progress_of(request.ref)) is not None:
             for news in log:
                 yield news
             return
@@ -214,11 +214,13 @@ class Service:
         with self._builds.part_of(ref) as build:
             subrequest = _SUBREQUESTS.get(request.options.get("requestid", ""))
             if subrequest is not None:
-                return BridgeSolved(result=Result(metadata=await self._describe(build, request, subrequest)))
+                return BridgeSolved(result=Result(metadata=await self._answer_subrequest(build, request, subrequest)))
             owner = await build.owner()
             self.history.record_request(ref, request.frontend, request.options)
             return BridgeSolved(
-                result=await self._make_result(build, await self._build(build, owner, _read(request, owner), request))
+                result=await self._make_result(
+                    build, await self._build(build, owner, _parse_solve_request(request, owner), request)
+                )
             )
 
     async def _make_result(self, build: Build, built: Built) -> Result:
@@ -238,7 +240,7 @@ class Service:
     async def give_back(self, ref: str, request: ReturnRequest) -> Empty:
         with self._builds.part_of(ref) as build:
             await build.owner()
-            build.give_back(request)
+            build.set_client_result(request)
         return Empty()
 
     async def evaluate(self, ref: str, request: EvaluateRequest) -> Empty:
@@ -250,7 +252,7 @@ class Service:
 
     # --- calls of the frontend ---
 
-    async def _describe(self, build: Build, request: BridgeSolve, subrequest: Subrequest) -> dict[str, bytes]:
+    async def _answer_subrequest(self, build: Build, request: BridgeSolve, subrequest: Subrequest) -> dict[str, bytes]:
         """Answer a question about the Dockerfile, without a build."""
         options = {key: value for key, value in request.options.items() if key != "requestid"}
         parsed = read(request.frontend, options, {})
@@ -280,7 +282,7 @@ class Service:
         build.stages += built.stages
         build.attestations |= built.attestations
         for image in {built.image, *built.platforms.values(), *built.stages}:
-            build.keep(image)
+            build.pin_image(image)
         return built
 
     async def _solve(
@@ -310,7 +312,7 @@ class Service:
             )
 
 
-def _read(request: AttestationRequest, owner: Owner) -> BuildRequest:
+def _parse_solve_request(request: AttestationRequest, owner: Owner) -> BuildRequest:
     inputs = {name: image_of(definition) for name, definition in request.inputs.items()}
     return read(request.frontend, request.options, inputs, host_network=owner.host_network)
 

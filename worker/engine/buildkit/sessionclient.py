@@ -85,7 +85,7 @@ class SessionClient:
     # --- reports ---
 
     def step(self, name: str, *, inputs: Sequence[Step] = ()) -> Step:
-        return self._progress.begin(name, inputs)
+        return self._progress.begin_step(name, inputs)
 
     def warn(self, short: str, *, line: int = 0, url: str = "") -> None:
         self._progress.warn(short, url, self.source, line)
@@ -103,7 +103,7 @@ class SessionClient:
             files = await self._fetch_remote(source)
             if without:
                 await self._directories.disk.run(leave_out, files, without)
-            await self._look_at(name, files)
+            await self._record_dockerfile(name, files)
             yield files
             return
         small = name == DOCKERFILE or (bool(only) and all(path.endswith(IGNORE_FILE) for path in only))
@@ -112,18 +112,18 @@ class SessionClient:
         what = "dockerfile" if name == DOCKERFILE else CONTEXT
 
         async def receive(receiver: Receiver) -> None:
-            with self._progress.begin(self._format_title(name, small)) as step:
+            with self._progress.begin_step(self._format_title(name, small)) as step:
                 async with self._session.call(FILES, Packet, options) as stream:
                     await receive_directory(
                         stream,
                         receiver,
                         self._directories.disk,
-                        lambda count: step.amount(f"transferring {what}:", count),
+                        lambda count: step.report_amount(f"transferring {what}:", count),
                     )
-                step.amount(f"transferring {what}:", receiver.received, done=True)
+                step.report_amount(f"transferring {what}:", receiver.received, done=True)
 
         async with self._directories.trees.receive_tree(key, receive) as files:
-            await self._look_at(name, files)
+            await self._record_dockerfile(name, files)
             yield files
 
     def _format_title(self, name: str, small: bool) -> str:
@@ -136,20 +136,20 @@ class SessionClient:
     async def _fetch_remote(self, address: str) -> Path:
         async with self._fetching:
             if address not in self._fetched:
-                with self._progress.begin("[internal] load remote build context"):
+                with self._progress.begin_step("[internal] load remote build context"):
                     work = await self._stack.enter_async_context(self._directories.workspace.directory())
                     self._fetched[address], commit = await fetch(address, self._session, work, self._directories.disk)
                     if commit:
                         self.commits[address] = commit
             return self._fetched[address]
 
-    async def _look_at(self, name: str, files: Path) -> None:
+    async def _record_dockerfile(self, name: str, files: Path) -> None:
         """Remember the Dockerfile, to show lines in errors. Raises BuildFailed for a foreign `# syntax=` line."""
         if name != DOCKERFILE or self.source is not None:
             return
         wanted = self._request.dockerfile
         for path in (wanted,) if wanted else (DEFAULT_DOCKERFILE, DEFAULT_DOCKERFILE.lower()):
-            data = await self._directories.disk.run(_read, files, path)
+            data = await self._directories.disk.run(_read_client_file, files, path)
             if data is not None:
                 self.source = SourceInfo(filename=path, data=data)
                 _check_syntax(data)
@@ -171,10 +171,10 @@ class SessionClient:
     async def login(self, registry: str) -> AuthConfig | None:
         return await login(self._session, registry)
 
-    def caches(self, directory: str) -> ContentStore:
+    def open_cache_directory(self, directory: str) -> ContentStore:
         return Contents(self._session, directory)
 
-    def layout(self, directory: str) -> ContentStore:
+    def open_image_layout(self, directory: str) -> ContentStore:
         return Contents(self._session, directory, kind="oci")
 
 
@@ -190,7 +190,7 @@ async def login(session: Session, registry: str) -> AuthConfig | None:
     return AuthConfig(identitytoken=credentials.secret, serveraddress=registry) if credentials.secret else None
 
 
-def _read(files: Path, path: str) -> bytes | None:
+def _read_client_file(files: Path, path: str) -> bytes | None:
     root = os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         with open_file(root, path) as file:

@@ -86,7 +86,7 @@ class Layout(msgspec.Struct, frozen=True):
     def upper(self, container_id: str) -> Root:
         return Root(self.directory(container_id) / "upper")
 
-    def work(self, container_id: str) -> Path:
+    def work_directory(self, container_id: str) -> Path:
         return self.directory(container_id) / "work"
 
     def merged_root(self, container_id: str) -> Root:

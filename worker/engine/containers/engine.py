@@ -72,8 +72,8 @@ class Containers:
         self.get_early_health_ns = health.get_early_ns
 
         def began(container: Container) -> None:
-            health.begin(container)
-            log_shipper.begin(container)
+            health.start_watching(container)
+            log_shipper.start_shipping(container)
 
         runs = Supervisor(deps, rootfs, starter, self.execs, began)
         self.host_kills = runs.host_kills
@@ -129,7 +129,7 @@ class Containers:
             log.warning("AppArmor is on, but apparmor_parser is missing: containers have no profile of their own")
         await self._restorer.restore()
         for container in self._deps.store.all():
-            self._log_shipper.begin(container)
+            self._log_shipper.start_shipping(container)
 
     async def close(self) -> None:
         """Stop watching; containers run on."""

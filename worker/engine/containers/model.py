@@ -124,7 +124,7 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
         return self.fleeting and all(mount.type != "volume" for mount in self.mounts)
 
 
-def stand_in(container_id: str, damaged: Damaged, taken: Collection[str]) -> ContainerRecord:
+def placeholder_record(container_id: str, damaged: Damaged, taken: Collection[str]) -> ContainerRecord:
     """A dead container in place of an unreadable record: listed with the reason, and removable with all its files.
     `taken` are the names of other containers."""
     fields = damaged.fields

@@ -47,7 +47,7 @@ class NewData:
         self.is_expected = False
         """A volume of the image was empty, so no early check may run at all."""
 
-    async def note(self, path: Path, destination: str, subpath: str = "") -> None:
+    async def record_mount(self, path: Path, destination: str, subpath: str = "") -> None:
         """For each writable mount, before the image or the program writes to it."""
         if await _is_empty(path, subpath, on_error=True):
             self._were_empty.append((path, subpath))

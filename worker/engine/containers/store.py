@@ -19,7 +19,7 @@ from api.types.container import HostConfig
 from base.ids import with_prefix
 from worker.engine.containers.config.links import is_on_default_bridge, parse_link
 from worker.engine.containers.config.names import random_name
-from worker.engine.containers.model import TABLE, ContainerRecord, stand_in
+from worker.engine.containers.model import TABLE, ContainerRecord, placeholder_record
 from worker.engine.containers.newdata import NewData
 from worker.engine.containers.states import LIVE, WITH_PROCESS, Status, may_follow
 from worker.engine.database.records import Delete, Put, Records
@@ -152,7 +152,7 @@ class ContainerStore:
             self._containers[record.id] = Container(record)
             self._names[record.name] = record.id
         for key, damaged in bad.items():
-            record = stand_in(key, damaged, self._names)
+            record = placeholder_record(key, damaged, self._names)
             container = self._containers[key] = Container(record)
             container.damaged = True
             self._names[record.name] = key

@@ -46,10 +46,12 @@ class Subpaths:
             return
         path = self._directory / hex_id()
         try:
-            await pathcalls.run(whole, partial(_mount, whole, subpath, path), undo=lambda _: take_away(path))
+            await pathcalls.run(
+                whole, partial(_mount_subpath, whole, subpath, path), undo=lambda _: remove_mount_point(path)
+            )
             yield path
         finally:
-            await to_its_end(self._disk.run(take_away, path))
+            await to_its_end(self._disk.run(remove_mount_point, path))
 
     @contextlib.asynccontextmanager
     async def mount_image(self, layers: Sequence[Path], remap: Remap) -> AsyncIterator[Path]:
@@ -59,14 +61,14 @@ class Subpaths:
             await to_its_end(self._disk.run(_mount_image, layers, self._empty, path, remap))
             yield path
         finally:
-            await to_its_end(self._disk.run(take_away, path))
+            await to_its_end(self._disk.run(remove_mount_point, path))
 
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
         await self._disk.run(take_away_all, self._directory)
 
 
-def _mount(whole: Path, subpath: str, mountpoint: Path) -> None:
+def _mount_subpath(whole: Path, subpath: str, mountpoint: Path) -> None:
     mountpoint.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     root = os.open(whole, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -96,7 +98,7 @@ def _mount_image(layers: Sequence[Path], empty: Path, path: Path, remap: Remap) 
     remap.readonly_overlay([empty, *layers], path)  # the kernel wants two layers or more
 
 
-def take_away(path: Path) -> None:
+def remove_mount_point(path: Path) -> None:
     """Unmount and remove a mount point. Idempotent. Containers keep their bound files."""
     while mounts.umount(path):
         pass
@@ -110,4 +112,4 @@ def take_away(path: Path) -> None:
 def take_away_all(directory: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
         for name in os.listdir(directory):
-            take_away(directory / name)
+            remove_mount_point(directory / name)

@@ -96,13 +96,13 @@ class Mirror:
                     if path.exists():
                         return
                     path.parent.chmod(path.parent.stat().st_mode & ~stat.S_ISVTX)
-                _write(path, document)
+                _write_in_place(path, document)
             return
         try:
-            _write(path, document)
+            _write_in_place(path, document)
         except FileNotFoundError:
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            _write(path, document)
+            _write_in_place(path, document)
 
     def drop(self, table: str, key: str) -> None:
         """The record is gone. Raises OSError."""
@@ -199,7 +199,7 @@ class MirrorFile(msgspec.Struct, frozen=True):
     def write(self, line: bytes) -> None:
         """Raises OSError."""
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _write(self.path, _append_checksum(line))
+        _write_in_place(self.path, _append_checksum(line))
 
 
 def read(path: Path) -> Copy | None:
@@ -266,7 +266,7 @@ def _checked_line(path: Path) -> bytes | None:
     return line if rest == b"%d\n" % zlib.crc32(line) else None
 
 
-def _write(path: Path, data: bytes) -> None:
+def _write_in_place(path: Path, data: bytes) -> None:
     """In place, because a rename over the old file would wait for the disk."""
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:

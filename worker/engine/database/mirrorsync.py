@@ -51,7 +51,7 @@ class MirrorSync:
         for (table, key), value in due.items():
             self._write_file(table, key, value)
         if due and self._complete:
-            self._mark(sequence)
+            self._save_position(sequence)
         self._failing = bool(self._due)
 
     def _write_file(self, table: str, key: str, value: bytes | None) -> None:
@@ -64,13 +64,13 @@ class MirrorSync:
             if not (self._due or self._failing):
                 log.warning("second copy of a record is late table=%s key=%r reason=%s", table, key, error)
             self._due[table, key] = value
-        self._count(table, key, there=value is not None)
+        self._track_file(table, key, there=value is not None)
 
-    def _count(self, table: str, key: str, *, there: bool) -> None:
+    def _track_file(self, table: str, key: str, *, there: bool) -> None:
         if self._copies.is_persistent(table):
             (self._filed.add if there else self._filed.discard)((table, key))
 
-    def _mark(self, sequence: int) -> None:
+    def _save_position(self, sequence: int) -> None:
         try:
             position = MirrorPosition(sequence=sequence, count=len(self._filed), complete=not self._due)
             self._copies.mirror_file("mark").write(msgspec.json.encode(position))
@@ -80,7 +80,7 @@ class MirrorSync:
                 log.warning("the mark of the second copies is late reason=%s", error)
             self._mark_fails = True
 
-    def look(self, db: sqlite3.Connection, table: str, after: str, damaged: Collection[str]) -> str:
+    def repair_next_files(self, db: sqlite3.Connection, table: str, after: str, damaged: Collection[str]) -> str:
         """Write missing and outdated files for the next records after a key. A crash, a power failure or an earlier
         release leaves such files. Files of `damaged` records stay: they may be the only copy left.
 
@@ -90,7 +90,7 @@ class MirrorSync:
         for key, value in rows:
             if key not in damaged and not self._copies.is_up_to_date(table, key, value):
                 self._write_file(table, key, value)
-            self._count(table, key, there=True)
+            self._track_file(table, key, there=True)
         if rows:
             return rows[-1][0]
         self._finish_table(db, table)
@@ -104,4 +104,4 @@ class MirrorSync:
         self._tables.add(table)
         self._complete = database.list_tables(db) <= self._tables
         if self._complete:
-            self._mark(database.read_sequence(db))
+            self._save_position(database.read_sequence(db))

@@ -103,10 +103,10 @@ class Records:
         """Whether no record was lost. After a loss, callers must not remove anything only for lack of a record."""
         return self.recovery is None or self.recovery.whole
 
-    async def settle(self) -> None:
+    async def accept_record_loss(self) -> None:
         """An operator accepts the loss of records: `whole` is True from now on. Raises Internal."""
         if not self.whole:
-            await self._pool.run(self._writer.settle)
+            await self._pool.run(self._writer.accept_record_loss)
 
     async def write(self, *changes: Put | Delete, fleeting: bool = False, happened: bool = False) -> None:
         """Make all changes in a single transaction; on return they are on disk.
@@ -178,7 +178,7 @@ class Records:
     async def _look_at_files(self, table: str, damaged: Collection[str]) -> None:
         """In small steps: other callers want to write, too."""
         after = ""
-        while last := await self._pool.run(self._writer.look, table, after, damaged):
+        while last := await self._pool.run(self._writer.repair_next_mirror_files, table, after, damaged):
             after = last
 
     async def strays(self, table: str, kind: type[T]) -> dict[str, T]:

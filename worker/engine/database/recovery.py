@@ -56,7 +56,7 @@ def open_or_rebuild(
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     position = copies.mark()
-    reason, detail = _diagnose(path, position)
+    reason, detail = _why_rebuild_needed(path, position)
     if (
         reason in (MISSING, EMPTY)
         and position is None
@@ -65,7 +65,7 @@ def open_or_rebuild(
     ):
         reason = ""  # the first start ever
     if reason:
-        recovery = _rebuild(path, copies, position, reason, detail)
+        recovery = _rebuild_from_mirror(path, copies, position, reason, detail)
         copies.mirror_file(_MIRROR_FILE).write(msgspec.json.encode(recovery))
         return database.connect(path), recovery
     return database.connect(path), last_recovery(copies)
@@ -87,7 +87,7 @@ def _has_entries(directory: Path) -> bool:
     return directory.is_dir() and any(directory.iterdir())
 
 
-def _diagnose(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
+def _why_rebuild_needed(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
     """The reason to rebuild the file, with SQLite's words for damage; empty for a good file."""
     if not path.exists():
         return MISSING, ""
@@ -105,7 +105,9 @@ def _diagnose(path: Path, position: MirrorPosition | None) -> tuple[str, str]:
     return (OLDER if behind else ""), ""
 
 
-def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason: str, detail: str) -> Recovery:
+def _rebuild_from_mirror(
+    path: Path, copies: Mirror, position: MirrorPosition | None, reason: str, detail: str
+) -> Recovery:
     before = last_recovery(copies)
     kept = database.set_aside(path, aside_name(path, reason).name)
     unreadable: list[str] = []
@@ -121,7 +123,7 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
     if not whole and kept:
         for table, key, value in database.salvage(kept[0]):
             rows.setdefault((table, key), value)
-    _build(path, rows, position.sequence if position is not None else 0)
+    _write_new_database(path, rows, position.sequence if position is not None else 0)
     counts = dict(Counter(table for table, _ in rows))
     log.error(
         "records rebuilt from their second copies file=%s reason=%s%s kept=%s found=%s%s",
@@ -144,7 +146,7 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
     )
 
 
-def _build(path: Path, rows: Mapping[tuple[str, str], bytes], sequence: int) -> None:
+def _write_new_database(path: Path, rows: Mapping[tuple[str, str], bytes], sequence: int) -> None:
     """Write the new file under a temporary name, then rename it."""
     fresh = path.with_name(f"{path.name}.new")
     for old in [fresh.with_name(fresh.name + end) for end in database.COMPANIONS]:

@@ -54,7 +54,7 @@ class Spool:
         if file.sequence == sequence:
             self._add_waiting(file.waiting)
 
-    def keep(self, changes: Iterable[Change], sequence: int, *, fleeting: bool) -> None:
+    def add_changes(self, changes: Iterable[Change], sequence: int, *, fleeting: bool) -> None:
         """Add changes; a later change of the same record replaces an earlier change."""
         self._add_waiting(Waiting(change, fleeting) for change in changes)
         if self._path is None:

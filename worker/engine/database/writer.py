@@ -73,7 +73,7 @@ class Writer:
         self.db.close()
         self._db, self._aside = file, False
 
-    def settle(self) -> None:
+    def accept_record_loss(self) -> None:
         """An operator accepts the loss of records. Raises Internal."""
         if self.recovery is not None:
             try:
@@ -102,7 +102,7 @@ class Writer:
                 raise Internal(words) from error
             if not waiting and not self._aside:
                 log.error("records are written later, for the disk refuses them reason=%s", diskerrors.describe(error))
-            self._late.keep(changes, self._sequence, fleeting=fleeting)
+            self._late.add_changes(changes, self._sequence, fleeting=fleeting)
             return False
         faultpoint.reach_records(tables, "after")
         for entry in waiting:
@@ -136,9 +136,9 @@ class Writer:
         """Write all due mirror copies."""
         self._filing.flush(self._sequence)
 
-    def look(self, table: str, after: str, damaged: Collection[str]) -> str:
-        """See `MirrorSync.look`."""
-        return self._filing.look(self.db, table, after, damaged)
+    def repair_next_mirror_files(self, table: str, after: str, damaged: Collection[str]) -> str:
+        """See `MirrorSync.repair_next_files`."""
+        return self._filing.repair_next_files(self.db, table, after, damaged)
 
     def copy(self, table: str, key: str) -> bytes | None:
         """The mirror copy of a record; None for an unreadable copy."""

@@ -44,7 +44,7 @@ class Subscription:
         self.is_internal = False
         """The daemon itself reads it."""
 
-    def offer(self, message: EventMessage) -> None:
+    def enqueue_if_matching(self, message: EventMessage) -> None:
         """Queue a message if it passes the filters; called by the bus."""
         if self._lagged or not matches(message, self._filters, whole_names=self._whole_names):
             return
@@ -139,7 +139,7 @@ class EventBus:
         if scope == "swarm" and self.keep is not None:
             self.keep(message)
         for subscriber in tuple(self._subscribers):
-            subscriber.offer(message)
+            subscriber.enqueue_if_matching(message)
 
     def subscribe(
         self,
@@ -156,7 +156,7 @@ class EventBus:
         if replay:
             for message in heapq.merge(*self._history.values(), key=lambda message: message.time_ns):
                 if message.time_ns >= (since_ns or 0):
-                    subscription.offer(message)
+                    subscription.enqueue_if_matching(message)
         self._subscribers.add(subscription)
         return subscription
 

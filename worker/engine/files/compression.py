@@ -121,7 +121,7 @@ class LayerReader:
         """Uncompressed bytes so far."""
         self._buffer = memoryview(b"")
 
-    def _fill(self) -> None:
+    def _fill_buffer(self) -> None:
         if self._stop is not None and self._stop.is_set():
             raise Cancelled("context canceled")
         data = _read_chunk(self._plain)
@@ -138,7 +138,7 @@ class LayerReader:
     def read(self, size: int, /) -> bytes:
         """Up to `size` bytes; b"" at the end."""
         if not self._buffer:
-            self._fill()
+            self._fill_buffer()
         data, self._buffer = self._buffer[:size], self._buffer[size:]
         return bytes(data)
 
@@ -147,11 +147,11 @@ class LayerReader:
         assert self._hash is not None, "made without hashing"
         end = self.size
         self._buffer = memoryview(b"")
-        self._fill()
+        self._fill_buffer()
         while self._buffer:
             if self.size - end > limits.TRAILING_MAX:
                 raise InvalidArgument(f"layer has more than {limits.TRAILING_MAX} bytes after the end of its archive")
-            self._fill()
+            self._fill_buffer()
         return "sha256:" + self._hash.hexdigest()
 
 

@@ -31,7 +31,7 @@ def make_directories(root: int, path: str, owner: tuple[int, int] | None = (0, 0
             os.close(open_in_root(root, current, os.O_PATH | os.O_DIRECTORY))
         except FileNotFoundError:
             with closing_fd(open_directory(root, done or "/")) as parent:
-                link = _link(parent, name)
+                link = _read_symlink(parent, name)
                 if link is not None:
                     links += 1
                     if links > _LINKS_MAX:
@@ -65,7 +65,7 @@ def make_mount_point(root: int, path: str, *, is_directory: bool) -> None:
         above, _, name = path.rstrip("/").rpartition("/")
         make_directories(root, above, None)
         with closing_fd(open_directory(root, above)) as parent:
-            link = _link(parent, name)
+            link = _read_symlink(parent, name)
             if link is None:
                 with contextlib.suppress(FileExistsError):
                     os.close(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o755, dir_fd=parent))
@@ -74,7 +74,7 @@ def make_mount_point(root: int, path: str, *, is_directory: bool) -> None:
     raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
 
 
-def _link(parent: int, name: str) -> str | None:
+def _read_symlink(parent: int, name: str) -> str | None:
     """The text of a link, None if there is no link of this name."""
     try:
         return os.readlink(name, dir_fd=parent)

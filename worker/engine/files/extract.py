@@ -172,7 +172,7 @@ class _Extraction:
                 self._attributes_of_root(member)
             return
         if self._free_space is not None:
-            self._free_space.take(member.size)
+            self._free_space.reserve(member.size)
         path = self._destination_of(path)
         above, _, name = path.rpartition("/")
         if self._options.whiteouts and name.startswith(_WHITEOUT):

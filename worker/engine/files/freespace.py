@@ -40,7 +40,7 @@ class FreeSpace:
         self._target = path
         self._left = 0
 
-    def take(self, size: int) -> None:
+    def reserve(self, size: int) -> None:
         """Call before writing a file of this size. Raises WouldFill."""
         self._left -= size + _ENTRY
         if self._left >= 0:

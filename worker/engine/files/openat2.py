@@ -37,13 +37,13 @@ def open_in_root(root: int, path: str, flags: int) -> int:
 
     Returns: a descriptor the caller closes. Raises OSError as open(2) does, and with ENXIO for a device.
     """
-    return _open(root, path, flags, _RESOLVE_IN_ROOT)
+    return _open_in_root(root, path, flags, _RESOLVE_IN_ROOT)
 
 
 def open_beneath(root: int, path: str, flags: int) -> int:
     """Open `path` as `open_in_root`, but a path that leads out of `root` is an error (EXDEV), and so is an absolute
     link."""
-    return _open(root, path, flags, _RESOLVE_BENEATH)
+    return _open_in_root(root, path, flags, _RESOLVE_BENEATH)
 
 
 def reopen(handle: int, path: str, flags: int) -> int:
@@ -60,7 +60,7 @@ def reopen(handle: int, path: str, flags: int) -> int:
         os.close(handle)
 
 
-def _open(root: int, path: str, flags: int, resolve: int) -> int:
+def _open_in_root(root: int, path: str, flags: int, resolve: int) -> int:
     if flags & (os.O_PATH | os.O_DIRECTORY):
         return _openat2(root, path, flags, resolve)
     return reopen(_openat2(root, path, os.O_PATH | (flags & os.O_NOFOLLOW), resolve), path, flags)

@@ -16,11 +16,11 @@ def tree_bytes(roots: Sequence[Root | Path]) -> int:
     seen: set[tuple[int, int]] = set()
     for root in roots:
         with contextlib.suppress(*VANISHED):  # the whole tree was removed
-            total += _measure(as_root(root), seen)
+            total += _measure_tree(as_root(root), seen)
     return total
 
 
-def _measure(root: Root, seen: set[tuple[int, int]]) -> int:
+def _measure_tree(root: Root, seen: set[tuple[int, int]]) -> int:
     total = 0
     for directory in root.walk():
         for entry in directory.entries():

@@ -156,7 +156,7 @@ class TarReader:
             size -= len(data)
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
-    def _skip(self) -> None:
+    def _skip_member_content(self) -> None:
         left = self._left + self._padding
         while left:
             data = self._source.read(min(left, limits.CHUNK))
@@ -185,7 +185,7 @@ class TarReader:
     def _read_extension(self, block: bytes) -> bytes:
         """Content of a header about the next member."""
         name = _parse_text(block[:100])
-        self._count(name, 0)
+        self._count_against_limits(name, 0)
         size = _parse_number(block[124:136], "size", name)
         if not 0 <= size <= limits.PAX_MAX:
             raise InvalidArgument(f"invalid tar header: extended header {name!r} is larger than {limits.PAX_MAX}")
@@ -199,7 +199,7 @@ class TarReader:
         pax: dict[str, bytes] = {}
         common: dict[str, bytes] = {}
         while True:
-            self._skip()
+            self._skip_member_content()
             block = self._read_header()
             if block is None:
                 return
@@ -251,11 +251,11 @@ class TarReader:
         self._left = member.size = member.size if kind == FILE else 0
         self._padding = -member.size % BLOCK
         if is_sparse:
-            self._expand(member, pax)
-        self._count(name, member.size)
+            self._expand_sparse_member(member, pax)
+        self._count_against_limits(name, member.size)
         return member
 
-    def _expand(self, member: Member, pax: Mapping[str, bytes]) -> None:
+    def _expand_sparse_member(self, member: Member, pax: Mapping[str, bytes]) -> None:
         """Give a sparse member its full size and content. Raises InvalidArgument beyond the limit."""
         self._sparse_file = sparse.SparseFile(member.name, pax, self._read_stored, member.size)
         member.size = self._sparse_file.size
@@ -265,7 +265,7 @@ class TarReader:
                 f"archive has more than {self._holes_max} bytes in the holes of its sparse files (at {member.name!r})"
             )
 
-    def _count(self, name: str, size: int) -> None:
+    def _count_against_limits(self, name: str, size: int) -> None:
         """Count a header, with `size` bytes to come. Raises InvalidArgument beyond the limits."""
         self._members += 1
         self._bytes += size

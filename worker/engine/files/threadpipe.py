@@ -99,7 +99,7 @@ async def coalesce_chunks(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         yield b"".join(parts)
 
 
-async def _fill(intake: _Intake, body: AsyncIterator[bytes]) -> None:
+async def _feed_intake(intake: _Intake, body: AsyncIterator[bytes]) -> None:
     broken = True
     try:
         async for data in coalesce_chunks(body):
@@ -109,7 +109,7 @@ async def _fill(intake: _Intake, body: AsyncIterator[bytes]) -> None:
         intake.end(broken=broken)
 
 
-def _drain(source: io.BufferedReader) -> None:
+def _discard_unread(source: io.BufferedReader) -> None:
     for _ in range(limits.UNREAD_MAX // limits.CHUNK):
         if not source.read(limits.CHUNK):
             return
@@ -123,7 +123,7 @@ async def open_blocking_stream(body: AsyncIterator[bytes], name: str) -> AsyncIt
     thread = Pool(name, 1)
     try:
         async with asyncio.TaskGroup() as group:
-            filling = group.create_task(_fill(intake, body), name=f"{name}-body")
+            filling = group.create_task(_feed_intake(intake, body), name=f"{name}-body")
             source = cast("io.BufferedReader", io.BufferedReader(intake, limits.CHUNK))
             try:
                 try:
@@ -131,7 +131,7 @@ async def open_blocking_stream(body: AsyncIterator[bytes], name: str) -> AsyncIt
                 finally:
                     # A sender stopped half way may not hear the response.
                     if not isinstance(sys.exc_info()[1], asyncio.CancelledError):
-                        await thread.run(_drain, source)
+                        await thread.run(_discard_unread, source)
             finally:
                 intake.end(broken=True)
                 filling.cancel()

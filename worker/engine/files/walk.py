@@ -137,7 +137,7 @@ class Position:
         self.levels.append(child)
         if parent.depth > _OPEN_LEVELS:
             self._closed[parent.depth] = os.fstat(parent.fd)
-            _close(parent)
+            _close_directory(parent)
         return child
 
     def leave(self) -> None:
@@ -147,7 +147,7 @@ class Position:
             if self.levels and self.levels[-1].fd == _CLOSED and not self._reopen_from_below(child):
                 self._reopen_from_above()
         finally:
-            _close(child)
+            _close_directory(child)
 
     def _reopen_from_below(self, child: Directory) -> bool:
         """Return False if the child was moved, so that `..` is another directory."""
@@ -158,7 +158,7 @@ class Position:
             return False
         if os.path.samestat(os.fstat(parent.fd), self._closed.pop(parent.depth)):
             return True
-        _close(parent)
+        _close_directory(parent)
         return False
 
     def _reopen_from_above(self) -> None:
@@ -172,10 +172,10 @@ class Position:
 
     def close(self) -> None:
         while self.levels:
-            _close(self.levels.pop())
+            _close_directory(self.levels.pop())
 
 
-def _close(directory: Directory) -> None:
+def _close_directory(directory: Directory) -> None:
     if directory.fd != _CLOSED:
         os.close(directory.fd)
         directory.fd = _CLOSED

@@ -28,9 +28,9 @@ class CacheCollector:
 
     async def collect(self) -> None:
         for rule in self._rules:
-            await self._apply(rule)
+            await self._apply_gc_rule(rule)
 
-    async def _apply(self, rule: CacheRule) -> None:
+    async def _apply_gc_rule(self, rule: CacheRule) -> None:
         store = self._store
         disk = await store.disk.run(shutil.disk_usage, store.layers.root)
         cache_records, before = await self._builder.records(), store.now_ns() - rule.unused_for_ns

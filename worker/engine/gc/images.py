@@ -36,11 +36,11 @@ class ImageCollector:
         unused: list[tuple[int, str]] = []
         for image in known:
             if image in needed or not index.is_collectable(image) or _is_new_build(index.images[image], now):
-                await store.amend(image, unused_since_ns=0)
+                await store.update_record(image, unused_since_ns=0)
             elif since := index.images[image].unused_since_ns:
                 unused.append((since, image))
             else:
-                await store.amend(image, unused_since_ns=now)
+                await store.update_record(image, unused_since_ns=now)
         limit = self._policy.threshold_percent
         if unused and await self._used_percent() >= limit:
             limit -= MARGIN_PERCENT

@@ -52,22 +52,22 @@ class DiskPressure:
 
     async def collect(self) -> None:
         """One round."""
-        await self._measure()
+        await self._measure_free_space()
         if not self.tight:
             return
         ended = {record.id: record for record in self._containers.records() if _is_ended_task(record)}
         self._small &= ended.keys()
         for container_id in ended.keys() - self._small:
             with suppress(NotFound, FileNotFoundError):  # it was removed meanwhile
-                await self._clear(ended[container_id])
-        await self._measure()
+                await self._clear_writable_layer(ended[container_id])
+        await self._measure_free_space()
 
-    async def _measure(self) -> None:
+    async def _measure_free_space(self) -> None:
         disk = await self._disk.run(shutil.disk_usage, self._data_root)
         self.tight = is_tight(disk.used, disk.used + disk.free)
         self.full = is_full(disk.free, disk.used + disk.free, was_full=self.full)
 
-    async def _clear(self, record: ContainerRecord) -> None:
+    async def _clear_writable_layer(self, record: ContainerRecord) -> None:
         size = await self._disk.run(tree_bytes, [self._containers.upper(record.id)])
         if size < LAYER_BYTES_MIN:
             self._small.add(record.id)

@@ -115,7 +115,7 @@ class Archive:
         self._read_blob = read
         self._read_bytes = 0
 
-    def _find(self, name: str) -> Part | None:
+    def _find_member(self, name: str) -> Part | None:
         path = clean_path(name, name)
         for _ in range(_LINKS_MAX):
             part = self._parts.get(path)
@@ -124,14 +124,14 @@ class Archive:
             path = self._links[path]
         raise InvalidArgument(f"invalid image archive: too many links at {name!r}")
 
-    def _get(self, name: str) -> Part:
-        part = self._find(name)
+    def _get_member(self, name: str) -> Part:
+        part = self._find_member(name)
         if part is None:
             raise InvalidArgument(f"invalid image archive: {name!r} is missing")
         return part
 
     def _read(self, name: str) -> bytes:
-        part = self._get(name)
+        part = self._get_member(name)
         if part.size > limits.METADATA_MEMBER_MAX:
             raise InvalidArgument(f"invalid image archive: {name!r} is larger than {limits.METADATA_MEMBER_MAX}")
         self._read_bytes += part.size
@@ -143,7 +143,7 @@ class Archive:
 
     def images(self) -> Iterator[ArchivedImage]:
         """Every image of the archive. Raises InvalidArgument for any other format."""
-        docker, oci = self._find("manifest.json") is not None, self._find("index.json") is not None
+        docker, oci = self._find_member("manifest.json") is not None, self._find_member("index.json") is not None
         if not docker and not oci:
             raise InvalidArgument("invalid image archive: it has neither manifest.json nor index.json")
         if not docker or (oci and self._has_platforms()):
@@ -162,7 +162,7 @@ class Archive:
         what = "image archive: manifest.json"
         for entry in documents.decode(self._read("manifest.json"), list[_ManifestEntry], what):
             references = tuple(reference.parse(text).tagged() for text in entry.repo_tags)
-            layers = tuple(map(self._get, entry.layers))
+            layers = tuple(map(self._get_member, entry.layers))
             yield ArchivedImage(self._read(entry.config), layers, references, entry.parent)
 
     def _blob_path(self, digest: str) -> str:
@@ -176,7 +176,9 @@ class Archive:
             if not manifest.is_index:
                 yield self._oci_image(manifest, names)
                 continue
-            here = [entry for entry in manifest.manifests if self._find(self._blob_path(entry.digest)) is not None]
+            here = [
+                entry for entry in manifest.manifests if self._find_member(self._blob_path(entry.digest)) is not None
+            ]
             images = [entry for entry in here if entry.platform is not None and entry.platform.os == "linux"]
             if len(images) < 2:
                 chosen = images[0] if images else choose_platform(here, HOST)
@@ -192,12 +194,17 @@ class Archive:
 
     def _list_documents(self, index: str, here: Sequence[Descriptor], image: Descriptor) -> tuple[str, ...]:
         """See `ArchivedImage.documents`. `here`: what the index names and the archive has."""
-        documents, remaining = [self._get(index), self._get(self._blob_path(image.digest))], limits.STATEMENTS_MAX
+        documents, remaining = (
+            [self._get_member(index), self._get_member(self._blob_path(image.digest))],
+            limits.STATEMENTS_MAX,
+        )
         for descriptor in here:
             if subject_of(descriptor) == image.digest:
                 manifest = parse_manifest(self._read(self._blob_path(descriptor.digest)))
                 parts = [descriptor, *([manifest.config] if manifest.config is not None else []), *manifest.layers]
-                files = [file for part in parts if (file := self._find(self._blob_path(part.digest))) is not None]
+                files = [
+                    file for part in parts if (file := self._find_member(self._blob_path(part.digest))) is not None
+                ]
                 remaining -= sum(file.size for file in files)
                 documents += files if remaining >= 0 else []
         return tuple(part.digest for part in documents)
@@ -205,7 +212,7 @@ class Archive:
     def _oci_image(self, manifest: Manifest, references: tuple[Reference, ...]) -> ArchivedImage:
         if manifest.config is None:
             raise InvalidArgument("invalid image archive: an index within an index")
-        layers = tuple(self._get(self._blob_path(layer.digest)) for layer in manifest.layers)
+        layers = tuple(self._get_member(self._blob_path(layer.digest)) for layer in manifest.layers)
         return ArchivedImage(self._read(self._blob_path(manifest.config.digest)), layers, references)
 
 

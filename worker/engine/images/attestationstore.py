@@ -81,7 +81,7 @@ class StatementStore(msgspec.Struct, frozen=True):
                 by_image.setdefault(image, []).append(Attestation(statement.kind, predicate, statement.file))
         return by_image
 
-    async def resolve_tag(self, name: ReferenceRecord) -> TagTarget:
+    async def load_tag_target(self, name: ReferenceRecord) -> TagTarget:
         """All that a name stands for."""
         own, documents = name.image, name.documents
         images = name.platforms or {str(platform_of(self.index.configs[own]).usual): own}

@@ -50,7 +50,7 @@ class BlobWriter:
 
     def expect(self, size: int) -> None:
         """Say how large the blob will be. Raises OSError if the disk has no space for the blob."""
-        FreeSpace(self._store.temporary).take(size)
+        FreeSpace(self._store.temporary).reserve(size)
 
     def as_growing_file(self) -> GrowingFile:
         """The blob for a reader in another thread, while it is written. The blob is proven only by `commit`."""
@@ -79,7 +79,7 @@ class BlobWriter:
             # small ones are written while there is any free space
             if self.size // _STEP != (self.size + len(data)) // _STEP:
                 begin_writeback(file.fileno())
-                FreeSpace(file.fileno()).take(0)
+                FreeSpace(file.fileno()).reserve(0)
             written = file.write(data)
             self._hash.update(data)
             self.size += len(data)

@@ -143,7 +143,7 @@ class LayerStore:
             raise
         return Unpacked(directory, diff_id, done.bytes, tar_size)
 
-    def take(self, diff: Path, diff_id: str, size: int, tar_size: int) -> Unpacked:
+    def adopt_directory(self, diff: Path, diff_id: str, size: int, tar_size: int) -> Unpacked:
         """Make a directory of the same file system, in overlayfs's form, the content of a layer."""
         directory = self._temporary_path()
         directory.mkdir()

@@ -127,7 +127,7 @@ def choose_platform(manifests: Sequence[Descriptor], wanted: Platform) -> Descri
     variants = {
         descriptor.platform.variant: descriptor
         for descriptor in reversed(manifests)
-        if descriptor.platform is not None and wanted.takes(descriptor.platform)
+        if descriptor.platform is not None and wanted.is_satisfied_by(descriptor.platform)
     }
     if variants and wanted.machine == ("amd64", ""):
         return variants[min(variants)]

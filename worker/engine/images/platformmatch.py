@@ -24,7 +24,12 @@ def image_for(index: Index, text: str, platform: str) -> str:
         images = index.platforms[name]
         own = ", ".join(images)
         best = choose_best(
-            {candidate: image for candidate, image in images.items() if wanted.takes(parse_platform(candidate))}, wanted
+            {
+                candidate: image
+                for candidate, image in images.items()
+                if wanted.is_satisfied_by(parse_platform(candidate))
+            },
+            wanted,
         )
         if best is not None:
             return best

@@ -62,7 +62,7 @@ class Platform(msgspec.Struct, frozen=True):
             return replace(self, variant="")
         return self.full if self.architecture == "arm" else self
 
-    def takes(self, other: Platform) -> bool:
+    def is_satisfied_by(self, other: Platform) -> bool:
         """Whether an image for `other` satisfies a request for this platform."""
         return (self.os, self.architecture) == (other.os, other.architecture) and (
             not self.variant or other.variant in self.variants
@@ -81,7 +81,7 @@ class Platform(msgspec.Struct, frozen=True):
 
     def rank(self, other: Platform) -> int | None:
         """The place of `other` among all that this platform can run, in containerd's order: 0 is the best, None is
-        what does not run here. `takes` asks for the same architecture, `rank` also finds older ones."""
+        what does not run here. `is_satisfied_by` asks for the same architecture, `rank` also finds older ones."""
         if other.os != self.os:
             return None
         if self.architecture == other.architecture and not self.variant and self.architecture != "amd64":

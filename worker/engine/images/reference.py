@@ -48,17 +48,17 @@ class Reference(msgspec.Struct, frozen=True):
             return self.path.removeprefix("library/") if self.path.count("/") == 1 else self.path
         return self.repository
 
-    def _suffix(self) -> str:
+    def _tag_or_digest_suffix(self) -> str:
         if self.digest:
             return "@" + self.digest
         return ":" + self.tag if self.tag else ""
 
     def __str__(self) -> str:
-        return self.repository + self._suffix()
+        return self.repository + self._tag_or_digest_suffix()
 
     def familiar(self) -> str:
         """`busybox:latest`: the name in users' words."""
-        return self.familiar_name + self._suffix()
+        return self.familiar_name + self._tag_or_digest_suffix()
 
     def tagged(self) -> Reference:
         """With the tag `latest`, if the name has neither tag nor digest."""

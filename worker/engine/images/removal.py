@@ -73,7 +73,7 @@ def plan_removal(
             plan.delete = _find_unneeded_platforms(index, plan, prune)
             return plan  # the name goes, the image stays for its users
     else:
-        _refuse(index, image, references, force, running)
+        _refuse_if_in_use(index, image, references, force, running)
         plan.untag = references
     plan.delete = _with_parents(index, image, prune)
     plan.delete += _find_unneeded_platforms(index, plan, prune)
@@ -154,7 +154,9 @@ def _with_digests(named: Reference, references: list[Reference]) -> list[Referen
     return [named]
 
 
-def _refuse(index: Index, image: str, references: list[Reference], force: bool, running: Callable[[str], bool]) -> None:
+def _refuse_if_in_use(
+    index: Index, image: str, references: list[Reference], force: bool, running: Callable[[str], bool]
+) -> None:
     what = f"conflict: unable to delete {short_id(image)}"
     name = index.other_platform_images(_keys_of(references)).get(image)
     if name is not None:

@@ -94,7 +94,7 @@ class ImageService:
         image = image_for(index, name, platform) if platform else index.get(name)
         wanted = choose_images(index, [name])
         for reference in next(iter(wanted.values())) or index.references_of(image):
-            target = await self.store.statements.resolve_tag(index.get_reference(str(reference)))
+            target = await self.store.statements.load_tag_target(index.get_reference(str(reference)))
             came, where = target.original_manifest_of(image), platform_of(index.configs[image])
             layers = [index.layers[chain] for chain in index.images[image].chains]
             size = len(await self.store.config_bytes(image))
@@ -158,7 +158,7 @@ class ImageService:
         if platforms:
             behind = dict.fromkeys(named or (None,), TagTarget(platforms, attestations or {}))
         elif layout:
-            behind = {tag: await self.store.statements.resolve_tag(record) for tag, record in records.items()}
+            behind = {tag: await self.store.statements.load_tag_target(record) for tag, record in records.items()}
         async with self.store.ingest() as pins:
             saved = {
                 image: await self._pin_for_saving(

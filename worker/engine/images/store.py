@@ -89,7 +89,7 @@ class ImageStore:
             self.blobs, self.index, self.disk, self.pins.__getitem__, self.unpacker.discard
         )
         self._change = asyncio.Lock()
-        self._writeback = Writeback(records, lambda: self.disk.run(self._sync))
+        self._writeback = Writeback(records, lambda: self.disk.run(self._sync_to_disk))
 
     # --- life ---
 
@@ -151,7 +151,7 @@ class ImageStore:
             if image_id not in self.index.images:
                 raise no_such_image_error(image_id)
             if not fleeting:
-                await self._writeback.settle([image_id])
+                await self._writeback.flush_records([image_id])
             record = HoldRecord(image=image_id, holder=holder)
             # The container's own record follows, and takes this record to the disk.
             await self._records.write(Put(HOLDS, record.key, record), fleeting=True)
@@ -226,7 +226,7 @@ class ImageStore:
         """Write an image and its names; see `Ingestion.register`."""
         image = await ingestion.put(raw)
         if not later:
-            await self.disk.run(self._sync)
+            await self.disk.run(self._sync_to_disk)
             faultpoint.reach("image.synced")
         async with self._change:
             old = self.index.images.get(image) or ImageRecord(id=image, cache_only=True, for_tasks=True)
@@ -308,11 +308,11 @@ class ImageStore:
         """Put all build steps so far on disk. Raises Internal, OSError."""
         steps = self._writeback.waiting
         if steps:
-            await self.disk.run(self._sync)  # other callers may change images meanwhile
+            await self.disk.run(self._sync_to_disk)  # other callers may change images meanwhile
             async with self._change:
-                await self._writeback.settle(steps, synced=True)
+                await self._writeback.flush_records(steps, synced=True)
 
-    def _sync(self) -> None:
+    def _sync_to_disk(self) -> None:
         """Put all files of images on disk."""
         with directory_fd(self.layers.root) as layers:
             sync_filesystem(layers)
@@ -367,7 +367,7 @@ class ImageStore:
         async with self.ingest() as pins:
             statements = await self.statements.write(pins, attestations or {})
             if statements:
-                await self.disk.run(self._sync)
+                await self.disk.run(self._sync_to_disk)
             behind = ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
             await self.add_reference(target, behind, by_hand=by_hand)
         self.publish("tag", image, target.familiar())
@@ -442,9 +442,9 @@ class ImageStore:
             return
         # Earlier releases did not count. There, a result or a name has ended `cache_only`.
         belonged_to_user = not (record.cache_only or record.for_tasks or record.for_deployment)
-        await self.amend(image, cache_only=False, own_builds=max(record.own_builds, int(belonged_to_user)) + 1)
+        await self.update_record(image, cache_only=False, own_builds=max(record.own_builds, int(belonged_to_user)) + 1)
 
-    async def amend(self, image: str, **fields: Any) -> None:
+    async def update_record(self, image: str, **fields: Any) -> None:
         """Change fields of an image's record, if the image exists."""
         async with self._change:
             old = self.index.images.get(image)
@@ -475,18 +475,20 @@ class ImageStore:
                 self.index.change_image(record)
         return [record.id for record in records]
 
-    def attributes(self, image: str, name: str) -> dict[str, str]:
+    def event_attributes(self, image: str, name: str) -> dict[str, str]:
         """An image's attributes in events: its labels and its name."""
         config = self.index.configs.get(image)
         return {**(labels_of(config) if config is not None else {}), "name": name}
 
     def publish_transfer(self, action: str, reference: Reference, image: str) -> None:
         """The actor of a pull or push is the image's name."""
-        self._events.publish("image", action, reference.familiar(), self.attributes(image, reference.familiar_name))
+        self._events.publish(
+            "image", action, reference.familiar(), self.event_attributes(image, reference.familiar_name)
+        )
 
     def publish(self, action: str, image: str, name: str) -> None:
         """Publish an event whose actor is the image itself."""
-        self._events.publish("image", action, image, self.attributes(image, name))
+        self._events.publish("image", action, image, self.event_attributes(image, name))
 
     # --- removal ---
 
@@ -501,8 +503,8 @@ class ImageStore:
                 with contextlib.suppress(InvalidArgument):
                     named = references.parse(text).tagged()
             plan = plan_removal(self.index, text, named, force=force, prune=prune, running=self.container_running)
-            attributes = {image: self.attributes(image, image) for image in [plan.image, *plan.delete]}
-            await self._apply(plan.untag, plan.delete)
+            attributes = {image: self.event_attributes(image, image) for image in [plan.image, *plan.delete]}
+            await self._untag_and_delete(plan.untag, plan.delete)
         layers = await self.collect() if plan.delete else []
         for _reference in plan.untag:
             self._events.publish("image", "untag", plan.image, attributes[plan.image])
@@ -518,8 +520,8 @@ class ImageStore:
         async with self._change:
             if self.pins[image] or not self.index.is_collectable(image) or not self.index.images[image].unused_since_ns:
                 return False
-            names, attributes = self.index.references_of(image), self.attributes(image, image)
-            await self._apply(names, [image])
+            names, attributes = self.index.references_of(image), self.event_attributes(image, image)
+            await self._untag_and_delete(names, [image])
         await self.collect()
         for action in [*["untag"] * len(names), "delete"]:
             self._events.publish("image", action, image, attributes)
@@ -532,10 +534,10 @@ class ImageStore:
             plan = plan_platform_removal(
                 self.index, references.parse(text).tagged(), image, force=force, running=self.container_running
             )
-            attributes = self.attributes(image, image)
+            attributes = self.event_attributes(image, image)
             for reference, behind in plan.point:
                 await self._set_reference(reference, behind)
-            await self._apply([], plan.delete)
+            await self._untag_and_delete([], plan.delete)
         layers = await self.collect() if plan.delete else []
         for gone in plan.delete:
             self._events.publish("image", "delete", gone, attributes)
@@ -548,7 +550,7 @@ class ImageStore:
     def publish_prune(self, freed: int) -> None:
         self._events.publish("image", "prune", "", {"reclaimed": str(freed)})
 
-    async def _apply(self, untag: Sequence[Reference], delete: Sequence[str]) -> None:
+    async def _untag_and_delete(self, untag: Sequence[Reference], delete: Sequence[str]) -> None:
         changes: list[Put | Delete] = [Delete(REFERENCES, str(reference)) for reference in untag]
         hidden: list[ImageRecord] = []
         for image in delete:

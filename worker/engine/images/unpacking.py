@@ -61,7 +61,7 @@ class Unpacker:
                 record = self._index.layers.get(key)
                 if record is None:
                     done, ready = ready or await self.prepare(blob, diff_id, progress), None
-                    record = self._install(ingestion, parent, blob, done)
+                    record = self._install_layer(ingestion, parent, blob, done)
                 ingestion.pin(record.chain)
                 ingestion.pin(record.blob)
             return record
@@ -69,7 +69,7 @@ class Unpacker:
             if ready is not None:
                 self.discard(ready.directory)
 
-    def _install(self, ingestion: Ingestion, parent: str, blob: str, done: Unpacked) -> LayerRecord:
+    def _install_layer(self, ingestion: Ingestion, parent: str, blob: str, done: Unpacked) -> LayerRecord:
         """Make unpacked files a layer, unless the same layer has come another way. Nothing is awaited in here."""
         chain = chain_id(parent, done.diff_id)
         ingestion.pin(chain)

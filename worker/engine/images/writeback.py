@@ -27,7 +27,7 @@ class Writeback:
         return tuple(self._waiting)
 
     def defer(self, image: ImageRecord, *others: Put) -> None:
-        """Keep an image's records until `write` or `settle` needs them."""
+        """Keep an image's records until `write` or `flush_records` needs them."""
         self._waiting[image.id] = image, (Put(IMAGES, image.id, image), *others)
 
     async def write(self, *changes: Put | Delete, happened: bool = False) -> None:
@@ -35,14 +35,14 @@ class Writeback:
         raise Internal or OSError. `happened`: see `Records.write`."""
         changed = [change.value for change in changes if isinstance(change, Put)]
         images = [record for record in changed if isinstance(record, ImageRecord)]
-        await self.settle(
+        await self.flush_records(
             [name for record in images for name in (record.id, record.parent)], *changes, happened=happened
         )
         for change in changes:
             if change.table == IMAGES and isinstance(change, Delete):
                 self._waiting.pop(change.key, None)
 
-    async def settle(
+    async def flush_records(
         self, images: Iterable[str], *changes: Put | Delete, synced: bool = False, happened: bool = False
     ) -> None:
         """Write the waiting records of `images`, and `changes` after them. `synced`: the files are on disk."""

@@ -51,7 +51,7 @@ class LogReader:
                 return []
             data = os.read(self._fd, self._allowed_bytes())
             if data:
-                if lines := self._split(data):
+                if lines := self._parse_complete_lines(data):
                     return lines
             elif self._is_in_last_file() or not self._open_next():
                 return []
@@ -71,13 +71,16 @@ class LogReader:
         if self._fd < 0:
             return None
         offset = os.lseek(self._fd, 0, os.SEEK_CUR) - len(self._rest)
-        return Cursor(os.fstat(self._fd).st_ino, offset, _mark(self._fd, offset))
+        return Cursor(os.fstat(self._fd).st_ino, offset, _checksum_file_start(self._fd, offset))
 
     def resume(self, cursor: Cursor) -> bool:
         """Go on at a cursor; False if its file has been rotated away: `read` then begins with the oldest file."""
         for path, inode in self._list_newer_files(held=None):
             if inode == cursor.inode and self._open(path, inode):
-                if os.fstat(self._fd).st_size >= cursor.offset and _mark(self._fd, cursor.offset) == cursor.mark:
+                if (
+                    os.fstat(self._fd).st_size >= cursor.offset
+                    and _checksum_file_start(self._fd, cursor.offset) == cursor.mark
+                ):
                     os.lseek(self._fd, cursor.offset, os.SEEK_SET)
                     return True
                 self.close()
@@ -108,7 +111,7 @@ class LogReader:
                 return
         self.close()  # `read` begins with the oldest file
 
-    def _split(self, data: bytes) -> list[LogLine]:
+    def _parse_complete_lines(self, data: bytes) -> list[LogLine]:
         whole, newline, rest = data.rpartition(b"\n")
         if not newline:
             self._rest += data
@@ -163,7 +166,7 @@ class LogReader:
 
     def _open(self, path: Path, inode: int) -> bool:
         """Hold `path` from now on; False if `path` no longer has this inode."""
-        fd = _open(path, inode)
+        fd = _open_if_same_inode(path, inode)
         if fd < 0:
             return False
         self.close()
@@ -177,7 +180,7 @@ class LogReader:
             self._fd = -1
 
 
-def _open(path: Path, inode: int) -> int:
+def _open_if_same_inode(path: Path, inode: int) -> int:
     """A descriptor of `path`; -1 if `path` no longer has this inode."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -189,7 +192,7 @@ def _open(path: Path, inode: int) -> int:
     return fd
 
 
-def _mark(fd: int, offset: int) -> int:
+def _checksum_file_start(fd: int, offset: int) -> int:
     return zlib.crc32(os.pread(fd, min(offset, MARK_BYTES), 0))
 
 
@@ -228,7 +231,7 @@ def _begin_of_last(files: list[tuple[Path, int]], select: Selection) -> _Positio
     position: _Position | None = None
     lines_seen = 0
     for path, inode in files:
-        fd = _open(path, inode)
+        fd = _open_if_same_inode(path, inode)
         if fd < 0:
             return None if path.exists() else position  # the oldest fell away
         try:

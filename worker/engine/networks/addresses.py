@@ -46,17 +46,19 @@ def parse_request(record: NetworkRecord, settings: EndpointSettings, catalog: Ne
         unsupported.append(
             _error_for_all_versions("network-scoped alias is supported only for containers in user defined networks")
         )
-    requested, no_addresses = _read(ipam, record)
-    _refuse([*unsupported, *no_addresses, *_check_in_subnets(record, ipam, requested, catalog)])
+    requested, no_addresses = _parse_addresses(ipam, record)
+    _raise_if_invalid([*unsupported, *no_addresses, *_check_in_subnets(record, ipam, requested, catalog)])
     return requested
 
 
 def check_form(settings: EndpointSettings) -> None:
     """Check the addresses for a network that does not exist yet. Raises InvalidArgument as `parse_request` does."""
-    _refuse(_read(settings.ipam_config or EndpointIPAMConfig(), None)[1])
+    _raise_if_invalid(_parse_addresses(settings.ipam_config or EndpointIPAMConfig(), None)[1])
 
 
-def _read(ipam: EndpointIPAMConfig, record: NetworkRecord | None) -> tuple[AddressRequest, list[AddressError]]:
+def _parse_addresses(
+    ipam: EndpointIPAMConfig, record: NetworkRecord | None
+) -> tuple[AddressRequest, list[AddressError]]:
     """The texts that are addresses, and a complaint for each other text."""
     wrong: list[AddressError] = []
     address, address6, link_local = None, None, []
@@ -99,7 +101,7 @@ def _check_in_subnets(
             yield _outside_subnet_error(ipam.ipv6_address)
 
 
-def _refuse(wrong: list[AddressError]) -> None:
+def _raise_if_invalid(wrong: list[AddressError]) -> None:
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
         lines = [f"{mark}{error.message}" for error in wrong]

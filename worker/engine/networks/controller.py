@@ -86,7 +86,7 @@ class NetworkController:
             clock,
             KeyedLocks(),
             asyncio.Lock(),
-            self._emit,
+            self._emit_event,
         )
         self._records = records
         self._esp = Esp(exec_root / "esp.keys", clock)
@@ -156,8 +156,8 @@ class NetworkController:
             self._catalog.add(record)
         await self.wireguard.start_up()
         await self._overlays.start_up(self.prober.restore())
-        await self._kernel.port_proxy.take_up()
-        await self._restoring.take_up()
+        await self._kernel.port_proxy.adopt_sockets()
+        await self._restoring.load_sandboxes()
         await self._predefined.make()
         await self._restoring.networks()
 
@@ -172,7 +172,7 @@ class NetworkController:
         await self._data_plane.close()
         await self.wireguard.close()
         if self._config.remove_bridge:
-            await self._predefined.take_along()
+            await self._predefined.remove_unused_at_shutdown()
         await self._mesh.close()
         await self._overlays.close()
         await self._kernel.close()
@@ -193,7 +193,7 @@ class NetworkController:
 
     # --- the swarm --------------------------------------------------------------------------------------------
 
-    def follow(self, managers: Managers, refresh_description: Callable[[], None]) -> None:
+    def use_managers(self, managers: Managers, refresh_description: Callable[[], None]) -> None:
         """Request attachments to the swarm's networks from `managers`. `refresh_description` sends them this node's
         description again, when the node has new keys for encrypted networks."""
         self._attachments.managers = managers
@@ -333,8 +333,8 @@ class NetworkController:
                 "settings wait for a start of the daemon without containers on the default bridge settings=%s",
                 ",".join(pending),
             )
-        await self._kernel.port_proxy.begin(self._published_ports())
-        await self._overlays.take_up()
+        await self._kernel.port_proxy.forward_only(self._published_ports())
+        await self._overlays.repair_after_restart()
         await self._mesh.refresh()
         self._data_plane.start()
         self.prober.start()
@@ -368,7 +368,7 @@ class NetworkController:
         record = self._catalog.find_by_name(network)
         return record is not None and not record.is_overlay
 
-    def _emit(self, action: str, network: NetworkRecord, container_id: str) -> None:
+    def _emit_event(self, action: str, network: NetworkRecord, container_id: str) -> None:
         attributes = {"name": network.name, "type": network.driver}
         if container_id:
             attributes["container"] = container_id

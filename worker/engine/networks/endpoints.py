@@ -61,7 +61,7 @@ def make_endpoint(
         host=str(subnet.gateway) if subnet is not None and other else "",
         mac=mac or (mac_of(address) if address is not None else _mac_by(identity)),
         interface=interface,
-        link="" if network.parent else _link(sandbox, identity),
+        link="" if network.parent else _link_name(sandbox, identity),
         parent=network.parent,
         names=() if network.name == GATEWAY_NETWORK else _dns_names(sandbox, aliases),
         aliases=aliases,
@@ -80,7 +80,7 @@ def make_endpoint(
     )
 
 
-def _link(sandbox: SandboxRecord, identity: str) -> str:
+def _link_name(sandbox: SandboxRecord, identity: str) -> str:
     return (sandbox.link_prefix + identity)[:14]
 
 
@@ -108,7 +108,7 @@ def overlay_endpoint(network: NetworkRecord, settings: EndpointSettings, sandbox
         interface=_choose_interface(network, settings, sandbox.endpoints),
         driver_options=dict(settings.driver_opts or {}),
         gw_priority=settings.gw_priority,
-        link=_link(sandbox, identity),
+        link=_link_name(sandbox, identity),
         names=_dns_names(sandbox, aliases),
         aliases=aliases,
         requested_aliases=aliases,

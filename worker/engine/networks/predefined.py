@@ -65,18 +65,18 @@ class Predefined:
                 await self._deps.records.write(Put(model.NETWORKS, changed.id, changed))
                 self._deps.catalog.update(changed)
         elif unwanted:
-            await self._give_up(known)
+            await self._remove_network_and_link(known)
             await self._deps.records.write(Delete(model.NETWORKS, known.id))
         else:
             await self._save(await self._default_bridge(known))
 
-    async def take_along(self) -> None:
+    async def remove_unused_at_shutdown(self) -> None:
         """At the daemon's end, remove the default bridge if no container uses it, and rules without a purpose. The
         record stays, so the network will be the same at the next start."""
         known = self._deps.catalog.find_by_name("bridge")
         if known is None or self._is_in_use(known):
             return
-        await self._give_up(known)
+        await self._remove_network_and_link(known)
         await self._deps.kernel.rules.write()
 
     def _is_in_use(self, known: NetworkRecord) -> bool:
@@ -84,7 +84,7 @@ class Predefined:
             endpoint.network_id == known.id for sandbox in self._deps.sandboxes.all() for endpoint in sandbox.endpoints
         )
 
-    async def _give_up(self, known: NetworkRecord) -> None:
+    async def _remove_network_and_link(self, known: NetworkRecord) -> None:
         """Remove the network, and its link if this engine has made it and no other engine uses it."""
         self._deps.catalog.drop(known.id)
         alone = all(str(network) == known.subnet for network in await self._subnets_on(known.bridge))
@@ -116,16 +116,16 @@ class Predefined:
             return ["ipv6"]
         fits = {
             "mtu": known.mtu == config.mtu,
-            "bip": await self._has_its_subnet(known),
+            "bip": await self._can_keep_subnet(known),
             "fixed-cidr": known.ip_range == config.fixed_cidr,
             "ipv6": known.ipv6 == (pool6 is not None),
             "bip6" if config.bip6 else "fixed-cidr-v6": known.ipv6 != (pool6 is not None) or known.pool6 == pool6,
             "default-gateway": known.auxiliary.get(model.AUXILIARY_GATEWAY, "") == config.default_gateway,
-            "bridge": await self._has_its_link(known),
+            "bridge": await self._can_keep_bridge(known),
         }
         return [name for name, fit in fits.items() if not fit]
 
-    async def _has_its_subnet(self, known: NetworkRecord) -> bool:
+    async def _can_keep_subnet(self, known: NetworkRecord) -> bool:
         if own := await self._own_address():
             return f"{known.gateway}/{known.subnet.partition('/')[2]}" == str(own)
         mine = self._deps.catalog.subnets[known.id].network
@@ -142,7 +142,7 @@ class Predefined:
             model.OPTION_HOST_BINDING: config.ip,
         }
 
-    async def _has_its_link(self, known: NetworkRecord) -> bool:
+    async def _can_keep_bridge(self, known: NetworkRecord) -> bool:
         if self._deps.config.bridge:
             return known.bridge == self._deps.config.bridge
         there = await self._subnets_on(known.bridge)
@@ -179,7 +179,7 @@ class Predefined:
     async def _default_bridge(self, known: NetworkRecord | None) -> NetworkRecord:
         config = self._deps.config
         if known is not None:
-            await self._give_up(known)
+            await self._remove_network_and_link(known)
         link = config.bridge or await self._free_name()
         if own := await self._own_address():
             subnet, gateway = own.network, own.ip

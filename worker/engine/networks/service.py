@@ -74,7 +74,7 @@ class NetworkService:
             await self._deps.records.write(Put(model.NETWORKS, record.id, record))
             self._deps.catalog.add(record)
             if not record.config_only:
-                await self._build(record)
+                await self._create_in_kernel(record)
         self._deps.emit("create", record, "")
         return NetworkCreated(id=record.id)
 
@@ -109,16 +109,16 @@ class NetworkService:
         if record.bridge and await self._deps.kernel.link_exists(record.bridge):
             raise Conflict(f"bridge name {record.bridge} is already used by a link of the host")
 
-    async def _build(self, record: NetworkRecord) -> None:
+    async def _create_in_kernel(self, record: NetworkRecord) -> None:
         try:
             await self._deps.kernel.ensure_network(record)
             await self._deps.kernel.rules.write()
             await self._deps.kernel.forget_networks(record)
         except BaseException:
-            await self._take_away(record)
+            await self._remove_networks(record)
             raise
 
-    async def _take_away(self, *records: NetworkRecord) -> None:
+    async def _remove_networks(self, *records: NetworkRecord) -> None:
         for record in records:
             self._deps.catalog.drop(record.id)
         with_links = [record for record in records if not record.config_only]
@@ -132,7 +132,7 @@ class NetworkService:
         """`DELETE /networks/{id}`. Raises NotFound, Forbidden (predefined, the swarm's, or in use)."""
         async with self._deps.changes:
             record = await self._require_removable(ref, by_swarm=by_swarm)
-            await self._take_away(record)
+            await self._remove_networks(record)
         self._deps.emit("destroy", record, "")
 
     async def prune(self, networks: Sequence[str]) -> list[str]:
@@ -146,7 +146,7 @@ class NetworkService:
                     with contextlib.suppress(Conflict, Forbidden, NotFound):
                         unused.append(await self._require_removable(network))
                 if unused:
-                    await self._take_away(*unused)
+                    await self._remove_networks(*unused)
             gone += unused
         for record in gone:
             self._deps.emit("destroy", record, "")

@@ -132,11 +132,11 @@ class Plugin:
                     url = URL(self._address.url)
                     _, writer = await asyncio.open_connection(url.host, url.port)
         except OSError:
-            self._forget()
+            self._forget_activation()
         else:
             writer.close()
 
-    def _forget(self) -> None:
+    def _forget_activation(self) -> None:
         self._implements = None
         self.scope = ""
 
@@ -156,14 +156,14 @@ class Plugin:
                 aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
                 session.post(url, data=data, headers=headers) as response,
             ):
-                raw = await _read(response)
+                raw = await _read_response_body(response)
         except TimeoutError:
-            self._forget()
+            self._forget_activation()
             raise Internal(
                 f"plugin {self.name} at {self._address}: no response to {method} within {timeout_s:g} s"
             ) from None
         except (aiohttp.ClientError, OSError) as error:
-            self._forget()
+            self._forget_activation()
             kind = PluginUnreachable if isinstance(error, aiohttp.ClientConnectorError) else Internal
             raise kind(f"error looking up {self.kind.words} {self.name}: {self._address}: {error}") from None
         return self._decode(method, response.status, raw, reply)
@@ -185,7 +185,7 @@ def _read_json(raw: bytes, kind: type[T]) -> T:
     return kind() if raw.strip() == b"null" else lenient.decode(raw, kind)
 
 
-async def _read(response: aiohttp.ClientResponse) -> bytes:
+async def _read_response_body(response: aiohttp.ClientResponse) -> bytes:
     data = bytearray()
     async for chunk in response.content.iter_chunked(1 << 16):
         data += chunk

@@ -109,7 +109,7 @@ class Artifacts:
         await self._store.add_reference(reference, ReferenceRecord(image=artifact))
         return await self._pusher.push(reference, auth, report)
 
-    async def make(self, body: AsyncIterator[bytes]) -> str:
+    async def create_from_archive(self, body: AsyncIterator[bytes]) -> str:
         """Make a plugin from an archive with `config.json` and `rootfs/`; returns its digest. Raises
         InvalidArgument."""
         scratch = self._spool / hex_id()

@@ -129,7 +129,7 @@ def parse(raw: bytes) -> PluginConfig:
         config = msgspec.convert(_normalize_keys(msgspec.json.decode(raw)), PluginConfig)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"invalid plugin config: {error}") from None
-    _check(config)
+    _validate_config(config)
     return config
 
 
@@ -140,7 +140,7 @@ def _normalize_keys(value: Any) -> Any:
     return [_normalize_keys(item) for item in value] if isinstance(value, list) else value
 
 
-def _check(config: PluginConfig) -> None:
+def _validate_config(config: PluginConfig) -> None:
     if not config.entrypoint:
         raise InvalidArgument("invalid plugin config: Entrypoint is empty")
     if not config.interface.types:

@@ -36,7 +36,7 @@ from worker.engine.plugins.artifacts import Artifacts
 from worker.engine.plugins.config import PluginConfig, check_supported
 from worker.engine.plugins.filters import make_matcher
 from worker.engine.plugins.instance import LISTEN_S, Instance
-from worker.engine.plugins.model import TABLE, PluginRecord, stand_in
+from worker.engine.plugins.model import TABLE, PluginRecord, placeholder_record
 from worker.engine.plugins.plan import SHORT, PluginPaths
 from worker.engine.plugins.privileges import required_privileges
 from worker.engine.plugins.runner import Runner
@@ -94,20 +94,22 @@ class Plugins:
         await self._records.open()
         await self._artifacts.start_up()
         good, bad = await self._records.partition_readable(TABLE, PluginRecord)
-        for record in [*good.values(), *(stand_in(key, damaged) for key, damaged in bad.items())]:
+        for record in [*good.values(), *(placeholder_record(key, damaged) for key, damaged in bad.items())]:
             self._plugins[record.full_name] = record
             try:
                 self._configs[record.full_name] = await self._artifacts.read_config(record.artifact)
             except (ShoalError, OSError) as error:
                 log.error("plugin is damaged: remove it plugin=%s error=%s", record.full_name, error)
                 self._configs[record.full_name] = PluginConfig()
-        await self._sweep()
+        await self._remove_leftovers()
         enabled = [record for record in self._plugins.values() if record.enabled]
-        restores = [self._owner.spawn(self._restore(record), name=f"restore {record.full_name}") for record in enabled]
+        restores = [
+            self._owner.spawn(self._restore_plugin(record), name=f"restore {record.full_name}") for record in enabled
+        ]
         if restores:
             await asyncio.wait(restores, timeout=RESTORE_S)
 
-    async def _restore(self, record: PluginRecord) -> None:
+    async def _restore_plugin(self, record: PluginRecord) -> None:
         async with self._locks.of(record.full_name):
             try:
                 instance = await self._make_instance(record)
@@ -117,7 +119,7 @@ class Plugins:
             self._instances[record.full_name] = instance
             await instance.adopt()
 
-    async def _sweep(self) -> None:
+    async def _remove_leftovers(self) -> None:
         """Remove the leftovers of a crash: processes of disabled plugins, unneeded directories and artifacts."""
         if not self._records.whole:
             log.warning("plugins that no record names are left alone, for records may be missing")
@@ -138,12 +140,12 @@ class Plugins:
             if record is None:
                 await self._disk.run(roots.remove, self._paths_of(name))
             elif not record.enabled:
-                await self._disk.run(roots.take_down, self._paths_of(name))
-        await self._collect()
+                await self._disk.run(roots.unmount_all, self._paths_of(name))
+        await self._remove_unused_artifacts()
 
-    async def settle(self) -> None:
-        """See `Records.settle`."""
-        await self._records.settle()
+    async def accept_record_loss(self) -> None:
+        """See `Records.accept_record_loss`."""
+        await self._records.accept_record_loss()
 
     async def close(self) -> None:
         """Let go; plugins run on."""
@@ -165,7 +167,7 @@ class Plugins:
 
     def inspect(self, name: str) -> PluginShown:
         """By name, name:tag, id or a unique prefix of the id. Raises NotFound."""
-        record = self._get(name)
+        record = self._get_plugin(name)
         return to_api_plugin(record, self._configs[record.full_name])
 
     def list_first(self) -> Sequence[FirstPlugin]:
@@ -174,10 +176,10 @@ class Plugins:
 
     def inspect_first(self, name: str) -> FirstPlugin:
         """In the shape of 1.24. Raises NotFound."""
-        record = self._get(name)
+        record = self._get_plugin(name)
         return to_v1_24_plugin(record, self._configs[record.full_name])
 
-    def _get(self, text: str) -> PluginRecord:
+    def _get_plugin(self, text: str) -> PluginRecord:
         plugin = self._find_by_name(text)
         if plugin is None and len(text) >= ID_CHARACTERS_MIN:
             by_id = {record.id: record for record in self._plugins.values()}
@@ -198,14 +200,14 @@ class Plugins:
     def name_of(self, remote: str, name: str) -> str:
         """The full name of a pulled plugin: `name`, or its name in the registry. Raises Internal for an impossible
         name, InvalidArgument for a digest."""
-        source = _parse(remote)
-        if name and _parse(name).digest:
+        source = _parse_reference(remote)
+        if name and _parse_reference(name).digest:
             raise InvalidArgument("a plugin can't have a digest for its name")
-        return _full_name(_parse(name) if name else source)
+        return _full_name(_parse_reference(name) if name else source)
 
     async def fetch_privileges(self, remote: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]:
         """The permissions that a plugin of a registry would ask for. Raises as `pull`."""
-        return required_privileges(await self._artifacts.remote_config(_parse(remote).tagged(), auth))
+        return required_privileges(await self._artifacts.remote_config(_parse_reference(remote).tagged(), auth))
 
     async def pull_first(self, name: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]:
         """Install a plugin in the way of 1.24: the request grants all of the plugin's requested privileges, and the
@@ -214,7 +216,7 @@ class Plugins:
         Raises: Internal for an impossible name and for an existing plugin (v1.24 has 500 for both), else as
         `Puller.pull`. Nothing is left then.
         """
-        reference = _parse(name)
+        reference = _parse_reference(name)
         try:
             record = await self._pull(reference, reference, None, auth, ignore_progress)
         except Conflict as error:
@@ -229,7 +231,7 @@ class Plugins:
         Raises: Internal for an impossible name, Conflict for an existing plugin, InvalidArgument if the plugin's
         requested privileges differ from `granted`, else as `Puller.pull`. Nothing is left then.
         """
-        await self._pull(_parse(remote), _parse(name), granted, auth, report)
+        await self._pull(_parse_reference(remote), _parse_reference(name), granted, auth, report)
 
     async def _pull(
         self,
@@ -247,7 +249,7 @@ class Plugins:
                     artifact = await self._artifacts.pull(source, granted, auth, report)
                     record = await self._run_to_completion(self._install(local, artifact, str(source.tagged())))
             finally:
-                await self._collect()
+                await self._remove_unused_artifacts()
         self._events.publish("plugin", "pull", record.full_name, {"name": record.full_name})
         return record
 
@@ -256,20 +258,20 @@ class Plugins:
     ) -> None:
         """Replace a disabled plugin by the plugin `remote`. Settings and the content of PropagatedMount stay. Raises
         NotFound, Conflict for an enabled plugin, else as `pull`; the old plugin stays then."""
-        async with self._locks.of(self._get(name).full_name):
-            record = self._get(name)
+        async with self._locks.of(self._get_plugin(name).full_name):
+            record = self._get_plugin(name)
             if record.enabled:
                 raise Conflict(f"plugin must be disabled before upgrading: plugin {record.full_name} is enabled")
-            source = _parse(remote).tagged()
+            source = _parse_reference(remote).tagged()
             try:
                 with self._artifacts.arrival():
                     artifact = await self._artifacts.pull(source, granted, auth, report)
-                    await self._run_to_completion(self._replace(record, artifact, str(source)))
+                    await self._run_to_completion(self._replace_artifact(record, artifact, str(source)))
             finally:
-                await self._collect()
+                await self._remove_unused_artifacts()
         self._events.publish("plugin", "pull", record.full_name, {"name": record.full_name})
 
-    async def _replace(self, record: PluginRecord, artifact: str, reference: str) -> None:
+    async def _replace_artifact(self, record: PluginRecord, artifact: str, reference: str) -> None:
         config = await self._artifacts.read_config(artifact)
         await self._save(replace(record, artifact=artifact, reference=reference, upgraded=True))
         self._configs[record.full_name] = config
@@ -277,7 +279,7 @@ class Plugins:
     async def create(self, name: str, body: AsyncIterator[bytes]) -> None:
         """Make a disabled plugin from an archive with `config.json` and `rootfs/`. Raises Conflict for an existing
         plugin, InvalidArgument."""
-        reference = _parse(name)
+        reference = _parse_reference(name)
         if reference.digest:
             raise InvalidArgument("a plugin can't be created with a digest for its name")
         async with self._locks.of(_full_name(reference)):
@@ -285,11 +287,11 @@ class Plugins:
                 raise Conflict(f"plugin {_full_name(reference)} already exists")
             try:
                 with self._artifacts.arrival():
-                    artifact = await self._artifacts.make(body)
+                    artifact = await self._artifacts.create_from_archive(body)
                     record = await self._run_to_completion(self._install(reference, artifact))
             finally:
-                await self._collect()
-        self._publish("create", record)
+                await self._remove_unused_artifacts()
+        self._publish_event("create", record)
 
     async def _install(self, reference: Reference, artifact: str, source: str = "") -> PluginRecord:
         config = await self._artifacts.read_config(artifact)
@@ -308,16 +310,16 @@ class Plugins:
             await asyncio.wait([task])
             raise
 
-    async def _collect(self) -> None:
+    async def _remove_unused_artifacts(self) -> None:
         await self._artifacts.collect({record.artifact for record in self._plugins.values()})
 
     async def push(self, name: str, auth: AuthConfig | None, report: Report) -> None:
         """Bring a plugin to its registry. Raises NotFound, and as `Pusher.push`."""
-        record = self._get(name)
+        record = self._get_plugin(name)
         with self._artifacts.arrival():
             await self._artifacts.push(references.parse(record.full_name), record.artifact, auth, report)
-        await self._collect()
-        self._publish("push", record)
+        await self._remove_unused_artifacts()
+        self._publish_event("push", record)
 
     async def drive(self, work: Callable[[Report], Awaitable[T]], send: Callable[[Message], Awaitable[None]]) -> T:
         """See `progress.run_with_progress`."""
@@ -325,8 +327,8 @@ class Plugins:
 
     async def set(self, name: str, assignments: Sequence[str]) -> None:
         """Change the settings of a disabled plugin. Raises NotFound, Conflict (an enabled plugin), InvalidArgument."""
-        async with self._locks.of(self._get(name).full_name):
-            record = self._get(name)
+        async with self._locks.of(self._get_plugin(name).full_name):
+            record = self._get_plugin(name)
             if record.enabled:
                 raise Conflict(f"cannot set on an active plugin, disable plugin {record.full_name} before setting")
             overrides = settings.apply_settings(self._configs[record.full_name], record.overrides, assignments)
@@ -338,8 +340,8 @@ class Plugins:
         """Start the plugin, which runs until it is disabled. `timeout_s`: time to begin listening, if not the usual
         time. Raises NotFound, NotSupported (an interface, a network), Internal for an enabled plugin and for a failed
         start (v1.24 has 500 for both); nothing runs then."""
-        async with self._locks.of(self._get(name).full_name):
-            record = self._get(name)
+        async with self._locks.of(self._get_plugin(name).full_name):
+            record = self._get_plugin(name)
             if record.enabled:
                 raise Internal(f"plugin already enabled: plugin {record.full_name} is enabled")
             check_supported(record.full_name, self._configs[record.full_name])
@@ -347,39 +349,39 @@ class Plugins:
             if record.upgraded:
                 await self._disk.run(roots.forget_writes, self._paths_of(record.id))
             try:
-                await instance.begin(timeout_s or LISTEN_S)
+                await instance.start(timeout_s or LISTEN_S)
             except (ShoalError, OSError) as error:
                 raise Internal(f"failed to start plugin {record.full_name}: {error}") from error
             try:
                 await self._save(replace(record, enabled=True, upgraded=False))
             except BaseException:
-                await asyncio.shield(instance.end())
+                await asyncio.shield(instance.stop())
                 raise
             self._instances[record.full_name] = instance
-        self._publish("enable", record)
+        self._publish_event("enable", record)
 
     async def disable(self, name: str, *, force: bool = False) -> None:
         """Stop the plugin. Raises NotFound, Internal for a disabled plugin (v1.24 has 500), Conflict while volumes or
         containers use the plugin, unless `force`."""
-        async with self._locks.of(self._get(name).full_name):
-            record = self._get(name)
+        async with self._locks.of(self._get_plugin(name).full_name):
+            record = self._get_plugin(name)
             if not record.enabled:
                 raise Internal(f"plugin is already disabled: plugin {record.full_name} found but disabled")
             self._check_unused(record, force=force)
             await self._disable(record)
-        self._publish("disable", record)
+        self._publish_event("disable", record)
 
     async def _disable(self, record: PluginRecord) -> None:
         await self._save(replace(record, enabled=False))
         instance = self._instances.pop(record.full_name, None)
         if instance is not None:  # a damaged plugin has no instance
-            await instance.end()
+            await instance.stop()
 
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Remove all of the plugin. Raises NotFound, Internal for an enabled plugin (v1.24 has 500), Conflict while
         volumes or containers use the plugin; `force` ignores both."""
-        async with self._locks.of(self._get(name).full_name):
-            record = self._get(name)
+        async with self._locks.of(self._get_plugin(name).full_name):
+            record = self._get_plugin(name)
             if record.enabled and not force:
                 raise Internal(f"plugin {record.full_name} is enabled: disable it first")
             self._check_unused(record, force=force)
@@ -388,8 +390,8 @@ class Plugins:
             await self._records.write(Delete(TABLE, record.id))
             del self._plugins[record.full_name], self._configs[record.full_name]
             await self._disk.run(roots.remove, self._paths_of(record.id))
-            await self._collect()
-        self._publish("remove", record)
+            await self._remove_unused_artifacts()
+        self._publish_event("remove", record)
 
     def _check_unused(self, record: PluginRecord, *, force: bool) -> None:
         for what, users in (("volumes", self.volumes_of), ("containers", self.logged_by)):
@@ -416,7 +418,7 @@ class Plugins:
     def _paths_of(self, plugin_id: str) -> PluginPaths:
         return PluginPaths(self._installed / plugin_id, self._sockets / plugin_id[:SHORT])
 
-    def _publish(self, action: str, record: PluginRecord) -> None:
+    def _publish_event(self, action: str, record: PluginRecord) -> None:
         self._events.publish("plugin", action, record.id, {"name": record.full_name})
 
     # --- for users of plugins (pluginclient.finder.Managed) -----------------------------------------------------------
@@ -462,7 +464,7 @@ class Plugins:
                 pass  # callers of the plugin get an error of their own
 
 
-def _parse(name: str) -> Reference:
+def _parse_reference(name: str) -> Reference:
     """Raises Internal: the API document has no other status here."""
     if not name:
         raise Internal("error parsing reference: repository name must have at least one component")

@@ -1,6 +1,6 @@
 """An enabled plugin at work: its container is started, watched, started again after its end, and stopped.
 
-Invariants: `begin` returns once the plugin listens on its socket, or leaves nothing behind. Between `begin` and `end`
+Invariants: `start` returns once the plugin listens on its socket, or leaves nothing behind. Between `start` and `stop`
 the process is started again whatever ends it, with growing delays until a steady run. The plugin's mounts stay during a
 restart, for containers may use them.
 """
@@ -48,7 +48,7 @@ def delay_s(failures: int) -> float:
 
 
 class Instance:
-    """A plugin, from `begin` (or `adopt`) to `end`."""
+    """A plugin, from `start` (or `adopt`) to `stop`."""
 
     def __init__(
         self,
@@ -80,16 +80,16 @@ class Instance:
     def socket(self) -> Path:
         return self._paths.sockets / self._config.interface.socket
 
-    async def begin(self, listen_s: float = LISTEN_S) -> None:
+    async def start(self, listen_s: float = LISTEN_S) -> None:
         """Start the plugin, with `listen_s` to begin listening. Raises ShoalError with the reason; nothing is left
         then."""
         if len(str(self.socket).encode()) > SOCKET_PATH_MAX:
             raise Internal(f"{self.socket} is too long a path for a socket")
         try:
-            await self._prepare()
-            self._process = await self._run(listen_s)
+            await self._prepare_root()
+            self._process = await self._start_and_await_socket(listen_s)
         except BaseException:
-            await asyncio.shield(self._clear())
+            await asyncio.shield(self._release_resources())
             raise
         faultpoint.reach("plugin.running")
         self._start_supervision()
@@ -109,12 +109,12 @@ class Instance:
             await self._start_again()
         self._start_supervision()
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         """Stop the plugin and free its resources."""
         self.ready.clear()
         await self.leave()
         await self._stop()
-        await self._clear()
+        await self._release_resources()
 
     async def leave(self) -> None:
         """Stop watching the plugin, which runs on."""
@@ -124,7 +124,7 @@ class Instance:
 
     # --- a single run -----------------------------------------------------------------------------------------------
 
-    async def _run(self, listen_s: float = LISTEN_S) -> Process:
+    async def _start_and_await_socket(self, listen_s: float = LISTEN_S) -> Process:
         """Create, start, and wait for the plugin to listen."""
         runtime = await self._runner.runtime()
         await runtime.delete(self._record.id)  # an adopted process without a listener still runs
@@ -206,8 +206,8 @@ class Instance:
     async def _start_again(self) -> None:
         """Start the plugin again. A failure is logged: the next try comes later."""
         try:
-            await self._prepare()
-            self._process = await self._run()
+            await self._prepare_root()
+            self._process = await self._start_and_await_socket()
             self.failed = False
         except (ShoalError, OSError) as error:
             self.failed = True
@@ -228,12 +228,12 @@ class Instance:
                 log.warning("plugin does not stop, and is killed plugin=%s", self._record.full_name)
         await runtime.delete(self._record.id)
 
-    async def _prepare(self) -> None:
+    async def _prepare_root(self) -> None:
         propagated = bool(self._config.propagated_mount)
         await self._disk.run(roots.prepare, self._paths, self._layers, propagated=propagated)
 
-    async def _clear(self) -> None:
-        await self._disk.run(roots.take_down, self._paths)
+    async def _release_resources(self) -> None:
+        await self._disk.run(roots.unmount_all, self._paths)
 
 
 def _last_words(path: Path) -> str:

@@ -40,7 +40,7 @@ class PluginRecord(Record, kw_only=True, frozen=True):
         return f"{self.name}:{self.tag}"
 
 
-def stand_in(plugin_id: str, damaged: Damaged) -> PluginRecord:
+def placeholder_record(plugin_id: str, damaged: Damaged) -> PluginRecord:
     """A disabled plugin in place of an unreadable record: listed, with all its files, and removable."""
     fields = {key: value for key, value in damaged.fields.items() if isinstance(value, str)}
     return PluginRecord(

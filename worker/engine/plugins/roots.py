@@ -1,7 +1,7 @@
 """A plugin's directories and mounts: made before its run, kept while the plugin is enabled, taken away afterwards.
 Blocking.
 
-Invariant: the host sees the plugin's mounts in its PropagatedMount at once, and no longer after `take_down` returns.
+Invariant: the host sees the plugin's mounts in its PropagatedMount at once, and no longer after `unmount_all` returns.
 Nothing is ever removed through a mount.
 """
 
@@ -54,7 +54,7 @@ def clear_sockets(paths: PluginPaths) -> None:
     paths.sockets.mkdir(mode=0o700, parents=True)
 
 
-def take_down(paths: PluginPaths) -> None:
+def unmount_all(paths: PluginPaths) -> None:
     """Unmount everything, the plugin's own mounts first; idempotent. The plugin's files stay."""
     remove_tree(paths.sockets)
     for target in reversed(mounts_below(paths.directory)):
@@ -63,7 +63,7 @@ def take_down(paths: PluginPaths) -> None:
 
 def remove(paths: PluginPaths) -> None:
     """Everything of a plugin; idempotent."""
-    take_down(paths)
+    unmount_all(paths)
     remove_tree(paths.directory)
 
 

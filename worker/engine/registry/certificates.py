@@ -33,13 +33,13 @@ def tls_context(directory: Path, *, verify: bool) -> ssl.SSLContext | bool:
         context.verify_mode = ssl.CERT_NONE
     for file in files:
         try:
-            _add(context, file)
+            _load_certificate_file(context, file)
         except (ValueError, OSError) as error:
             raise InvalidArgument(f"could not load X509 key pair or authority: {error}") from error
     return context
 
 
-def _add(context: ssl.SSLContext, file: Path) -> None:
+def _load_certificate_file(context: ssl.SSLContext, file: Path) -> None:
     if file.suffix == ".crt":
         pem.trust_authorities(context, file)
     elif file.suffix == ".cert":

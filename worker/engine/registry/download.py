@@ -56,9 +56,9 @@ class LayerFetcher:
         for layer, _diff_id in missing:
             report(state_message("Pulling fs layer", short_id(layer.digest)))
         chains = ["", *chain_ids(list(diff_ids))][known:]
-        async with self._transfer(content_store, ingestion, report) as transfer:
+        async with self._transfer_layers(content_store, ingestion, report) as transfer:
             for layer, diff_id in missing:
-                transfer.begin(layer, diff_id)
+                transfer.begin_download(layer, diff_id)
             unpacked = [
                 transfer.group.create_task(
                     transfer.unpack(layer, parent, diff_id), name=f"unpack {short_id(layer.digest)}"
@@ -71,14 +71,14 @@ class LayerFetcher:
         self, content_store: BlobSource, ingestion: Ingestion, layers: Sequence[Descriptor], report: Report
     ) -> None:
         """Download in parallel, and unpack in turn: only an unpacked layer determines the name of the next."""
-        async with self._transfer(content_store, ingestion, report) as transfer:
+        async with self._transfer_layers(content_store, ingestion, report) as transfer:
             for layer in layers:
-                transfer.begin(layer)
+                transfer.begin_download(layer)
             for layer in layers:
                 ingestion.layers.append(await transfer.unpack(layer, ingestion.chain))
 
     @contextlib.asynccontextmanager
-    async def _transfer(
+    async def _transfer_layers(
         self, content_store: BlobSource, ingestion: Ingestion, report: Report
     ) -> AsyncIterator[_Transfer]:
         """Waits at the end for all that was begun. Raises the first error."""
@@ -125,11 +125,11 @@ class _Transfer:
         self._early: dict[str, asyncio.Task[Unpacked | None]] = {}
         """Layers that are unpacked while they arrive, by digest."""
 
-    def begin(self, layer: Descriptor, diff_id: str = "") -> None:
+    def begin_download(self, layer: Descriptor, diff_id: str = "") -> None:
         """Begin the download of a layer, unless the same layer has begun."""
         self._ingestion.pin(layer.digest)
         if layer.digest not in self._downloads:
-            work = self._download(layer, diff_id)
+            work = self._download_layer(layer, diff_id)
             self._downloads[layer.digest] = self.group.create_task(work, name=f"download {short_id(layer.digest)}")
 
     def drop(self) -> None:
@@ -156,16 +156,16 @@ class _Transfer:
         self._report(state_message("Pull complete", key))
         return record
 
-    async def _download(self, layer: Descriptor, diff_id: str) -> None:
+    async def _download_layer(self, layer: Descriptor, diff_id: str) -> None:
         key = short_id(layer.digest)
         if self._slots.locked():
             self._report(state_message("Waiting", key))
         async with self._slots, self._downloading.of(layer.digest):
             if not self._store.blobs.has(layer.digest):
-                await self._fetch(layer, diff_id)
+                await self._fetch_blob(layer, diff_id)
         self._report(state_message("Download complete", key))
 
-    async def _fetch(self, layer: Descriptor, diff_id: str) -> None:
+    async def _fetch_blob(self, layer: Descriptor, diff_id: str) -> None:
         disk = self._store.disk
         writer = self._store.blobs.downloading[layer.digest] = self._store.blobs.writer()
         try:

@@ -106,12 +106,14 @@ class Puller:
                 async with self._open_session(endpoint, reference, auth) as repository:
                     here = await self._find_up_to_date_image(repository, reference, platform or HOST)
                     if here is not None:
-                        self._begin(reference, report)
-                        return self._finish(reference, *here, "Image is up to date", report)
-                    resolved = await self._find(repository, reference.digest or reference.tag, platform or HOST)
-                    self._begin(reference, report)
+                        self._report_pull_start(reference, report)
+                        return self._finish_pull(reference, *here, "Image is up to date", report)
+                    resolved = await self._resolve_manifest(
+                        repository, reference.digest or reference.tag, platform or HOST
+                    )
+                    self._report_pull_start(reference, report)
                     async with task(resolved) if task is not None else nullcontext():
-                        image = await self._fetch(
+                        image = await self._fetch_image(
                             repository, reference, resolved, report, named=named, for_tasks=task is not None
                         )
             except Upstream as error:
@@ -131,7 +133,9 @@ class Puller:
         assert refused is not None, "there is always an endpoint"
         raise refused
 
-    async def look(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
+    async def fetch_config(
+        self, reference: Reference, auth: AuthConfig | None, platform: Platform
+    ) -> tuple[ImageConfig, str]:
         """The configuration of an image, and its digest, without its layers. Raises as `pull` does."""
         resolved = await self.resolve(reference, auth, platform)
         return resolved.image, resolved.digest
@@ -139,7 +143,7 @@ class Puller:
     async def resolve(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> ResolvedImage:
         async def ask(opened: Callable[[], Repository]) -> ResolvedImage:
             async with opened() as repository:
-                return await self._find(repository, reference.digest or reference.tag, platform)
+                return await self._resolve_manifest(repository, reference.digest or reference.tag, platform)
 
         return await self.try_endpoints(reference, auth, ask)
 
@@ -173,7 +177,7 @@ class Puller:
     async def read_image(self, content_store: ContentStore, digest: str, platform: Platform, report: Report) -> str:
         """Bring an image here that gets no name; returns its id. `digest`: that of its index or manifest. Raises
         NotFound, InvalidArgument, Upstream."""
-        resolved = await self._find(content_store, digest, platform)
+        resolved = await self._resolve_manifest(content_store, digest, platform)
         await self.store_unnamed(content_store, resolved, report)
         return resolved.image_id
 
@@ -218,7 +222,7 @@ class Puller:
         known = digest and image in index.images_of(str(reference.with_digest(digest)))
         return (image, digest) if known and image in index.images_of(str(reference)) else None
 
-    async def _find(self, content_store: ContentStore, reference: str, platform: Platform) -> ResolvedImage:
+    async def _resolve_manifest(self, content_store: ContentStore, reference: str, platform: Platform) -> ResolvedImage:
         """`reference`: a tag or digest."""
         raw, media_type, digest = await content_store.manifest(reference)
         manifest = parse_manifest(raw, media_type)
@@ -240,7 +244,7 @@ class Puller:
         resolved = resolved_image(manifest, config, digest, where, artifact=bool(self._artifact))
         return replace(resolved, index=index, raw_manifest=raw)
 
-    async def _fetch(
+    async def _fetch_image(
         self,
         repository: Repository,
         reference: Reference,
@@ -280,11 +284,11 @@ class Puller:
                     for_tasks=for_tasks,
                 )
         if for_tasks and resolved.index is None and len(resolved.raw_manifest) <= KEPT_MANIFEST_MAX:
-            await self._store.amend(resolved.image_id, manifest=resolved.raw_manifest)
+            await self._store.update_record(resolved.image_id, manifest=resolved.raw_manifest)
         if not named and resolved.platform:
             await self._store.join(names, resolved.image_id, resolved.platform)
         outcome = "Image is up to date" if had_tag else "Downloaded newer image"
-        return self._finish(reference, resolved.image_id, resolved.digest, outcome, report)
+        return self._finish_pull(reference, resolved.image_id, resolved.digest, outcome, report)
 
     async def _with_documents(
         self,
@@ -311,10 +315,10 @@ class Puller:
             raise errors.exceptions[0] from None
 
     @staticmethod
-    def _begin(reference: Reference, report: Report) -> None:
+    def _report_pull_start(reference: Reference, report: Report) -> None:
         report({"status": f"Pulling from {reference.path}", "id": reference.tag or reference.digest})
 
-    def _finish(self, reference: Reference, image: str, digest: str, outcome: str, report: Report) -> str:
+    def _finish_pull(self, reference: Reference, image: str, digest: str, outcome: str, report: Report) -> str:
         report({"status": f"Digest: {digest}"})
         self._store.publish_transfer("pull", reference, image)
         report({"status": f"Status: {outcome} for {reference.familiar()}"})

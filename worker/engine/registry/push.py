@@ -91,7 +91,7 @@ class Pusher:
             raise NotFound(f"tag does not exist: {reference.familiar()}" if others else absent, legacy_message=absent)
 
         record = self._store.index.get_reference(str(reference))
-        behind = await self._store.statements.resolve_tag(record)
+        behind = await self._store.statements.load_tag_target(record)
         if platform:
             image = image_for(self._store.index, reference.familiar(), platform)
             record, behind = ReferenceRecord(image=image), TagTarget({platform: image}, origin=behind.origin)
@@ -102,7 +102,7 @@ class Pusher:
         """Push a tag as an index of its platforms, with their attestations; returns the index. Raises the errors of
         `push`."""
         record = self._store.index.get_reference(str(reference))
-        behind = await self._store.statements.resolve_tag(record)
+        behind = await self._store.statements.load_tag_target(record)
         return await self._push(reference, record, behind, auth, report, announced=False, whole=True)
 
     async def push_by_digest(
@@ -142,7 +142,7 @@ class Pusher:
                     repository, pins, image, behind.original_manifest_of(image), reference, report, announced=announced
                 )
             if record is not None:
-                digest = await self._publish(repository, reference, record, written, media_type, report)
+                digest = await self._put_tagged_manifest(repository, reference, record, written, media_type, report)
             else:
                 digest = digest_of(written)
                 await repository.put_manifest(digest, written, media_type)
@@ -189,10 +189,10 @@ class Pusher:
             digest = await repository.put_manifest(digest_of(raw), raw, kind)
             manifests.append(rebuild_entry(came, digest, len(raw), platform))
             for more in rebuild_attestations(came, digest, references, platform, behind.attestations.get(image, ())):
-                attached.append(await self._attach(repository, more))
+                attached.append(await self._push_attestations(repository, more))
         return rebuild_index(behind.origin, [*manifests, *attached])
 
-    async def _attach(self, repository: ContentStore, more: Attached) -> Mapping[str, Any]:
+    async def _push_attestations(self, repository: ContentStore, more: Attached) -> Mapping[str, Any]:
         """Push the manifest of an image's statements; returns its entry in the index."""
         for digest, raw in more.blobs.items():
             if not await repository.has_blob(digest):
@@ -241,7 +241,7 @@ class Pusher:
                 async with repository, self._store.ingest() as pins:
                     return await send(repository, pins)
             except RegistryError as error:
-                raise _explain(error, reference) from error
+                raise _to_push_error(error, reference) from error
             except Unauthorized as error:
                 raise _denied_error(error.message) from error
             except Upstream as error:
@@ -310,7 +310,7 @@ class Pusher:
             raise errors.exceptions[0] from None
         return [task.result() for task in started]
 
-    async def _publish(
+    async def _put_tagged_manifest(
         self,
         repository: Repository,
         reference: Reference,
@@ -412,7 +412,7 @@ def _denied_error(why: str) -> NotFound:
     return NotFound(f"denied: requested access to the resource is denied: {why}")
 
 
-def _explain(error: RegistryError, reference: Reference) -> ShoalError:
+def _to_push_error(error: RegistryError, reference: Reference) -> ShoalError:
     if error.status in (401, 403):
         return _denied_error(error.message)
     return Upstream(f"failed to push {reference.familiar()}: {error.message}")

@@ -77,9 +77,11 @@ class Registries:
                 image_reference.parse(reference).tagged(), auth, progress, platform, named=False
             )
 
-    async def look(self, reference: str, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
-        """See `Puller.look`."""
-        return await self.puller.look(image_reference.parse(reference).tagged(), auth, platform)
+    async def fetch_config(
+        self, reference: str, auth: AuthConfig | None, platform: Platform
+    ) -> tuple[ImageConfig, str]:
+        """See `Puller.fetch_config`."""
+        return await self.puller.fetch_config(image_reference.parse(reference).tagged(), auth, platform)
 
     async def pull_tags(self, name: str, tag: str, auth: AuthConfig | None, report: Report, platform: str = "") -> None:
         """ "Create an image" by pulling. Without a tag or digest anywhere, all tags of the repository are pulled."""
@@ -98,7 +100,7 @@ class Registries:
     ) -> str:
         with self.pulls.measure():
             image = await self.puller.pull(reference, auth, report, platform)
-        await self.store.amend(image, for_tasks=False)
+        await self.store.update_record(image, for_tasks=False)
         await self.store.accept_name(reference)
         return image
 
@@ -142,7 +144,7 @@ class Registries:
     async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes:
         """The paths of the image's `VOLUME` instructions, and its health check, without a pull."""
         puller = Puller(self.store, self._lookup_config, cache=self._cache)
-        image, _ = await puller.look(image_reference.parse(name).tagged(), auth, HOST)
+        image, _ = await puller.fetch_config(image_reference.parse(name).tagged(), auth, HOST)
         return ImageVolumes.of(image.config or {})
 
     async def search(

@@ -78,18 +78,18 @@ class ActionsCache:
         indexes = []
         for branch in self._service.readable:
             key = self._service.index_key(branch)
-            entry = await self._find(key, f"{key}#")
+            entry = await self._find_entry(key, f"{key}#")
             if entry is not None:
                 indexes.append(await self.run_with_retries(lambda entry=entry: self._read(entry)))  # type: ignore[misc]
         return indexes
 
     async def has_blob(self, digest: str) -> bool:
-        return await self._find(layer_key(digest)) is not None
+        return await self._find_entry(layer_key(digest)) is not None
 
     @asynccontextmanager
     async def open_blob(self, digest: str, offset: int) -> AsyncIterator[tuple[aiohttp.StreamReader, int]]:
         """A layer's bytes from `offset`, and where the response really begins. Raises Upstream."""
-        entry = await self._find(layer_key(digest))
+        entry = await self._find_entry(layer_key(digest))
         if entry is None:
             raise RegistryError(404, "", f"the cache service has no layer {digest}")
         headers = {"x-ms-range": f"bytes={offset}-"} if offset else {}
@@ -100,7 +100,7 @@ class ActionsCache:
         async with self._request("GET", address_of(entry.address), _AZURE) as response:
             return await small_body(response, limits.CONFIG_MAX, "index of the build cache")
 
-    async def _find(self, key: str, prefix: str = "") -> _Entry | None:
+    async def _find_entry(self, key: str, prefix: str = "") -> _Entry | None:
         """The entry with this key, or else the newest one whose key begins with `prefix`."""
         request = {"key": key, "restore_keys": [prefix] if prefix else [], "version": VERSION}
         entry = await self._call_service("GetCacheEntryDownloadURL", request, _Entry)
@@ -123,7 +123,7 @@ class ActionsCache:
         key = self._service.index_key(self._service.own)
         taken = ""
         for attempt in range(2 * _OTHERS_TRIES):
-            latest = await self._find(key, f"{key}#")
+            latest = await self._find_entry(key, f"{key}#")
             following = next_key(key, latest.key if latest is not None else "")
             if attempt >= _OTHERS_TRIES and taken:  # whoever reserved this number has gone
                 following = next_key(key, taken)

@@ -67,10 +67,10 @@ def optimize(program: bytes, machine: str) -> bytes:
     """A program that decides alike. The same program for an unknown machine, or if it would get too long."""
     own = read(program)
     trees = [
-        (architecture, [_load(_NUMBER), *_build_search_tree(list_decisions(own, architecture))])
+        (architecture, [_load_instruction(_NUMBER), *_build_search_tree(list_decisions(own, architecture))])
         for architecture in ARCHITECTURES.get(machine, ())
     ]
-    head = [_load(_ARCHITECTURE)]
+    head = [_load_instruction(_ARCHITECTURE)]
     for architecture, tree in trees:
         # A far jump over the tree, for any other architecture.
         head += [Instruction(_EQUAL, 1, 0, architecture), Instruction(_JUMP, 0, 0, len(tree)), *tree]
@@ -151,7 +151,7 @@ def _advance_state(state: _State, over: int, loaded: int | None = None) -> _Stat
     return _State(state.position + 1 + over, now_loaded, state.first, state.last, state.missing)
 
 
-def _load(offset: int) -> Instruction:
+def _load_instruction(offset: int) -> Instruction:
     return Instruction(_LOAD, 0, 0, offset)
 
 

@@ -38,7 +38,7 @@ class BpfCache:
         """Put the compiled program into `spec`, if the cache has one.
 
         Returns:
-            The key for `keep`, after the runtime has compiled the program; "" if there is nothing to keep.
+            The key for `store_optimized`, after the runtime has compiled the program; "" if there is nothing to keep.
         """
         profile = spec.get("linux", {}).get("seccomp")
         if not self._enabled or not profile:
@@ -62,7 +62,7 @@ class BpfCache:
         self._programs[key] = base64.b64encode(content).decode()
         return self._programs[key]
 
-    def keep(self, key: str, compiled: Path) -> None:
+    def store_optimized(self, key: str, compiled: Path) -> None:
         """Keep the runtime's compiled program in a quicker form (`bpf`). A missing or malformed file is passed over.
         Several threads may call this."""
         try:

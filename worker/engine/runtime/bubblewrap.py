@@ -161,7 +161,12 @@ async def sandbox_command(program: str, arguments: Sequence[str], sandbox: Sandb
         words += ["--info-fd", pass_file(b"")]
         for inside, content in sandbox.files.items():
             words += ["--file", pass_file(content), inside]
-        words += ["--seccomp", pass_file(_filter(ioctl="SYS_ADMIN" not in sandbox.capabilities)), "--remount-ro", "/"]
+        words += [
+            "--seccomp",
+            pass_file(_seccomp_filter(ioctl="SYS_ADMIN" not in sandbox.capabilities)),
+            "--remount-ro",
+            "/",
+        ]
         yield Command([*words, "--", *launcher, str(real_program), *arguments], descriptors, info=descriptors[0])
 
 
@@ -227,7 +232,7 @@ def _program_arguments(program: Path) -> list[str]:
 
 
 @cache
-def _filter(*, ioctl: bool) -> bytes:
+def _seccomp_filter(*, ioctl: bool) -> bytes:
     """Only the system calls of a container without capabilities. Programs that copy volumes have CAP_SYS_ADMIN for
     the extended attributes `trusted.*`, and must not be able to use it for anything else."""
     allowed = {*seccomp.build_profile(["CAP_SYS_CHROOT"])["syscalls"][0]["names"], "clone", "socket"}

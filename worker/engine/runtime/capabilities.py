@@ -98,7 +98,7 @@ def choose(
     """
     if privileged:
         return tuple(name for name in ALL if name in bounding)
-    added, dropped = _normalise("CapAdd", add), _normalise("CapDrop", drop)
+    added, dropped = _normalize_names("CapAdd", add), _normalize_names("CapDrop", drop)
     base = set(DEFAULT)
     if "ALL" in dropped:
         base = set()
@@ -108,7 +108,7 @@ def choose(
     return tuple(name for name in ALL if name in chosen and name in bounding)
 
 
-def _normalise(field: str, names: Iterable[str]) -> set[str]:
+def _normalize_names(field: str, names: Iterable[str]) -> set[str]:
     result = set()
     for name in names:
         upper = name.upper()

@@ -125,12 +125,12 @@ def _read_kinds(directory: Path) -> Iterator[_Kind]:
     paths = sorted(path for suffix in ("json", "yaml") for path in directory.glob(f"*.{suffix}"))
     for path in paths:
         try:
-            yield msgspec.convert(_read(path), _Kind)
+            yield msgspec.convert(_read_spec_file(path), _Kind)
         except (OSError, ValueError) as error:
             raise InvalidArgument(f"CDI device injection failed: {path}: {error}") from None
 
 
-def _read(path: Path) -> Mapping[str, Any]:
+def _read_spec_file(path: Path) -> Mapping[str, Any]:
     text = path.read_text()
     if path.suffix == ".json":
         return dict(json.loads(text))

@@ -118,7 +118,7 @@ class CheckRunner:
             self._respond(check, runtime_error(directory, status))
             return
         check.deadline_s = time.monotonic() + check.request["timeout_s"]
-        self._reactor.claim(check.pid, lambda status: self._on_ended(check, status), more=True)
+        self._reactor.claim_process(check.pid, lambda status: self._on_ended(check, status), more=True)
 
     def _on_ended(self, check: _Check, status: int) -> None:
         self._processes -= 1

@@ -29,7 +29,7 @@ class Crun:
     async def version(self) -> str:
         """All lines of `--version`, asked before anything is run; Internal if the binary can't be run."""
         try:
-            code, output = await _run([self.binary, "--version"])
+            code, output = await _run_runtime([self.binary, "--version"])
         except OSError as error:
             raise Internal(f"the OCI runtime {self.binary} can't be run: {error.strerror}") from error
         if code != 0:
@@ -88,12 +88,12 @@ class Crun:
         if self.is_crun:  # crun neither kills nor removes a container whose state has lost this file
             with contextlib.suppress(OSError), (self.root / container_id / "config.json").open("x") as missing:
                 missing.write(_LEAST_CONFIG)
-        code, output = await _run(self.argv_delete(container_id))
+        code, output = await _run_runtime(self.argv_delete(container_id))
         if code != 0 and (self.root / container_id).exists():
             raise Internal(f"cannot remove container {container_id}: {output}")
 
     async def update(self, container_id: str, resources: Path) -> None:
-        code, output = await _run(
+        code, output = await _run_runtime(
             [*self._command, "--root", str(self.root), "update", "--resources", str(resources), container_id]
         )
         if code != 0:
@@ -105,7 +105,7 @@ class Crun:
         return [entry.name for entry in entries if entry.is_dir() and not entry.name.startswith(".")]
 
 
-async def _run(argv: Sequence[str]) -> tuple[int, str]:
+async def _run_runtime(argv: Sequence[str]) -> tuple[int, str]:
     process = await asyncio.create_subprocess_exec(
         *argv,
         stdin=asyncio.subprocess.DEVNULL,

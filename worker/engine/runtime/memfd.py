@@ -24,7 +24,7 @@ def copy(program: str) -> str:
     """A path that executes a sealed copy of `program` (a path, or a name on PATH) in this process and its children.
     `program` itself if a copy is impossible: the program is missing or a script, or the kernel has no such files."""
     try:
-        with open(_find(program), "rb") as file:
+        with open(_find_executable(program), "rb") as file:
             content = file.read()
         if not content.startswith(ELF):
             return program
@@ -37,7 +37,7 @@ def copy(program: str) -> str:
     return f"/proc/self/fd/{fd}"
 
 
-def _find(program: str) -> str:
+def _find_executable(program: str) -> str:
     if "/" in program:
         return program
     paths = [os.path.join(directory, program) for directory in os.get_exec_path()]

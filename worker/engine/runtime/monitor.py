@@ -42,8 +42,8 @@ def read_plan(message: bytes) -> dict[str, Any]:
 
 
 def main(plan: dict[str, Any], program: str, connection: socket.socket, null: int) -> NoReturn:
-    """Be the monitor of `plan` (see `MonitorRuntime._fork`); `program` runs its commands; `null` is the input of a
-    process without one; never returns."""
+    """Be the monitor of `plan` (see `MonitorRuntime._fork_monitor`); `program` runs its commands; `null` is the input
+    of a process without one; never returns."""
     code = 1
     try:
         detach_from_daemon()
@@ -160,7 +160,7 @@ class Monitor:
         return f"{self._directory}/{name}"
 
     def _run_iteration(self) -> None:
-        self._stdio.turn()
+        self._stdio.recheck_terminal()
         if self._fence is not None and self._pid and self._exit is None:
             self._fence.check(self._pid)
         oom_expected = self._oom is not None and self._oom.poll()
@@ -189,7 +189,7 @@ class Monitor:
         try:
             spawn_scored(self._reactor, self._plan["create"], theirs, self._plan["oom_score_adj"], self._on_created)
         except OSError as error:
-            self._fail(f"{self._plan['create'][0]}: {error.strerror}")
+            self._report_failure(f"{self._plan['create'][0]}: {error.strerror}")
         for fd in {null, *theirs}:
             os.close(fd)
 
@@ -211,7 +211,7 @@ class Monitor:
 
     def _on_created(self, status: int) -> None:
         if status != 0:
-            self._fail(runtime_error(self._directory, status))
+            self._report_failure(runtime_error(self._directory, status))
             return
         self._pid = int(smallfiles.read(self._path("pid")))
         self._oom = Oom(self._pid)
@@ -220,7 +220,7 @@ class Monitor:
         for connection in self._peers:
             if connection.role == frames.CONTROL:
                 self._peers.send(connection, frames.READY, self._ready_message())
-        self._reactor.claim(self._pid, self._on_exit)
+        self._reactor.claim_process(self._pid, self._on_exit)
 
     def _report_oom(self) -> None:
         daemons = [connection for connection in self._peers if connection.role == frames.CONTROL]
@@ -232,7 +232,7 @@ class Monitor:
     def _ready_message(self, log: dict[str, Any] | None = None) -> bytes:
         return json.dumps({"pid": self._pid, "log": log}).encode()
 
-    def _fail(self, message: str) -> None:
+    def _report_failure(self, message: str) -> None:
         self._failure = message
         for connection in self._peers:
             self._peers.send(connection, frames.FAILED, message.encode())
@@ -266,10 +266,10 @@ class Monitor:
 
     def _on_frame(self, connection: Connection, kind: int, payload: bytes) -> None:
         if kind in (frames.ATTACH, frames.CONTROL) and connection.role == 0:
-            self._greet(connection, kind)
+            self._handle_new_peer(connection, kind)
         elif kind == frames.STDIN:
             connection.gave_stdin = True
-            self._stdio.give(payload)
+            self._stdio.write_input(payload)
         elif kind == frames.CLOSE_STDIN:
             connection.gave_stdin = True
             self._stdio.end_input()
@@ -285,7 +285,7 @@ class Monitor:
             self._waiting = False
             self._create()
 
-    def _greet(self, connection: Connection, role: int) -> None:
+    def _handle_new_peer(self, connection: Connection, role: int) -> None:
         connection.role = role
         if self._exit is not None:
             self._peers.send(connection, frames.ENDED)

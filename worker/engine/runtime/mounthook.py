@@ -79,12 +79,12 @@ class MountHook:
             request, reply = (
                 pipes.enter_context(open_descriptor(path, os.O_RDWR | os.O_NONBLOCK)) for path in self._pipes
             )
-            async with run_alongside(self._serve(request, reply, pipes)) as serving:
+            async with run_alongside(self._serve_request(request, reply, pipes)) as serving:
                 yield
                 if serving.done():
                     serving.result()
 
-    async def _serve(self, request: int, reply: int, pipes: contextlib.ExitStack) -> None:
+    async def _serve_request(self, request: int, reply: int, pipes: contextlib.ExitStack) -> None:
         sources = [attachment.source for attachment in self._attachments if not attachment.is_staged]
         try:
             pid = await _read_container_pid(request)
@@ -108,15 +108,15 @@ class MountHook:
 
 
 async def _read_container_pid(request: int) -> int:
-    hook_pid = int(await _read(request))  # a short line arrives in one piece
+    hook_pid = int(await _read_chunk(request))  # a short line arrives in one piece
     state = bytearray()
     with open_descriptor(f"/proc/{hook_pid}/fd/6", os.O_RDONLY | os.O_NONBLOCK) as standard_input:
-        while data := await _read(standard_input):
+        while data := await _read_chunk(standard_input):
             state += data
     return msgspec.json.decode(state, type=_State).pid
 
 
-async def _read(pipe: int) -> bytes:
+async def _read_chunk(pipe: int) -> bytes:
     """Return the next bytes, and none at the end."""
     loop = asyncio.get_running_loop()
     while True:

@@ -47,7 +47,7 @@ def open_null_device() -> int:
 def _open_guarded(descriptors: list[int]) -> None:
     namespace = -1
     try:
-        _call("unshare", _NEWNS)
+        _call_libc("unshare", _NEWNS)
         namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)  # stays open: so the mount stays
         _mount(b"none", b"/", _REC | _PRIVATE)
         _mount(b"tmpfs", _PATH, 0, b"tmpfs")
@@ -56,8 +56,8 @@ def _open_guarded(descriptors: list[int]) -> None:
         os.close(os.open("dev/null", os.O_CREAT | os.O_CLOEXEC))
         _mount(b"/dev/null", b"dev/null", _BIND)
         _mount(b"/dev/null", b"dev/null", _BIND | _REMOUNT | _RDONLY)
-        _call("pivot_root", b".", b".")
-        _call("umount2", b".", _DETACH)
+        _call_libc("pivot_root", b".", b".")
+        _call_libc("umount2", b".", _DETACH)
         device = os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
     except OSError:
         if namespace >= 0:  # it may still have all mounts of the host, and would keep their disks busy
@@ -67,8 +67,8 @@ def _open_guarded(descriptors: list[int]) -> None:
 
 
 def _mount(source: bytes, target: bytes, flags: int, kind: bytes | None = None) -> None:
-    _call("mount", source, target, kind, ctypes.c_ulong(flags), None)
+    _call_libc("mount", source, target, kind, ctypes.c_ulong(flags), None)
 
 
-def _call(name: str, *arguments: object) -> None:
+def _call_libc(name: str, *arguments: object) -> None:
     check(getattr(libc, name)(*arguments), name)

@@ -30,11 +30,11 @@ class Oom:
             self._path = _counter_file(smallfiles.read(f"/proc/{pid}/cgroup"), root)
         except OSError:
             return  # the process has ended already: no cgroup, no count
-        self._before = self._seen = self._count()
+        self._before = self._seen = self._read_kill_count()
 
     def has_happened(self) -> bool:
         """True if the kernel killed a process here since this object was made; must be asked before the cgroup goes."""
-        return max(self._seen, self._count()) > self._before
+        return max(self._seen, self._read_kill_count()) > self._before
 
     def watch(self, reactor: Reactor, killed: Callable[[], None]) -> None:
         """Call `killed` whenever the count grows. Does nothing without a memory controller."""
@@ -83,7 +83,7 @@ class Oom:
 
     def check(self) -> None:
         """Report the kills since the last check."""
-        if (count := self._count()) > self._seen:
+        if (count := self._read_kill_count()) > self._seen:
             self._seen = count
             self._killed()
 
@@ -91,7 +91,7 @@ class Oom:
         """The fields of `interfaces.OomKill`."""
         if self._path.endswith("memory.events"):
             # `oom` counts only how often this cgroup's own limit was the cause.
-            return {"by_host": not self._count("oom"), "peak_bytes": self._read_number("memory.peak")}
+            return {"by_host": not self._read_kill_count("oom"), "peak_bytes": self._read_number("memory.peak")}
         peak, limit = self._read_number("memory.max_usage_in_bytes"), self._read_number("memory.limit_in_bytes")
         return {"by_host": peak < 0.98 * limit, "peak_bytes": peak}
 
@@ -101,7 +101,7 @@ class Oom:
         except (OSError, ValueError):
             return 0
 
-    def _count(self, counter: str = "oom_kill") -> int:
+    def _read_kill_count(self, counter: str = "oom_kill") -> int:
         try:
             for line in smallfiles.read(self._path).split("\n"):
                 name, _, value = line.partition(" ")

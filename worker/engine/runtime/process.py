@@ -55,7 +55,7 @@ class MonitoredProcess(asyncio.Protocol):
     """The control connection of a monitor."""
 
     def __init__(self, directory: Path, exit_file: Path, on_lost: Callable[[MonitoredProcess], None]) -> None:
-        """`on_lost` is called if the monitor dies without an exit; the callee must call `give_up`."""
+        """`on_lost` is called if the monitor dies without an exit; the callee must call `report_lost_exit`."""
         loop = asyncio.get_running_loop()
         self.pid = 0
         self.directory = directory
@@ -84,13 +84,13 @@ class MonitoredProcess(asyncio.Protocol):
         self.silent = False
         for kind, payload in self._parser.feed(data):
             if kind == frames.LISTENING:
-                _resolve(self._listening, None)
+                _resolve_if_pending(self._listening, None)
             elif kind == frames.READY:
                 self._set_pid(json.loads(payload)["pid"])
             elif kind == frames.FAILED:
-                _resolve(self._ready, payload.decode(errors="replace") or "the runtime failed")
+                _resolve_if_pending(self._ready, payload.decode(errors="replace") or "the runtime failed")
             elif kind == frames.STARTED and self._started:
-                _resolve(self._started.popleft(), payload.decode(errors="replace"))
+                _resolve_if_pending(self._started.popleft(), payload.decode(errors="replace"))
             elif kind == frames.OOM:
                 self._oom_pending = msgspec.json.decode(payload or b"{}", type=OomKill)
                 self._oom_or_exit.set()
@@ -98,10 +98,10 @@ class MonitoredProcess(asyncio.Protocol):
                 self._on_exit(parse_exit(payload))
 
     def connection_lost(self, error: Exception | None) -> None:
-        _resolve(self._listening, None)
-        _resolve(self._ready, "its monitor died")
+        _resolve_if_pending(self._listening, None)
+        _resolve_if_pending(self._ready, "its monitor died")
         for started in self._started:
-            _resolve(started, "" if self._exit.done() else "its monitor died")
+            _resolve_if_pending(started, "" if self._exit.done() else "its monitor died")
         self._started.clear()
         if self.pid and not self._exit.done():
             exit_record = read_exit(self._exit_file)
@@ -109,7 +109,7 @@ class MonitoredProcess(asyncio.Protocol):
                 self._on_exit(exit_record)
             else:
                 self._on_lost(self)
-        _resolve(self._left, None)
+        _resolve_if_pending(self._left, None)
 
     def _set_pid(self, pid: int) -> None:
         if self.pid:  # adopted before the monitor responded
@@ -119,13 +119,13 @@ class MonitoredProcess(asyncio.Protocol):
             self._pidfd = pidfd_open(pid)
         except OSError:
             pass  # the process has ended already; the exit is on its way
-        _resolve(self._ready, "")
+        _resolve_if_pending(self._ready, "")
 
     def _on_exit(self, exit: Exit) -> None:
         if self._pidfd >= 0:
             os.close(self._pidfd)
             self._pidfd = -1
-        _resolve(self._exit, exit)
+        _resolve_if_pending(self._exit, exit)
         self._oom_or_exit.set()
 
     # --- for the runtime -----------------------------------------------------------------------------------------
@@ -207,7 +207,7 @@ class MonitoredProcess(asyncio.Protocol):
     def ended(self) -> bool:
         return self._exit.done()
 
-    def give_up(self, exit: Exit) -> None:
+    def report_lost_exit(self, exit: Exit) -> None:
         """The monitor died, and the true exit is lost: report this exit instead."""
         self._on_exit(exit)
 
@@ -248,7 +248,7 @@ class MonitoredProcess(asyncio.Protocol):
             raise Conflict("the process has ended") from error
 
     async def _connect_stream(self) -> MonitorStream:
-        peer = await _dial(self.directory / "sock")
+        peer = await _connect_to_monitor(self.directory / "sock")
         stream = MonitorStream(peer)
         await asyncio.get_running_loop().create_unix_connection(lambda: stream, sock=peer)
         await stream.ready()
@@ -298,16 +298,16 @@ class MonitorStream(asyncio.Protocol):
                 self._held += len(payload)
             elif kind == frames.READY:
                 self.log_end = _log_end(json.loads(payload).get("log"))
-                _resolve(self._ready, True)
+                _resolve_if_pending(self._ready, True)
             elif kind == frames.ENDED:
-                _resolve(self._ready, False)
+                _resolve_if_pending(self._ready, False)
             elif kind == frames.EXIT:
                 self._ended = True
 
     def connection_lost(self, error: Exception | None) -> None:
         if error is not None:
             self._take_rest()
-        _resolve(self._ready, False)
+        _resolve_if_pending(self._ready, False)
         self._lost = self._ended = True
         self._arrived.set()
         self._writable.set()
@@ -385,12 +385,14 @@ async def connect(
         existing.setblocking(False)
         await loop.create_unix_connection(lambda: process, sock=existing)
     else:
-        transport, _ = await loop.create_unix_connection(lambda: process, sock=await _dial(directory / "sock"))
+        transport, _ = await loop.create_unix_connection(
+            lambda: process, sock=await _connect_to_monitor(directory / "sock")
+        )
         transport.write(frames.encode_frame(frames.CONTROL))
     return process
 
 
-async def _dial(path: Path) -> socket.socket:
+async def _connect_to_monitor(path: Path) -> socket.socket:
     """Connect to a monitor. A unix socket with a full queue says EAGAIN, and asyncio would wait for a connection that
     never comes. Raises OSError."""
     peer = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -431,7 +433,7 @@ def read_exit(path: Path) -> Exit | None:
         raise Internal(f"{path} is damaged: {error}") from error
 
 
-def _resolve(future: asyncio.Future[_T], value: _T) -> None:
+def _resolve_if_pending(future: asyncio.Future[_T], value: _T) -> None:
     if not future.done():
         future.set_result(value)
 

@@ -65,11 +65,11 @@ class Reactor:
 
         def awake(_: int) -> None:
             os.read(read_end, 4096)
-            self._reap()
+            self._reap_children()
 
         self.add(read_end, IN, awake)
 
-    def _reap(self) -> None:
+    def _reap_children(self) -> None:
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
@@ -105,7 +105,7 @@ class Reactor:
         finally:
             os.close(null)
 
-    def claim(self, pid: int, ended: Callable[[int], None], *, more: bool = False) -> None:
+    def claim_process(self, pid: int, ended: Callable[[int], None], *, more: bool = False) -> None:
         """`pid` is the container's process, which may have ended before its pid file was read. Unless `more` processes
         will be claimed, every other child that ends from now on is an orphan of the container."""
         early = self._unclaimed or {}

@@ -177,10 +177,10 @@ class MonitorRuntime:
                     raise
         except asyncio.CancelledError:
             if creating.done() and not creating.cancelled() and creating.exception() is None:
-                await to_its_end(self._take_back(plan.id))
+                await to_its_end(self._undo_create(plan.id))
             raise
 
-    async def _take_back(self, container_id: str) -> None:
+    async def _undo_create(self, container_id: str) -> None:
         try:
             await self.delete(container_id)
         except (Internal, OSError) as error:
@@ -213,7 +213,7 @@ class MonitorRuntime:
             smallfiles.write(f"{plan.bundle}/config.json", msgspec.json.encode(spec))
             crun = self._crun
             async with contextlib.nullcontext() if hook is None else hook.serve():
-                process = await self._fork(
+                process = await self._fork_monitor(
                     directory,
                     plan.io,
                     plan.exit_file,
@@ -238,10 +238,10 @@ class MonitorRuntime:
                     else hook.explain_failure(words)
                 )
         except BaseException:
-            await asyncio.shield(self._sweep(plan.id))
+            await asyncio.shield(self._remove_leftovers(plan.id))
             raise
         if key:
-            await asyncio.to_thread(self._bpf.keep, key, crun.root / plan.id / "seccomp.bpf")
+            await asyncio.to_thread(self._bpf.store_optimized, key, crun.root / plan.id / "seccomp.bpf")
         self._running[plan.id] = process
         self._cgroups[process.pid] = cgroup
         faultpoint.reach("monitor.created")
@@ -249,7 +249,7 @@ class MonitorRuntime:
             try:
                 await mountcheck.check(plan.spec, process.pid)
             except BaseException:
-                await to_its_end(self._take_back(plan.id))
+                await to_its_end(self._undo_create(plan.id))
                 raise
         return process
 
@@ -283,11 +283,11 @@ class MonitorRuntime:
         if not directory.exists() and container_id not in self._crun.known_ids():
             return None
         # The monitor died before its process: without stdio and exit code the process is of no use.
-        await self._sweep(container_id)
+        await self._remove_leftovers(container_id)
         return EndedProcess(pid, self._lost_exit())
 
     async def delete(self, container_id: str) -> None:
-        process = self._running.pop(container_id, None) or await self._find(container_id)
+        process = self._running.pop(container_id, None) or await self._find_live_monitor(container_id)
         if process is not None:
             if self.cgroup(process.pid) == _cgroup_of(process):  # else another container has this pid by now
                 self._cgroups.pop(process.pid, None)
@@ -301,9 +301,9 @@ class MonitorRuntime:
                     await process.wait_for_monitor_exit()
             except TimeoutError:
                 raise Internal(f"the monitor of {container_id} does not leave") from None
-        await self._sweep(container_id)
+        await self._remove_leftovers(container_id)
 
-    async def _find(self, container_id: str) -> MonitoredProcess | None:
+    async def _find_live_monitor(self, container_id: str) -> MonitoredProcess | None:
         """The live monitor of a container not adopted yet."""
         try:
             process = await connect(
@@ -314,15 +314,15 @@ class MonitorRuntime:
         await _wait_until_ready(process)
         return process
 
-    async def _sweep(self, container_id: str) -> None:
+    async def _remove_leftovers(self, container_id: str) -> None:
         """Remove all traces of the container."""
         await self._crun.delete(container_id)
-        cgroup = _read(self._monitor_directory(container_id) / "cgroup")
+        cgroup = _read_or_empty(self._monitor_directory(container_id) / "cgroup")
         freezer.remove_stray_directory(cgroup)
         scopes.remove_v1_directories(cgroup)
         for directory in self._monitor_directories(container_id):
             self._exec_processes.pop(directory, None)
-            _remove(directory)
+            _remove_monitor_directory(directory)
 
     async def exec(self, container_id: str, exec_id: str, process: dict[str, Any], io: ProcessIO) -> Process:
         self._get_process(container_id)
@@ -333,7 +333,7 @@ class MonitorRuntime:
             raise Conflict(f"exec {exec_id} exists already") from None
         try:
             smallfiles.write(f"{directory}/process.json", msgspec.json.encode(process))
-            created = await self._fork(
+            created = await self._fork_monitor(
                 directory,
                 io,
                 directory / "exit",
@@ -345,7 +345,7 @@ class MonitorRuntime:
                 await created.wait_for_monitor_exit()
                 raise to_docker_error("exec", words, process)
         except BaseException:
-            _remove(directory)
+            _remove_monitor_directory(directory)
             raise
         self._exec_processes[directory] = created
         if not io.keep_exit:
@@ -367,7 +367,7 @@ class MonitorRuntime:
         except OSError as error:
             raise Internal(f"failed to start the health check: {error}") from error
         finally:
-            _remove(directory)
+            _remove_monitor_directory(directory)
         if response["error"]:
             raise to_docker_error("exec", response["error"], process)
         return CheckResult(response["code"], bytes.fromhex(response["output"]))
@@ -393,14 +393,14 @@ class MonitorRuntime:
         if process is not None:
             await self._forget_exec(directory, process)
         else:
-            _remove(directory)
+            _remove_monitor_directory(directory)
 
     async def _forget_exec(self, directory: Path, process: MonitoredProcess) -> None:
         await process.wait_for_monitor_exit()
         self._exec_processes.pop(directory, None)
-        _remove(directory)
+        _remove_monitor_directory(directory)
 
-    async def _fork(
+    async def _fork_monitor(
         self,
         directory: Path,
         io: ProcessIO,
@@ -472,7 +472,7 @@ class MonitorRuntime:
         try:
             await self._crun.delete(container_id)
         finally:
-            process.give_up(self._lost_exit())
+            process.report_lost_exit(self._lost_exit())
 
     def _exec_lost(self, process: MonitoredProcess) -> None:
         log.error(
@@ -482,7 +482,7 @@ class MonitorRuntime:
             process.kill(signal.SIGKILL)
         except NotFound:
             pass  # the process ended, too
-        process.give_up(self._lost_exit())
+        process.report_lost_exit(self._lost_exit())
 
     def _lost_exit(self) -> Exit:
         return Exit(code=LOST_CODE, at_ns=self._clock.now_ns(), error="the container's monitor died")
@@ -518,7 +518,7 @@ class MonitorRuntime:
     async def known_ids(self) -> list[str]:
         ids = set(self._crun.known_ids())
         for directory in self._monitors.iterdir():
-            container_id = _read(directory / "id")
+            container_id = _read_or_empty(directory / "id")
             # An empty directory, because the daemon was killed: the short id is enough to delete it.
             ids.add(container_id if container_id.startswith(directory.name) else directory.name)
         return sorted(ids)
@@ -539,7 +539,7 @@ class MonitorRuntime:
         return self._execs / f"{container_id[:SHORT]}.{exec_id[:SHORT]}"
 
 
-def _remove(directory: Path) -> None:
+def _remove_monitor_directory(directory: Path) -> None:
     """A monitor's directory has only files, as a rule: `rmtree` takes ten times as long for them."""
     try:
         for name in os.listdir(directory):
@@ -549,7 +549,7 @@ def _remove(directory: Path) -> None:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def _read(file: Path) -> str:
+def _read_or_empty(file: Path) -> str:
     try:
         return smallfiles.read(str(file))
     except OSError:
@@ -563,15 +563,15 @@ async def _thaw(process: MonitoredProcess) -> None:
 
 
 def _cgroup_of(process: MonitoredProcess) -> str:
-    return _read(process.directory / "cgroup")
+    return _read_or_empty(process.directory / "cgroup")
 
 
 def _read_pid(directory: Path) -> int:
-    return int(_read(directory / "pid") or 0)
+    return int(_read_or_empty(directory / "pid") or 0)
 
 
 def _read_crash_message(directory: Path) -> str:
-    return _read(directory / "monitor.err") or "none (it was killed)"
+    return _read_or_empty(directory / "monitor.err") or "none (it was killed)"
 
 
 async def _wait_until_ready(process: MonitoredProcess) -> str:

@@ -70,14 +70,14 @@ def _build_profile(capabilities: frozenset[str], socketcall: bool, architecture:
     ]
     for family in range(_FAMILY_MAX + 1):
         answer = _REFUSE if family in _REFUSED_FAMILIES else {}
-        rules.append(_compare("socket", 0, family, "SCMP_CMP_EQ") | answer)
-    rules.append(_compare("socket", 0, _FAMILY_MAX, "SCMP_CMP_GT") | _REFUSE)
-    rules += [_compare("personality", 0, value, "SCMP_CMP_EQ") for value in _PERSONALITIES]
-    rules.append(_refuse("personality", (1 << 32) - 1, _NO_RANDOM_ADDRESSES))
+        rules.append(_allow_if_argument("socket", 0, family, "SCMP_CMP_EQ") | answer)
+    rules.append(_allow_if_argument("socket", 0, _FAMILY_MAX, "SCMP_CMP_GT") | _REFUSE)
+    rules += [_allow_if_argument("personality", 0, value, "SCMP_CMP_EQ") for value in _PERSONALITIES]
+    rules.append(_deny_masked_argument("personality", (1 << 32) - 1, _NO_RANDOM_ADDRESSES))
     if "clone" not in names:
-        rules.append(_compare("clone", 0, _NAMESPACE_FLAGS, "SCMP_CMP_MASKED_EQ", 0))
+        rules.append(_allow_if_argument("clone", 0, _NAMESPACE_FLAGS, "SCMP_CMP_MASKED_EQ", 0))
         flags = (1 << bit for bit in range(32) if _NAMESPACE_FLAGS >> bit & 1)
-        rules += [_refuse("clone", flag, flag) for flag in flags]
+        rules += [_deny_masked_argument("clone", flag, flag) for flag in flags]
     return {
         "defaultAction": "SCMP_ACT_ERRNO",
         "defaultErrnoRet": ENOSYS,
@@ -86,11 +86,11 @@ def _build_profile(capabilities: frozenset[str], socketcall: bool, architecture:
     }
 
 
-def _refuse(name: str, mask: int, value: int) -> dict[str, Any]:
+def _deny_masked_argument(name: str, mask: int, value: int) -> dict[str, Any]:
     """Refuse a call whose first argument has this value under the mask."""
-    return _compare(name, 0, mask, "SCMP_CMP_MASKED_EQ", value) | _REFUSE
+    return _allow_if_argument(name, 0, mask, "SCMP_CMP_MASKED_EQ", value) | _REFUSE
 
 
-def _compare(name: str, index: int, value: int, operator: str, second: int = 0) -> dict[str, Any]:
+def _allow_if_argument(name: str, index: int, value: int, operator: str, second: int = 0) -> dict[str, Any]:
     argument = {"index": index, "value": value, "valueTwo": second, "op": operator}
     return {"names": [name], "action": "SCMP_ACT_ALLOW", "args": [argument]}

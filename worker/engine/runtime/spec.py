@@ -433,7 +433,7 @@ def _build_mounts(settings: ContainerSettings, host: Host) -> list[dict[str, Any
     # Sorted by depth, so a mount never hides a mount below.
     mounts = [mount for mount in default if mount.target not in wanted]
     mounts += sorted(settings.mounts, key=lambda mount: mount.target.rstrip("/").count("/"))
-    return [_mount(mount) for mount in mounts]
+    return [_to_oci_mount(mount) for mount in mounts]
 
 
 def _is_bound(node: DeviceNode, host: Host) -> bool:
@@ -472,7 +472,7 @@ def _shm_mounts(settings: ContainerSettings) -> list[Mount]:
     return [Mount("/dev/shm", "shm", "tmpfs", (*rights, "mode=1777", f"size={size}"))] if size else []
 
 
-def _mount(mount: Mount) -> dict[str, Any]:
+def _to_oci_mount(mount: Mount) -> dict[str, Any]:
     options = list(mount.options)
     if mount.type == "bind" and not {"bind", "rbind"} & set(options):
         options.insert(0, "rbind")

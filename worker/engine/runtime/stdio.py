@@ -60,7 +60,7 @@ class Stdio:
 
     @property
     def retrying(self) -> bool:
-        """`turn` wants to be called soon."""
+        """`recheck_terminal` wants to be called soon."""
         return bool(self._retry_at)
 
     @property
@@ -97,7 +97,7 @@ class Stdio:
         self._reactor.add(master, self._output_events(master), self._terminal_ready)
         self._watch_stdin()
 
-    def turn(self) -> None:
+    def recheck_terminal(self) -> None:
         """Look again at a terminal without a holder."""
         if self._retry_at and time.monotonic() >= self._retry_at:
             self._retry_at = 0.0
@@ -157,7 +157,7 @@ class Stdio:
 
     # --- stdin and size ------------------------------------------------------------------------------------------
 
-    def give(self, data: bytes) -> None:
+    def write_input(self, data: bytes) -> None:
         """Input for the process; dropped once the process takes none any more."""
         if not self._stdin_closing and self._stdin >= 0:
             self._stdin_buffer += data

@@ -97,8 +97,8 @@ class ForbiddenDestinationError(MountError):
 def is_supported() -> bool:
     """Whether the kernel has the three system calls, and no seccomp filter around the daemon refuses one."""
     invalid_calls = (
-        partial(_clone, "", is_recursive=False),
-        partial(_change, -1, Flags(added=READ_ONLY)),
+        partial(_clone_mount_tree, "", is_recursive=False),
+        partial(_set_mount_attributes, -1, Flags(added=READ_ONLY)),
         partial(syscall, "move_mount", _MOVE_MOUNT, -1, b"", -1, b"", _BOTH_BY_DESCRIPTOR),
     )
     for call in invalid_calls:
@@ -131,15 +131,15 @@ def attach_all(
                 if attachment.is_staged:
                     tree = _run_inside(namespace, partial(_take_staged, root, attachment.source))
                 elif owner is None:
-                    tree = _clone(attachment.source, is_recursive=attachment.is_recursive)
+                    tree = _clone_mount_tree(attachment.source, is_recursive=attachment.is_recursive)
                 else:
                     # In its copies of the host's mounts, the kernel has locked the flags and the mounts below against
                     # the root of a user namespace. Only a clone of such a copy has those locks.
-                    clone = partial(_clone, attachment.source, is_recursive=attachment.is_recursive)
+                    clone = partial(_clone_mount_tree, attachment.source, is_recursive=attachment.is_recursive)
                     tree = _run_inside(namespace, clone)
                 trees.append(stack.enter_context(closing_fd(tree)))
                 for flags in attachment.changes:
-                    _change(tree, flags)
+                    _set_mount_attributes(tree, flags)
         clones = list(zip(attachments, trees, strict=True))
         for path in devices:
             device = Attachment(path, path, is_device=True)
@@ -148,7 +148,7 @@ def attach_all(
             if node is not None:
                 clones.append((device, stack.enter_context(closing_fd(node))))
         host_proc = stack.enter_context(open_descriptor("/proc/self/fd", os.O_PATH))
-        _run_inside(namespace, partial(_attach, root, clones, owner, host_proc))
+        _run_inside(namespace, partial(_attach_clones, root, clones, owner, host_proc))
 
 
 def _run_inside(namespace: int, work: Callable[[], T]) -> T:
@@ -168,7 +168,7 @@ def _take_staged(root: str, path: str) -> int:
     above, name = posixpath.split(path)
     with open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top, closing_fd(open_directory(top, above)) as directory:
         os.fchdir(directory)
-    tree = _clone(name, is_recursive=True)
+    tree = _clone_mount_tree(name, is_recursive=True)
     try:
         umount(Path(name))
         os.rmdir(name)
@@ -189,7 +189,9 @@ def _clone_device(root: str, path: str) -> int | None:
         return syscall("open_tree", _OPEN_TREE, node, b"", _OPEN_TREE_CLONE | os.O_CLOEXEC | _AT_EMPTY_PATH)
 
 
-def _attach(root: str, clones: Sequence[tuple[Attachment, int]], owner: tuple[int, int] | None, host_proc: int) -> None:
+def _attach_clones(
+    root: str, clones: Sequence[tuple[Attachment, int]], owner: tuple[int, int] | None, host_proc: int
+) -> None:
     """`host_proc`: the daemon's /proc/self/fd, which this mount namespace may lack."""
     # The file systems of a user namespace accept no files of the host's root.
     as_container_root = contextlib.nullcontext() if owner is None else userns.making_files_as(*owner)
@@ -201,11 +203,11 @@ def _attach(root: str, clones: Sequence[tuple[Attachment, int]], owner: tuple[in
                     continue
                 path = os.readlink(str(target), dir_fd=host_proc).removeprefix(top_path)
                 _check_destination(attachment, path, tree, host_proc)
-                _move(tree, target)
+                _move_mount(tree, target)
     for attachment, tree in clones:
         if attachment.is_read_only_at_last:
             with _name_mount_in_errors(attachment):
-                _change(tree, Flags(added=READ_ONLY))
+                _set_mount_attributes(tree, Flags(added=READ_ONLY))
 
 
 def _open_destination(top: int, attachment: Attachment, tree: int) -> int:
@@ -231,19 +233,19 @@ def _check_destination(attachment: Attachment, path: str, tree: int, host_proc: 
     )
 
 
-def _clone(path: str, *, is_recursive: bool) -> int:
+def _clone_mount_tree(path: str, *, is_recursive: bool) -> int:
     flags = _OPEN_TREE_CLONE | os.O_CLOEXEC | (_AT_RECURSIVE if is_recursive else 0)
     return syscall("open_tree", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), flags)
 
 
-def _change(tree: int, flags: Flags) -> None:
+def _set_mount_attributes(tree: int, flags: Flags) -> None:
     attributes = MountAttr(attr_set=flags.added, attr_clr=flags.removed, propagation=flags.propagation)
     where = _AT_EMPTY_PATH | (_AT_RECURSIVE if flags.is_recursive else 0)
     size = ctypes.c_size_t(ctypes.sizeof(attributes))
     syscall("mount_setattr", _MOUNT_SETATTR, tree, b"", where, ctypes.byref(attributes), size)
 
 
-def _move(tree: int, target: int) -> None:
+def _move_mount(tree: int, target: int) -> None:
     # move_mount(2) would say "invalid argument", but clients look for the reason that mount(2) gives.
     if _is_directory(tree) != _is_directory(target):
         raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))

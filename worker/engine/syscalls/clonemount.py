@@ -30,10 +30,10 @@ def share_mount(owner: int, other: int, path: str, at: str = "", *, readonly: bo
     Raises: OSError; nothing has changed then.
     """
     # A thread of its own: the thread never returns from the new namespaces.
-    run_in_new_thread("sharing", lambda: _share(owner, other, path, at, readonly=readonly))
+    run_in_new_thread("sharing", lambda: _copy_mount_between_namespaces(owner, other, path, at, readonly=readonly))
 
 
-def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> None:
+def _copy_mount_between_namespaces(owner: int, other: int, path: str, at: str, *, readonly: bool) -> None:
     with open_descriptor(f"/proc/{owner}/ns/mnt") as source, open_descriptor(f"/proc/{other}/ns/mnt") as target:
         check(libc.unshare(CLONE_FS), "unshare(CLONE_FS)")
         check(libc.setns(source, CLONE_NEWNS), "setns")

@@ -69,7 +69,7 @@ class Directories:
         tell. A waiter clears the event first and then looks."""
         event = asyncio.Event()
         try:
-            self._add(directory, event)
+            self._add_watch(directory, event)
         except OSError:
             yield None
             return
@@ -82,7 +82,7 @@ class Directories:
         """How many directories, for leak checks."""
         return len(self._watches)
 
-    def _add(self, directory: Path, event: asyncio.Event) -> None:
+    def _add_watch(self, directory: Path, event: asyncio.Event) -> None:
         if self._fd < 0:
             self._fd = check(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
             asyncio.get_running_loop().add_reader(self._fd, self._on_change)

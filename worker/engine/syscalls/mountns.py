@@ -35,11 +35,11 @@ def enter_private_mount_namespace(exec_root: Path | None = None) -> bool:
     """
     monitor = _live_monitor(exec_root) if exec_root is not None else None
     if monitor is not None:
-        return _join(monitor)
+        return _join_namespace_of(monitor)
     if not is_hybrid():
         return False
     if exec_root is not None and (proxy := _live_proxy(exec_root)) is not None:
-        return _join(proxy)
+        return _join_namespace_of(proxy)
     if libc.unshare(CLONE_NEWNS) != 0:
         raise last_error("unshare(CLONE_NEWNS)")
     # Mounts of the machine still arrive here, ours stay here.
@@ -83,7 +83,7 @@ def _live_proxy(exec_root: Path) -> int | None:
     return pid if is_ours and shared == [True, False] else None
 
 
-def _join(pid: int) -> bool:
+def _join_namespace_of(pid: int) -> bool:
     fd = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     try:
         if libc.setns(fd, CLONE_NEWNS) != 0:

@@ -73,13 +73,13 @@ def mount_overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, 
 def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
     with closing_fd(syscall(f"fsopen(overlay) for {target}", _FSOPEN, b"overlay", _FSOPEN_CLOEXEC)) as context:
         for path in top_first:
-            _set(context, "lowerdir+", path)
+            _set_fs_option(context, "lowerdir+", path)
         # the kernel takes backslashes out of these options
         for option, directory in (("upperdir", upper), ("workdir", work)):
             if directory is not None:
-                _set(context, option, os.fspath(directory).replace("\\", "\\\\"))
+                _set_fs_option(context, option, os.fspath(directory).replace("\\", "\\\\"))
         for option in _OPTIONS:
-            _set(context, *option.split("="))
+            _set_fs_option(context, *option.split("="))
         syscall(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
         mount = syscall(f"fsmount for {target}", _FSMOUNT, context, _FSMOUNT_CLOEXEC, 0)
     with closing_fd(mount):
@@ -89,7 +89,7 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
         )
 
 
-def _set(context: int, key: str, value: str | None = None) -> None:
+def _set_fs_option(context: int, key: str, value: str | None = None) -> None:
     if value is None:
         syscall(key, _FSCONFIG, context, _FSCONFIG_SET_FLAG, key.encode(), None, 0)
     else:

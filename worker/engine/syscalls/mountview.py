@@ -58,10 +58,10 @@ def open_view(root: Path, grafts: Sequence[Graft], *, readonly: bool = False) ->
     """
     outer_first = sorted(grafts, key=lambda graft: graft.target.count("/"))
     # A thread of its own: the thread never returns from the new namespace.
-    return run_in_new_thread("mountview", lambda: _make(root, outer_first, readonly))
+    return run_in_new_thread("mountview", lambda: _build_view(root, outer_first, readonly))
 
 
-def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
+def _build_view(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
     if libc.unshare(CLONE_NEWNS) != 0:
         raise last_error("unshare(CLONE_NEWNS)")
     namespace = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
@@ -69,7 +69,7 @@ def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
         mounts.make_private(Path("/"), recursive=True)
         mounts.bind(root, root, recursive=False)
         with open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top:
-            mounted = frozenset(filter(None, [_attach(top, graft) for graft in grafts]))
+            mounted = frozenset(filter(None, [_attach_graft(top, graft) for graft in grafts]))
             if readonly:
                 mounts.make_readonly(top)
             _leave_the_rest(top)
@@ -79,7 +79,7 @@ def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
         raise
 
 
-def _attach(top: int, graft: Graft) -> tuple[int, int] | None:
+def _attach_graft(top: int, graft: Graft) -> tuple[int, int] | None:
     """(device, inode) of the mount; None if nothing was mounted."""
     try:
         target = open_in_root(top, graft.target, os.O_PATH)

@@ -25,7 +25,7 @@ _MNT_DETACH = 2
 _NSFS_MAGIC = 0x6E736673
 
 
-def _check(result: int, what: str) -> None:
+def _raise_on_errno(result: int, what: str) -> None:
     if result != 0:
         errno = ctypes.get_errno()
         raise OSError(errno, os.strerror(errno), what)
@@ -40,29 +40,29 @@ def create(path: Path, owner: Path | None = None) -> None:
     path.touch(mode=0o444, exist_ok=False)
 
     def make() -> None:
-        _check(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
-        _bind(b"/proc/thread-self/ns/net", path)
+        _raise_on_errno(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
+        _bind_mount(b"/proc/thread-self/ns/net", path)
 
     try:
         if owner is None:
             run_in_new_thread("netns", make)
         else:
             with userns.hold_network_namespace(owner) as pid:
-                _bind(f"/proc/{pid}/ns/net".encode(), path)
+                _bind_mount(f"/proc/{pid}/ns/net".encode(), path)
     except BaseException:
         path.unlink(missing_ok=True)
         raise
 
 
-def _bind(source: bytes, path: Path) -> None:
-    _check(libc.mount(source, os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None), str(path))
+def _bind_mount(source: bytes, path: Path) -> None:
+    _raise_on_errno(libc.mount(source, os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None), str(path))
 
 
 def keep_namespace(pid: int, path: Path) -> None:
     """Put the namespace of a running process under `path` (made if missing): the mount was lost, the process not."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(mode=0o444)
-    _bind(f"/proc/{pid}/ns/net".encode(), path)
+    _bind_mount(f"/proc/{pid}/ns/net".encode(), path)
 
 
 def keep_open(namespace: BinaryIO, path: Path) -> None:
@@ -70,7 +70,7 @@ def keep_open(namespace: BinaryIO, path: Path) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(mode=0o444, exist_ok=False)
     try:
-        _bind(f"/proc/self/fd/{namespace.fileno()}".encode(), path)
+        _bind_mount(f"/proc/self/fd/{namespace.fileno()}".encode(), path)
     except BaseException:
         path.unlink(missing_ok=True)
         raise
@@ -80,7 +80,7 @@ def remove(path: Path) -> None:
     """Let go of the namespace under `path`; the kernel frees the namespace with its last process. Idempotent.
     Blocking."""
     while is_namespace(path):
-        _check(libc.umount2(os.fsencode(path), _MNT_DETACH), str(path))
+        _raise_on_errno(libc.umount2(os.fsencode(path), _MNT_DETACH), str(path))
     path.unlink(missing_ok=True)
 
 
@@ -136,14 +136,14 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
 
 def _enter_namespace(path: Path) -> None:
     with open_descriptor(path) as descriptor:
-        _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
+        _raise_on_errno(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
 
 
 def run_in_new_namespace(work: Callable[[], T]) -> T:
     """Run `work` in a new namespace, which lasts as long as its sockets and threads."""
 
     def body() -> T:
-        _check(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
+        _raise_on_errno(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
         return work()
 
     return run_in_new_thread("netns", body)

@@ -117,7 +117,7 @@ class LocalDirectories:
         try:
             mounts.mount(plan.source, target, plan.kind, plan.flags, plan.data)
             if plan.flags & _READONLY_BIND == _READONLY_BIND:  # the kernel takes no other flag with a new bind
-                _remount(plan, target)
+                _remount_with_flags(plan, target)
         except OSError as error:
             raise InvalidArgument(
                 f"{failed}failed to mount local volume: mount {plan.source}:{target}{flags}{data}: "
@@ -147,7 +147,7 @@ def _trash_prefix(name: str) -> str:
     return f"{_DOOMED}{hashlib.sha256(name.encode()).hexdigest()[:32]}-"
 
 
-def _remount(plan: MountPlan, target: Path) -> None:
+def _remount_with_flags(plan: MountPlan, target: Path) -> None:
     """Give a new bind its flags, or take it away. Raises OSError."""
     try:
         mounts.mount(plan.source, target, None, plan.flags | mounts.MS_REMOUNT)

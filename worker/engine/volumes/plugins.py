@@ -42,14 +42,14 @@ class VolumeDriver:
         self._plugin = plugin
 
     async def create(self, volume: str, options: Mapping[str, str]) -> None:
-        await self._call("Create", {"Name": volume, "Opts": dict(options)}, ACT_S)
+        await self._call_plugin("Create", {"Name": volume, "Opts": dict(options)}, ACT_S)
 
     async def remove(self, volume: str) -> None:
-        await self._call("Remove", {"Name": volume}, ACT_S)
+        await self._call_plugin("Remove", {"Name": volume}, ACT_S)
 
     async def mount(self, volume: str, holder: str) -> Path:
         """The volume's path for `holder`. Raises Internal for a relative path."""
-        response = await self._call("Mount", {"Name": volume, "ID": holder}, ACT_S)
+        response = await self._call_plugin("Mount", {"Name": volume, "ID": holder}, ACT_S)
         path = Path(response.mountpoint or "")
         if not path.is_absolute():
             raise Internal(
@@ -58,25 +58,25 @@ class VolumeDriver:
         return Path(self._plugin.on_host(str(path)))
 
     async def unmount(self, volume: str, holder: str) -> None:
-        await self._call("Unmount", {"Name": volume, "ID": holder}, ACT_S)
+        await self._call_plugin("Unmount", {"Name": volume, "ID": holder}, ACT_S)
 
     async def get(self, volume: str) -> Known | None:
         """The plugin's facts about a volume; None for an unknown volume (the protocol has only an error for this).
         Raises Internal without a response."""
         try:
-            return self._with_host_mountpoint((await self._call("Get", {"Name": volume}, ASK_S)).volume)
+            return self._with_host_mountpoint((await self._call_plugin("Get", {"Name": volume}, ASK_S)).volume)
         except Refused:
             return None
 
     async def path(self, volume: str) -> str:
         """The volume's present or future path, "" for an unknown path."""
         try:
-            return self._plugin.on_host((await self._call("Path", {"Name": volume}, ASK_S)).mountpoint or "")
+            return self._plugin.on_host((await self._call_plugin("Path", {"Name": volume}, ASK_S)).mountpoint or "")
         except Refused:
             return ""
 
     async def list(self) -> Sequence[Known]:
-        volumes = (await self._call("List", {}, ASK_S)).volumes or []
+        volumes = (await self._call_plugin("List", {}, ASK_S)).volumes or []
         return [placed for volume in volumes if (placed := self._with_host_mountpoint(volume)) is not None]
 
     def _with_host_mountpoint(self, known: Known | None) -> Known | None:
@@ -89,13 +89,13 @@ class VolumeDriver:
         """`local` or `global`; local without a response."""
         if not self._plugin.scope:
             try:
-                capabilities = (await self._call("Capabilities", {}, ASK_S)).capabilities
+                capabilities = (await self._call_plugin("Capabilities", {}, ASK_S)).capabilities
             except Refused:
                 capabilities = None
             self._plugin.scope = "global" if capabilities is not None and capabilities.scope == "global" else "local"
         return self._plugin.scope
 
-    async def _call(self, method: str, body: dict[str, Any], timeout_s: float) -> Response:
+    async def _call_plugin(self, method: str, body: dict[str, Any], timeout_s: float) -> Response:
         response = await self._plugin.post(f"VolumeDriver.{method}", body, timeout_s, Response)
         if response.err:
             raise Refused(f"VolumeDriver.{method}: {response.err}")

@@ -34,7 +34,7 @@ class VolumePruning(msgspec.Struct, frozen=True):
             any(parse_bool("invalid filter 'all'", text) for text in every), Pruning.parse(filters, 0, more=FILTERS)
         )
 
-    def takes(self, record: VolumeRecord) -> bool:
+    def may_remove(self, record: VolumeRecord) -> bool:
         """Whether the volume may be removed, if unused."""
         labels = record.all_labels
         if (record.claim is not None and record.claim.in_use) or OLD_COPY_LABEL in labels:

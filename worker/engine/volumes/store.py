@@ -92,9 +92,9 @@ class VolumeStore:
         await self.removals.start_up()
         self._mounted = {name: set(record.mounted) for name, record in self._volumes.items() if record.mounted}
         for name in await self._pool.run(self._local.sweep, set(self._volumes), whole=self._records.whole):
-            await self._take_up(name)
+            await self._adopt_directory(name)
 
-    async def _take_up(self, name: str) -> None:
+    async def _adopt_directory(self, name: str) -> None:
         try:
             check_name(name)
         except InvalidArgument:
@@ -196,20 +196,20 @@ class VolumeStore:
         """See `interfaces.Volumes.mount`. Raises InvalidArgument for a failing mount from options (with its errno);
         Internal with the plugin's words."""
         async with self._locks.of(name):
-            record = self._get(name)
+            record = self._get_record(name)
             users = self._mounted.get(name, set())
             if holder not in users:
                 self.check_mount(record)
                 self._mount_counts[name] += 1
                 record = await self._start_use(record, holder, {*users, holder})
                 self._mounted.setdefault(name, set()).add(holder)
-                self._emit("mount", record, holder, how or {})
+                self._emit_event("mount", record, holder, how or {})
             path = self._mountpoint_of(record)
             if path is None:
                 raise Internal(f"volume {name}: plugin {record.driver} does not say where it is mounted")
             return path
 
-    def _emit(self, action: str, record: VolumeRecord, holder: str, how: Mapping[str, str]) -> None:
+    def _emit_event(self, action: str, record: VolumeRecord, holder: str, how: Mapping[str, str]) -> None:
         """An event, but for who only fills the volume."""
         if FILLING not in holder:
             attributes = {"container": _container_of(holder), "driver": record.driver} | dict(how)
@@ -276,7 +276,7 @@ class VolumeStore:
                     await self._unmount_local(name)
                 await self._save(replace(record, mounted=tuple(sorted(users))))
         if was_user:
-            self._emit("unmount", record, holder, {})
+            self._emit_event("unmount", record, holder, {})
 
     async def _unmount_by_plugin(self, record: VolumeRecord, holder: str) -> None:
         try:
@@ -287,7 +287,7 @@ class VolumeStore:
     async def hold(self, name: str, holder: str) -> None:
         """See `interfaces.Volumes.hold`. Idempotent."""
         async with self._locks.of(name):
-            record = self._get(name)
+            record = self._get_record(name)
             if holder not in record.holders:
                 await self._save(replace(record, holders=(*record.holders, holder)))
 
@@ -367,7 +367,7 @@ class VolumeStore:
             if self._mounted.get(name):
                 raise Conflict(f"volume {name} is in use")
             await self.install(record, self.data(name))
-            await self._forget(name)
+            await self._remove_record(name)
             await self._pool.run(self._local.unmake, name)
         self._events.publish("volume", "destroy", name, {"driver": LOCAL})
 
@@ -462,7 +462,7 @@ class VolumeStore:
         async with self._locks.of(name):
             if force and name not in self._volumes:
                 return
-            record = self._get(name)
+            record = self._get_record(name)
             users = sorted(set(map(_container_of, (*record.holders, *self._mounted.get(name, ())))))
             if users:
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
@@ -472,7 +472,7 @@ class VolumeStore:
                 await self._remove_local(name)
             else:
                 await self._remove_by_plugin(record, force=force)
-                await self._forget(name)
+                await self._remove_record(name)
         self._events.publish("volume", "destroy", name, {"driver": record.driver})
 
     async def _remove_local(self, name: str) -> None:
@@ -484,13 +484,13 @@ class VolumeStore:
         doomed = await self._pool.run(self._local.set_aside, name)
         faultpoint.reach("volume.aside")
         try:
-            await self._forget(name, chosen=True)
+            await self._remove_record(name, chosen=True)
         except BaseException:
             await self._pool.clean_up(self._local.put_back, name, doomed)
             raise
         await pathcalls.run_long([doomed], partial(remove_tree, doomed))
 
-    async def _forget(self, name: str, *, chosen: bool = False) -> None:
+    async def _remove_record(self, name: str, *, chosen: bool = False) -> None:
         """`chosen`: somebody has asked for the removal of the data."""
         if chosen:
             await self.removals.write(Delete(TABLE, name), self._volumes[name], self._clock.now_ns())
@@ -530,7 +530,7 @@ class VolumeStore:
         gone: list[str] = []
         freed = 0
         for record in list(self._volumes.values()):
-            if record.holders or not wanted.takes(record):
+            if record.holders or not wanted.may_remove(record):
                 continue
             size = await self._measure_size(record)
             try:
@@ -559,7 +559,7 @@ class VolumeStore:
             except Unavailable:
                 return -1  # the API's value for an unknown size
 
-    def _get(self, name: str) -> VolumeRecord:
+    def _get_record(self, name: str) -> VolumeRecord:
         record = self._volumes.get(name)
         if record is None:
             raise NotFound(f"get {name}: no such volume")

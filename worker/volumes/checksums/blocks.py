@@ -63,10 +63,10 @@ def receive(descriptor: int, size: int, source: BufferedIOBase) -> None:
             raise ValueError("the source sent a block that is too long")
         data, offset = read_exactly(source, length), number * BLOCK_BYTES
         if offset < size:
-            _write(descriptor, offset, data[: size - offset], min(BLOCK_BYTES, size - offset))
+            _write_pieces(descriptor, offset, data[: size - offset], min(BLOCK_BYTES, size - offset))
 
 
-def _write(descriptor: int, offset: int, data: bytes, length: int) -> None:
+def _write_pieces(descriptor: int, offset: int, data: bytes, length: int) -> None:
     if (len(data) < length or _PAGE in data) and _punch_hole(descriptor, offset):
         pages = ((offset + at, data[at : at + len(_PAGE)]) for at in range(0, len(data), len(_PAGE)))
         pieces = [(at, page) for at, page in pages if not _PAGE.startswith(page)]

@@ -96,7 +96,7 @@ def read(file: BufferedIOBase) -> Iterator[Row]:
             yield data[:path], header + data, (), read_exactly(file, blocks) if blocks else b""
 
 
-def end(file: BufferedIOBase) -> None:
+def write_end_marker(file: BufferedIOBase) -> None:
     file.write(_END)
     file.flush()
 

@@ -35,7 +35,7 @@ def _decode_entry(row: Row | None) -> Entry | None:
     return None if row is None else index.decode(row)
 
 
-def _scan(options: Mapping[str, int], output: BufferedIOBase) -> Scan:
+def _scan_tree(options: Mapping[str, int], output: BufferedIOBase) -> Scan:
     earlier, beat = _read_rows(options.get("index")), index.make_heartbeat(output)
     scan = Scan(earlier, beat, settled_before=options["settled_before"], live=bool(options.get("live")))
     scan.reread, scan.skip_large = bool(options.get("reread")), bool(options.get("skip_large"))
@@ -45,14 +45,14 @@ def _scan(options: Mapping[str, int], output: BufferedIOBase) -> Scan:
 def serve(options: Mapping[str, int]) -> None:
     """On the source: send the index, and then the blocks that the target requests."""
     output = _open_file(1, "wb")
-    scan = _scan(options, output)
+    scan = _scan_tree(options, output)
     for _, record, _, _ in stored.tee(scan.rows(), _open_file(options["new_index"], "wb")):
         output.write(record)
-    index.end(output)
+    index.write_end_marker(output)
     own = index.Cursor(_read_rows(options["new_index"]))
     for path, _, _, theirs in index.read(_open_file(0, "rb")):
         blocks.send(_decode_entry(own.find(path)), theirs, output)
-    _report(options, {"altered": scan.altered})
+    _write_report(options, {"altered": scan.altered})
 
 
 def prepare(options: Mapping[str, int]) -> None:
@@ -65,7 +65,7 @@ def prepare(options: Mapping[str, int]) -> None:
         for wanted, existing in changes.find_candidates(source, _read_rows(options.get("index"))):
             stored.write(candidates, (wanted, existing))
             yield _decode_entry(wanted), _decode_entry(existing)
-        stored.end(candidates)
+        stored.write_end_marker(candidates)
 
     def pairs() -> Iterator[changes.Pair]:
         for wanted, existing in stored.read_batches(candidates):
@@ -85,8 +85,8 @@ def prepare(options: Mapping[str, int]) -> None:
         paths.update(path for path, _, _, _ in islice(_read_rows(options["source_index"]), 2))
         with _open_file(options["file_list"], "wb") as file:
             file.write(changes.file_list(paths, pairs()))
-    index.end(requests)
-    _report(options, {"size": [b"%d" % size]})
+    index.write_end_marker(requests)
+    _write_report(options, {"size": [b"%d" % size]})
 
 
 class _Totals:
@@ -107,7 +107,7 @@ class _Totals:
 
 def check(options: Mapping[str, int]) -> None:
     """On the target: make the index of the whole copy, and compare it with the source's, if that is given."""
-    scan, totals = _scan(options, _open_file(1, "wb")), _Totals()
+    scan, totals = _scan_tree(options, _open_file(1, "wb")), _Totals()
     different: list[bytes] = []
     own = stored.tee(map(totals.add, scan.rows()), _open_file(options["new_index"], "wb"))
     for wanted, existing in changes.find_candidates(_read_rows(options.get("source_index")), own):
@@ -119,7 +119,7 @@ def check(options: Mapping[str, int]) -> None:
             different += [row[0] for row in (wanted, existing) if row is not None][:1]
     paths = {"different": different, "altered": scan.altered, "binary_links": totals.binary_links}
     numbers = {"files": [b"%d" % totals.files], "size": [b"%d" % totals.size]}
-    _report(options, {**paths, **numbers, "digest": [totals.content.hexdigest().encode()]})
+    _write_report(options, {**paths, **numbers, "digest": [totals.content.hexdigest().encode()]})
 
 
 def _is_same_entry(wanted: Entry | None, existing: Entry | None) -> bool:
@@ -130,7 +130,7 @@ def _is_same_entry(wanted: Entry | None, existing: Entry | None) -> bool:
     return existing.has_content_of(wanted) and existing.has_access_of(wanted)
 
 
-def _report(options: Mapping[str, int], values: Mapping[str, list[bytes]]) -> None:
+def _write_report(options: Mapping[str, int], values: Mapping[str, list[bytes]]) -> None:
     items = (name.encode() + b"=" + value + b"\0" for name, listed in values.items() for value in listed)
     os.write(options["report"], b"".join(items))
 

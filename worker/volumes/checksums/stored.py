@@ -26,7 +26,7 @@ def write(file: BufferedIOBase, batch: Sequence[Row | None]) -> None:
     file.write(data)
 
 
-def end(file: BufferedIOBase) -> None:
+def write_end_marker(file: BufferedIOBase) -> None:
     file.write(_LENGTH.pack(0))
     file.flush()
 
@@ -53,4 +53,4 @@ def tee(source: Iterator[Row], file: BufferedIOBase) -> Iterator[Row]:
             batch.clear()
         yield row
     write(file, batch)
-    end(file)
+    write_end_marker(file)

@@ -95,14 +95,14 @@ class Planner:
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
             self.standing_notes += changes.notes
         finally:
-            self._warn()
+            self._collect_warnings()
         for line in changes.lines:
             output.print_line(line)
         if refusals:
             raise refusal("", refusals)
         return changes
 
-    def _warn(self) -> None:
+    def _collect_warnings(self) -> None:
         standing, known = list(filter(None, self.standing_notes)), self.known_warnings
         if known is not None:
             self.warnings = sorted({*(self.warnings or ()), *map(digest_note, standing)})
@@ -154,7 +154,9 @@ class Planner:
         first = set(self.successions)
         for name in removed:
             spec = current[name].spec
-            is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, stack, current)
+            is_unused = replacement.is_periodic_or_job(spec) or replacement.is_outranked_on_all_routes(
+                spec, stack, current
+            )
             is_replaced = bool(replacement.services_on_routes_of(spec, stack))
             # With --detach, nobody is left to remove it later.
             if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._args.detach:

@@ -118,7 +118,7 @@ def is_periodic_or_job(spec: ServiceSpec) -> bool:
     return spec.mode.is_job or SCHEDULE in spec.labels
 
 
-def has_lost_its_routes(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> bool:
+def is_outranked_on_all_routes(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> bool:
     """Whether it is in the way, and others outrank it on all its routes, as after a rename that has failed. With a
     higher priority it would get their requests."""
     others = [service.spec for service in current.values()]

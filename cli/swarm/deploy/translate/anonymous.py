@@ -89,7 +89,7 @@ def name_volumes(
             yield f"{spec.name}: each new task starts with an empty {path}. Mount a named volume there to keep its data"
     if sources:
         mounts = declared | {
-            path: _mount(declared.get(path) or Mount(target=path), source, spec.labels[STACK])
+            path: _as_named_volume(declared.get(path) or Mount(target=path), source, spec.labels[STACK])
             for path, source in sources.items()
         }
         service.spec = with_container(spec, replace(spec.task_template.container_spec, mounts=list(mounts.values())))
@@ -155,7 +155,7 @@ def _make_volume_name(service: str, path: str) -> str:
     return f"{service}_{word}-{digest}-{{{{.Task.Slot}}}}"
 
 
-def _mount(mount: Mount, source: str, stack: str) -> Mount:
+def _as_named_volume(mount: Mount, source: str, stack: str) -> Mount:
     options = mount.volume_options or VolumeOptions()
     labels = options.labels | {STACK: stack, ANONYMOUS_LABEL: mount.target}
     return replace(mount, type="volume", source=source, volume_options=replace(options, labels=labels))

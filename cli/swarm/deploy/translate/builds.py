@@ -44,10 +44,10 @@ def build_images(
     finally:
         for name in private.values():
             with contextlib.suppress(ShoalError):
-                _remove(client, name)
+                _remove_image_name(client, name)
 
 
-def _remove(client: Client, name: str) -> None:
+def _remove_image_name(client: Client, name: str) -> None:
     """An image goes with its last name, so that stays while a service or its rollback needs the image."""
     image = local_image(client, name)
     if image is not None and (len(image.repo_tags) > 1 or image.id.encode() not in client.request("GET", "/services")):

@@ -37,7 +37,7 @@ def _archive_directory(directory: str) -> Copy | None:
     because each checkout has other ones."""
     plain, version = io.BytesIO(), hashlib.sha256()
     with tarfile.open(fileobj=plain, mode="w", format=tarfile.GNU_FORMAT) as tar:
-        for path, file_stat in _walk(directory):
+        for path, file_stat in _walk_sorted(directory):
             member = tarfile.TarInfo(DIRECTORY_TOP + path.removeprefix(directory))
             member.mode, member.uid, member.gid = stat.S_IMODE(file_stat.st_mode), file_stat.st_uid, file_stat.st_gid
             member.mtime, data = int(file_stat.st_mtime), b""
@@ -63,10 +63,10 @@ def _archive_directory(directory: str) -> Copy | None:
     return Copy(data=packed, mode=DIRECTORY, version=version.digest())
 
 
-def _walk(path: str) -> Iterator[tuple[str, os.stat_result]]:
+def _walk_sorted(path: str) -> Iterator[tuple[str, os.stat_result]]:
     """In the order of names, without following links."""
     file_stat = os.lstat(path)
     yield path, file_stat
     if stat.S_ISDIR(file_stat.st_mode):
         for name in sorted(os.listdir(path)):
-            yield from _walk(os.path.join(path, name))
+            yield from _walk_sorted(os.path.join(path, name))

@@ -117,18 +117,18 @@ def name_anonymous_volumes(
     earlier = last().get(service.spec.name) if adopted and EARLIER_PLACEMENT not in current.spec.labels else None
     # An older client has dropped the mount, so the managers must compare the present volume with the recorded one.
     if earlier is not None and any(is_anonymous(mount) and mount.target in adopted for mount in mounts_of(earlier)):
-        _adopt(service, trial)
+        _adopt_trial_spec(service, trial)
         return notes
     if not _had_failover(service, current.spec):
         has_same_policy = service.spec.labels.get(VOLUMES) == current.spec.labels.get(VOLUMES)
         if adopted and has_same_policy and not _replaces_tasks(service, current.spec):
             return unread  # the deployment that next replaces its task keeps those volumes
-        _adopt(service, trial)
+        _adopt_trial_spec(service, trial)
         return notes
     if not (adopted or service.directories):
         return notes
     if adopted and _is_new_data(lookups, adopted, current):
-        _adopt(service, trial)
+        _adopt_trial_spec(service, trial)
         return notes
     labels = {name: value for name, value in service.spec.labels.items() if name != VOLUMES}
     config = current.spec.update_config
@@ -141,7 +141,7 @@ def name_anonymous_volumes(
     return [*unread, f"{service.spec.name}: {FAILS_OVER}"]
 
 
-def _adopt(service: StackService, trial: StackService) -> None:
+def _adopt_trial_spec(service: StackService, trial: StackService) -> None:
     service.spec = trial.spec
     service.plan_lines = trial.plan_lines
 

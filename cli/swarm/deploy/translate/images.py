@@ -28,7 +28,7 @@ _DENIED: Final = ("manifest unknown", "unauthorized", "denied", LOGIN_REFUSED)
 _PARALLEL: Final = 8
 
 
-def look_up(
+def prefetch_digests(
     client: Client, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str], *, pull: bool
 ) -> ImageLookups:
     """Ask the registries about all images at once. The answers are those that pinning the services will need."""
@@ -85,19 +85,19 @@ def pin(
         )
     digest = _digest_of(local, name) if local is not None else ""
     if local is not None and (service.build or not digest):
-        _set(service, name, {IMAGE_ID: local.id})
+        _set_image(service, name, {IMAGE_ID: local.id})
         return ""
     pull = pull or service.pull
     if local is not None and current is not None and not pull and _was_pulled_for(current, name, local):
-        _set(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
+        _set_image(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
         return ""  # as for any tag of a registry, only --pull changes the service
     known = _pinned_reference(current.spec, name) if current is not None else ""
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:
-        _set(service, known)
+        _set_image(service, known)
         return ""
     try:
-        pinned = f"{name}@{lookups.digest(name)}"
+        pinned = f"{name}@{lookups.resolve_digest(name)}"
         if current is not None and current.spec.task_template.container_spec.image == name and not pull:
             # At a limit, a registry still names the digest. The service must not lose its image for an unreadable one.
             _check_limit(lookups, service.spec, pinned)
@@ -105,7 +105,7 @@ def pin(
         if pull:
             raise InvalidArgument(f"cannot look up {name} for {service.spec.name}: {error.message}") from None
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
-    _set(service, pinned)
+    _set_image(service, pinned)
     return ""
 
 
@@ -133,7 +133,7 @@ def keep_equal_build(client: Client, service: StackService, current: Deployed | 
         return ""
     if client.post("/swarm/missing-images", Images, Images(images=[present])).images:
         return ""
-    _set(service, service.spec.labels[IMAGE], {IMAGE_ID: present})
+    _set_image(service, service.spec.labels[IMAGE], {IMAGE_ID: present})
     return f"{service.spec.name}: keeps another manager's build of the same sources. --no-cache replaces it"
 
 
@@ -148,7 +148,7 @@ def why_unavailable(client: Client, image: str) -> str:
     """Why no node can get this image of a registry; empty if one has it, or may get it."""
     lookups = ImageLookups(client)
     try:
-        lookups.digest(image)
+        lookups.resolve_digest(image)
     except ShoalError as error:
         missing = not lookups.is_on_a_node(image)
         # A registry that the manager cannot reach may still be open to other nodes.
@@ -216,7 +216,7 @@ def _pinned_reference(spec: ServiceSpec, name: str) -> str:
     return container.image if same and "@" in container.image else ""
 
 
-def _set(service: StackService, image: str, labels: dict[str, str] | None = None) -> None:
+def _set_image(service: StackService, image: str, labels: dict[str, str] | None = None) -> None:
     task = service.spec.task_template
     container = replace(task.container_spec, image=image, labels=task.container_spec.labels | (labels or {}))
     service.spec = with_container(service.spec, container)

@@ -43,7 +43,7 @@ class ImageLookups:
         """The manager's image."""
         return self.ask_once("local", name, lambda: local_image(self.client, name))
 
-    def digest(self, name: str) -> str:
+    def resolve_digest(self, name: str) -> str:
         """What a name stands for in its registry. Raises ShoalError."""
 
         def ask() -> Distribution:

@@ -40,7 +40,7 @@ class Mounts:
         self.project_paths: list[str] = []
         self.directories: list[str] = []
         self.external_volumes: list[str] = []
-        kinds = {"volume": self._add_volume, "bind": self._bind, "tmpfs": self._add_tmpfs}
+        kinds = {"volume": self._add_volume, "bind": self._add_bind_mount, "tmpfs": self._add_tmpfs}
         for entry in service.get_sections("volumes"):
             entry.get("consistency")  # has an effect on macOS only
             mount = Mount(
@@ -78,7 +78,7 @@ class Mounts:
         )
         self.mounts.append(Mount(source=name, target=mount.target, read_only=mount.read_only, volume_options=settings))
 
-    def _bind(self, entry: Section, mount: Mount) -> None:
+    def _add_bind_mount(self, entry: Section, mount: Mount) -> None:
         options = entry.get_section("bind")
         _ignore_selinux(options)
         recursive = options.text("recursive")
@@ -90,7 +90,7 @@ class Mounts:
             read_only_force_recursive=recursive == "readonly",
         )
         if self._may_copy(mount) and (copy := self._workstation.copy_of(mount.source)) is not None:
-            self._copy(entry, mount, copy)
+            self._add_copied_mount(entry, mount, copy)
             return
         if not self._use_path(entry, mount.source, mount):
             return
@@ -139,7 +139,7 @@ class Mounts:
         )
         return not any(source.is_relative_to(directory) or directory.is_relative_to(source) for directory in written)
 
-    def _copy(self, entry: Section, mount: Mount, copy: Copy) -> None:
+    def _add_copied_mount(self, entry: Section, mount: Mount, copy: Copy) -> None:
         """A directory, or a file that not all users may read, becomes a secret, whose data the API never shows."""
         target = FileTarget(name=mount.target, uid=str(copy.uid), gid=str(copy.gid), mode=copy.mode)
         if not mount.read_only:

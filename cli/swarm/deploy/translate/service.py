@@ -88,7 +88,7 @@ def translate(
     services = relations.services
     service = services[name]
     deploy = service.get_section("deploy")
-    _report(service)
+    _report_unsupported_keys(service)
     container, run_labels = container_spec(service, workstation)
     mounts = Mounts(stack, document, service, files, workstation)
     secrets, configs = files.references_of_service(service)
@@ -165,7 +165,7 @@ def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
     return not has_restart_setting and not serves and ("command" in service or "entrypoint" in service)
 
 
-def _report(service: Section) -> None:
+def _report_unsupported_keys(service: Section) -> None:
     for key in _READ_BY_COMPOSE:
         service.get(key)
     for key, reason in _WITHOUT_EFFECT.items():

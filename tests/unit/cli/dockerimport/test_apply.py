@@ -113,7 +113,7 @@ def carried(
 ) -> Importer:
     found, there = source.read(), list_existing(engine)
     carrier = Importer(engine, found, there, source.layers, tell or Reporter(io.StringIO(), 0), lambda: interfaces)
-    carrier.carry(plan_import(found, there, KINDS))
+    carrier.import_all(plan_import(found, there, KINDS))
     return carrier
 
 

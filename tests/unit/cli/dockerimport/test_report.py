@@ -12,12 +12,12 @@ def test_large_copies_report_progress_periodically() -> None:
     now = [0.0]
     out = io.StringIO()
     tell = Reporter(out, 2, lambda: now[0])
-    tell.begin("volume", "db")
+    tell.begin_object("volume", "db")
     for _ in range(6):
         now[0] += INTERVAL_S / 2
         tell.count(10_000_000)
     tell.note("a word")
-    tell.begin("image", "app")
+    tell.begin_object("image", "app")
     assert list(tell.count_bytes([b"x", b"y"])) == [b"x", b"y"]
     lines = ["[1/2] volume db", "    20 MB", "    40 MB", "    60 MB", "    note: a word", "[2/2] image app"]
     assert out.getvalue().splitlines() == lines

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cli.host.doctor.findings import Level
-from cli.host.doctor.firewall import BaseChain, ingress_endpoints, judge, names_tunnel, ports_named
+from cli.host.doctor.firewall import BaseChain, diagnose, ingress_endpoints, names_tunnel, ports_named
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, Chain, ForeignChain
 
 THEIRS = ForeignChain("inet", "filter", "forward")
@@ -23,7 +23,7 @@ def chain(table: str, hook: str = "forward", **more: str) -> dict[str, Any]:
 
 
 def only_finding(gate: BaseChain, *, running: bool = True) -> tuple[Level, str]:
-    (only,) = judge([gate], running=running, wanted=["2377/tcp", "4789/udp"])
+    (only,) = diagnose([gate], running=running, wanted=["2377/tcp", "4789/udp"])
     return only.level, only.what
 
 
@@ -32,7 +32,7 @@ def test_wireguard_needs_a_rule_for_its_link(link: str, level: Level) -> None:
     match = {"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": link}}
     table = listing({"rule": {"expr": [match, {"accept": None}]}})
     found = BaseChain(THEIRS, "input", Chain(True, ()), frozenset({80, 443, 51820}), names_tunnel=names_tunnel(table))
-    (only,) = judge([found], running=True, wanted=["51820/udp"], has_tunnel=True)
+    (only,) = diagnose([found], running=True, wanted=["51820/udp"], has_tunnel=True)
     assert only.level is level
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.host.doctor.findings import Finding, Level, as_text, has_fault
-from cli.host.doctor.host import DAY_NS, GIB, Certificate, Cgroups, Disk, HostFacts, Port, Runtime, judge
+from cli.host.doctor.host import DAY_NS, GIB, Certificate, Cgroups, Disk, HostFacts, Port, Runtime, diagnose
 
 NOW = 1000 * DAY_NS
 DISK = Disk("/data", "ext4", 100 * GIB, 50 * GIB, 1_000_000, 500_000)
@@ -27,12 +27,12 @@ WELL = HostFacts(
 
 
 def bad(host: HostFacts, *, running: bool = True) -> list[Finding]:
-    return [finding for finding in judge(host, running=running) if finding.level is not Level.OK]
+    return [finding for finding in diagnose(host, running=running) if finding.level is not Level.OK]
 
 
 def test_a_healthy_host_has_no_findings() -> None:
     assert bad(WELL) == []
-    assert not has_fault(list(judge(WELL, running=True)))
+    assert not has_fault(list(diagnose(WELL, running=True)))
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_only_a_running_daemon_needs_forwarding() -> None:
 )
 def test_expiring_certificates_are_reported(begins: float, ends: float, swarm: bool, level: Level) -> None:
     certificate = Certificate("/c", int(NOW + begins * DAY_NS), int(NOW + ends * DAY_NS), swarm)
-    told = list(judge(replace(WELL, certificates=[certificate]), running=True))
+    told = list(diagnose(replace(WELL, certificates=[certificate]), running=True))
     assert told[-1].level is level
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 import pytest
 
 from cli.host.doctor.findings import Level
-from cli.host.doctor.kernel import FEATURES, Kernel, has, judge, read_modules, read_options
+from cli.host.doctor.kernel import FEATURES, Kernel, diagnose, has, read_modules, read_options
 
 BUILT_IN = {feature.option: "y" for feature in FEATURES}
 OVERLAY = FEATURES[0]
@@ -42,37 +42,37 @@ def test_a_feature_is_there_if_it_is_built_in_or_can_be_loaded(found: Kernel, ex
 
 
 def test_a_kernel_with_all_features_gets_one_line() -> None:
-    (only,) = judge(kernel(BUILT_IN), in_swarm=True, encrypted=False)
+    (only,) = diagnose(kernel(BUILT_IN), in_swarm=True, encrypted=False)
     assert only.level is Level.OK
 
 
 def test_a_kernel_with_unknown_configuration_is_no_fault() -> None:
-    (only,) = judge(kernel(None), in_swarm=True, encrypted=False)
+    (only,) = diagnose(kernel(None), in_swarm=True, encrypted=False)
     assert only.level == Level.OK
     assert "cannot determine" in only.what
 
 
 @pytest.mark.parametrize(("in_swarm", "level"), [(True, Level.FAULT), (False, Level.WARNING)])
 def test_missing_vxlan_is_a_fault_only_in_a_swarm(in_swarm: bool, level: Level) -> None:
-    (only,) = judge(kernel(BUILT_IN | {"VXLAN": "n"}), in_swarm=in_swarm, encrypted=False)
+    (only,) = diagnose(kernel(BUILT_IN | {"VXLAN": "n"}), in_swarm=in_swarm, encrypted=False)
     assert only.level == level
     assert "VXLAN" in only.what
     assert "CONFIG_VXLAN" in only.hint
 
 
 def test_esp_is_asked_for_with_encrypted_networks_only() -> None:
-    found = judge(kernel(BUILT_IN), in_swarm=True, encrypted=True)
+    found = diagnose(kernel(BUILT_IN), in_swarm=True, encrypted=True)
     assert ["ESP" in finding.what or "XFRM" in finding.what for finding in found] == [True, True]
 
 
 def test_modules_that_went_with_an_upgrade_call_for_a_reboot() -> None:
-    found = list(judge(kernel(dict.fromkeys(BUILT_IN, "m")), in_swarm=False, encrypted=False))
+    found = list(diagnose(kernel(dict.fromkeys(BUILT_IN, "m")), in_swarm=False, encrypted=False))
     assert len(found) == len(FEATURES)
     assert all("reboot" in finding.hint for finding in found)
 
 
 def test_a_kernel_without_seccomp_is_a_fault() -> None:
-    (only,) = judge(kernel(BUILT_IN, seccomp=False), in_swarm=False, encrypted=False)
+    (only,) = diagnose(kernel(BUILT_IN, seccomp=False), in_swarm=False, encrypted=False)
     assert only.level == Level.FAULT
     assert "seccomp" in only.what
 

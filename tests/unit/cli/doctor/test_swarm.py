@@ -19,7 +19,7 @@ from api.types.swarm_views import (
 from api.types.system import SwarmInfo
 from base.clock import NS
 from cli.host.doctor.findings import Finding, Level
-from cli.host.doctor.swarm import Reached, SwarmFacts, judge
+from cli.host.doctor.swarm import Reached, SwarmFacts, diagnose
 from daemon.features.hostchecks import rules
 
 NOW = 1_800_000_000 * NS
@@ -58,7 +58,7 @@ WELL = SwarmFacts(
 
 
 def bad(facts: SwarmFacts) -> list[Finding]:
-    return [finding for finding in judge(facts) if finding.level is not Level.OK]
+    return [finding for finding in diagnose(facts) if finding.level is not Level.OK]
 
 
 def test_a_healthy_swarm_has_no_findings() -> None:

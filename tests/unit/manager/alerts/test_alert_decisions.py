@@ -40,7 +40,7 @@ class Leader:
         """The messages of this time."""
         for _ in range(seconds):
             self.now += NS
-            self.times.count(problems, self.now)
+            self.times.record_problems(problems, self.now)
             faults = decide.select_unsilenced_faults(self.view, self.silences, problems, self.now)
             starts = decide.update_starts(self.view, faults)
             self.mailbox = decide.queue_due_messages(

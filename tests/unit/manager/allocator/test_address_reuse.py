@@ -228,7 +228,7 @@ def test_a_node_has_applied_what_it_has_acknowledged_or_was_not_concerned_by() -
     assert draining.applied_index("n1", 10, 3) == (0, 3)
     with Wakeups().open("n1") as signal:
         progress = draining.open("n1", signal)
-        signal.take()
+        signal.consume()
         progress.looked = progress.sent = 10
         assert draining.applied_index("n1", 12, 4) == (0, 4)
         draining.acknowledge("n1", 10, 0)

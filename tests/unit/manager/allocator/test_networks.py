@@ -82,11 +82,11 @@ def test_an_invalid_address_pool_is_refused() -> None:
 def test_an_address_is_allocated_once_and_not_reused_at_once() -> None:
     last: dict[str, int] = {}
     addresses = Addresses([network()], [service()], [], [], last)
-    given = [addresses.take("net") for _ in range(5)]
+    given = [addresses.allocate("net") for _ in range(5)]
     assert given == ["10.1.0.3/29", "10.1.0.4/29", "10.1.0.5/29", "10.1.0.6/29", Exhausted("net")]
     freed = Addresses([network()], [service()], [task("t", "10.1.0.6")], [], {"net": last["net"] - 2})
-    assert freed.take("net") == "10.1.0.5/29", "behind the last one first"
-    assert freed.take("net") == "10.1.0.3/29", "then from the start"
+    assert freed.allocate("net") == "10.1.0.5/29", "behind the last one first"
+    assert freed.allocate("net") == "10.1.0.3/29", "then from the start"
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_the_mtu_leaves_room_for_tunnel_headers(options: dict[str, str], mtu: in
 
 def test_an_ended_task_holds_no_address() -> None:
     ended = [task(f"t{number}", f"10.1.0.{number}", state=TaskState.FAILED) for number in (3, 4, 5, 6)]
-    assert Addresses([network()], [service()], ended, []).take("net") == "10.1.0.3/29"
+    assert Addresses([network()], [service()], ended, []).allocate("net") == "10.1.0.3/29"
 
 
 def test_a_service_keeps_its_virtual_address_and_has_none_in_dnsrr_mode() -> None:
@@ -116,7 +116,7 @@ def test_a_service_keeps_its_virtual_address_and_has_none_in_dnsrr_mode() -> Non
 
 def test_a_task_gets_addresses_on_all_its_networks_or_on_none() -> None:
     small = Addresses([network(), network("full", "10.2.0.0/30")], [], [], [])
-    assert small.take("full") == "10.2.0.2/30"
+    assert small.allocate("full") == "10.2.0.2/30"
     wanted = {name: NetworkAttachmentConfig(target=name) for name in ("net", "full")}
     assert attach(wanted, small) == Exhausted("full")
 
@@ -491,7 +491,7 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
     store, truth = await make_network_state(ending, over)
     draining = Draining(100.0)
     orders = AssignmentSet("n1", truth, draining, store.clock.now_ns)
-    first = orders.complete(store.view(), 100.0)
+    first = orders.complete_message(store.view(), 100.0)
     assert {task.id: task.desired_state for task in first.update_tasks} == {
         "t": TaskState.RUNNING, "u": TaskState.SHUTDOWN,
     }  # fmt: skip

@@ -64,9 +64,9 @@ async def test_root_rotation_survives_a_leader_change_at_every_step() -> None:
     store = await new_store()
     await leads_for_a_moment(store)
     assert cluster_of(store).root_rotation is None, "nobody asked for it"
-    await RootKeeper(store).begin(ops.RotateRoot())
+    await RootKeeper(store).begin_rotation(ops.RotateRoot())
     with pytest.raises(Conflict, match="already"):
-        await RootKeeper(store).begin(ops.RotateRoot())
+        await RootKeeper(store).begin_rotation(ops.RotateRoot())
     new = rotation.current_signer(cluster_of(store))
     for name in NAMES:
         await leads_for_a_moment(store)
@@ -82,7 +82,7 @@ async def test_root_rotation_survives_a_leader_change_at_every_step() -> None:
 
 async def test_a_node_that_is_removed_is_waited_for_no_more() -> None:
     store = await new_store()
-    await RootKeeper(store).begin(ops.RotateRoot())
+    await RootKeeper(store).begin_rotation(ops.RotateRoot())
     new = rotation.current_signer(cluster_of(store))
     for name in NAMES[1:]:
         await follow(store, name, root_digest(new.certificate_pem))

@@ -63,7 +63,7 @@ async def test_the_stop_delay_counts_from_the_order_also_under_a_new_leader(chan
     store, state = await make_network_state(replace(stopping, networks=[]))
     store._memory.rows["services"].put(service(**{"shoal.stop-delay": "20s"}))
     orders = AssignmentSet("n1", state, Draining(0.0), lambda: 9000 * NS)
-    assert orders.complete(store.view(), 100.0).update_tasks[0].desired_state is TaskState.RUNNING
+    assert orders.complete_message(store.view(), 100.0).update_tasks[0].desired_state is TaskState.RUNNING
     assert orders.retry_s == held_s
     assert orders.next(store.view(), 99.9 + held_s) == []
     (message,) = orders.next(store.view(), 100.0 + held_s)

@@ -33,7 +33,7 @@ async def assignments(old, new, *, template=WITH_DATA, replicas=1, labels=None):
 async def test_a_renamed_service_starts_with_the_order_to_stop_its_predecessor():
     old = replace(task("old", "10.1.0.3", desired_state=TaskState.REMOVE), service_id="removed")
     store, orders = await assignments(old, task("new", "10.1.0.4", state=TaskState.ASSIGNED))
-    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.READY}
+    assert desired(orders.complete_message(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.READY}
     assert orders.next(store.view(), 101.0) == []
     (message,) = orders.next(store.view(), 100.0 + HOLD_S)
     assert desired(message) == {"old": TaskState.REMOVE, "new": TaskState.RUNNING}
@@ -42,7 +42,7 @@ async def test_a_renamed_service_starts_with_the_order_to_stop_its_predecessor()
 async def test_a_service_that_keeps_its_volume_delays_no_other_task():
     old = replace(task("old", "10.1.0.3", desired_state=TaskState.SHUTDOWN), slot=2)
     store, orders = await assignments(old, task("new", "10.1.0.4", state=TaskState.ASSIGNED))
-    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.RUNNING}
+    assert desired(orders.complete_message(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.RUNNING}
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ async def test_scaling_down_delays_other_tasks_only_if_it_gives_data_up(source, 
     old = replace(task("old", "10.1.0.3", desired_state=TaskState.REMOVE), slot=2)
     new = replace(task("new", "10.1.0.4", state=TaskState.ASSIGNED), service_id="other")
     store, orders = await assignments(old, new, template=template, replicas=replicas)
-    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}
+    assert desired(orders.complete_message(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}
 
 
 @pytest.mark.parametrize(
@@ -66,4 +66,4 @@ async def test_a_stop_delay_holds_only_the_tasks_that_name_the_data(source, expe
     old = task("old", "10.1.0.3", desired_state=TaskState.REMOVE)
     new = replace(task("new", "10.1.0.4", state=TaskState.ASSIGNED), service_id="other")
     store, orders = await assignments(old, new, template=template, replicas=0, labels={"shoal.stop-delay": "30m"})
-    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}
+    assert desired(orders.complete_message(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}

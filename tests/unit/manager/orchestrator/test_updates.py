@@ -8,7 +8,7 @@ import pytest
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus, UpdateStatus
 from api.types.swarm import EndpointSpec, PortConfig, RestartPolicy, UpdateConfig
 from base.clock import NS
-from manager.orchestrator.slots import end
+from manager.orchestrator.slots import with_desired_state
 from manager.spec import updatestatus
 from tests.support.orchestrator import S, plan, replaced_slots, summary
 from tests.unit.manager import make
@@ -305,7 +305,7 @@ def test_a_rollback_of_ports_tries_a_slot_that_has_given_up_again() -> None:
     assert found.service is None, "the rollback goes on"
     just_failed = msgspec.structs.replace(ended, desired_state=S.RUNNING)
     found = plan(service, [just_failed], now=10)
-    assert (found.groups, found.service) == ([[end(just_failed)]], None), "and then as above"
+    assert (found.groups, found.service) == ([[with_desired_state(just_failed)]], None), "and then as above"
 
 
 def test_scaling_is_no_update() -> None:

@@ -123,7 +123,7 @@ class Site:
             self.rule.read(self.view, {"n1": NodeUsage(http_proxy=self.usage)}, now)
         problems = group_by_cause(self.view, self.times.add_start_times(self.rule.problems, now), now)
         problems = self.times.backdate(problems, lambda problem: self.rule.first_failures.get(problem.key), now)
-        self.times.count(problems, now)
+        self.times.record_problems(problems, now)
         faults, before = (
             decide.select_unsilenced_faults(self.view, self.silences, problems, now),
             len(self.mailbox.queue),

@@ -19,7 +19,7 @@ from daemon.features.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import group_by_cause
-from manager.problems.rules import Observations, is_sound, judge
+from manager.problems.rules import Observations, find_problems, is_sound
 from tests.unit.manager import make
 from tests.unit.manager.problems.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
 from worker.engine.reserve.usage import cgroup_memory
@@ -32,7 +32,7 @@ EXIT = "task: non-zero exit (3)"
 
 def listed(*items: Node | Service | Task, now: int = NOW, **observations: Any) -> list[Problem]:
     store = view(N1, *items)
-    return group_by_cause(store, judge(store, store.all(Service), Observations("n1", **observations), now))
+    return group_by_cause(store, find_problems(store, store.all(Service), Observations("n1", **observations), now))
 
 
 def faults(*items: Node | Service | Task, **more: Any) -> list[str]:

@@ -17,7 +17,7 @@ from manager.dispatcher import absences
 from manager.problems import stalls
 from manager.problems.causes import group_by_cause
 from manager.problems.leaderless import Contacts
-from manager.problems.rules import Observations, is_sound, judge
+from manager.problems.rules import Observations, find_problems, is_sound
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
 from tests.unit.manager.problems.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
@@ -42,7 +42,7 @@ def after(seconds, *items, observations=None):
     """The faults when this state has lasted so long, with grace periods."""
     store, times = view(*items), StartTimes()
     for now in range(NOW, NOW + seconds * NS + 1, 5 * NS):
-        found = judge(store, store.all(type(SITE)), observations or Observations("n1"), now)
+        found = find_problems(store, store.all(type(SITE)), observations or Observations("n1"), now)
         problems = group_by_cause(store, times.add_start_times(found, now), now)
     return [problem for problem in flatten_problems(problems) if problem.severity == FAULT]
 
@@ -305,7 +305,9 @@ def test_a_new_cluster_is_not_advised_before_the_others_were_asked():
 def test_a_removed_manager_says_so_and_reports_no_fault():
     seen = Observations("", contacts=Contacts("n1", is_removed=True))
     assert after(60, *MANAGERS, observations=seen) == []
-    assert [problem.what for problem in judge(view(*MANAGERS), [], seen, NOW)] == ["host-n1 was removed from the swarm"]
+    assert [problem.what for problem in find_problems(view(*MANAGERS), [], seen, NOW)] == [
+        "host-n1 was removed from the swarm"
+    ]
 
 
 def test_only_an_announced_stop_is_called_one_and_it_does_not_date_the_next_outage():
@@ -317,8 +319,10 @@ def test_only_an_announced_stop_is_called_one_and_it_does_not_date_the_next_outa
     for second in range(60):
         node = changed(stopped, state=NodeState.DOWN) if second < 20 else returned
         node, now = changed(node, state=NodeState.DOWN) if second >= 50 else node, NOW + second * NS
-        seen[second] = times.add_start_times(judge(view(N1, node), [], Observations("n1", since=times.times), now), now)
-        times.count(seen[second], now)
+        seen[second] = times.add_start_times(
+            find_problems(view(N1, node), [], Observations("n1", since=times.times), now), now
+        )
+        times.record_problems(seen[second], now)
     assert seen[19][0].why.startswith("it was stopped")
     assert (seen[59][0].why, seen[59][0].since) == ("it may be off, or only cut off", rfc3339nano(NOW + 50 * NS))
 

@@ -9,7 +9,7 @@ from api.types.objects import NodeState, TaskState
 from api.types.overview import FAULT, WARNING, with_consequence_entries
 from base.clock import NS, parse_time
 from manager.problems.causes import group_by_cause
-from manager.problems.rules import Observations, judge
+from manager.problems.rules import Observations, find_problems
 from manager.problems.starttimes import RETURN_NS, StartTimes
 from manager.spec.checks import node_problem, swarm_problem
 from tests.unit.manager import make
@@ -58,7 +58,7 @@ def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
     waits = changed(make.task(web, state=TaskState.PENDING, on="", created=NOW_S - 30), err="no suitable node")
     for state, keys in ((NodeState.DOWN, ["node-down/n2"]), (NodeState.READY, [f"missing-tasks/{web.id}"])):
         store = view(web, make.node("n1"), make.node("n2", state=state), lost, waits)
-        found = group_by_cause(store, judge(store, [web], Observations("n1"), NOW))
+        found = group_by_cause(store, find_problems(store, [web], Observations("n1"), NOW))
         assert [problem.key for problem in found] == keys
         (own,) = [problem for problem in with_consequence_entries(found) if problem.name == "web"]
         assert own.what.startswith("web is missing 1 task")
@@ -78,7 +78,7 @@ def test_a_step_of_the_clock_changes_no_wait(step_s: int) -> None:
     for age in range(41):
         now = NOW + (age + (step_s if age >= 25 else 0)) * NS
         times.follow_clock(now, age * NS)
-        times.count(times.add_start_times([site, DISK] if age <= 20 else [site], now), now)
+        times.record_problems(times.add_start_times([site, DISK] if age <= 20 else [site], now), now)
     assert (times.fault_ns(site.key), times.gone_ns(DISK.key), now - times.times[site.key]) == (
         25 * NS,
         20 * NS,

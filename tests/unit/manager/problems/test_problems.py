@@ -16,7 +16,7 @@ from api.types.volumesets import VolumeSet
 from base.clock import NS
 from ca.certificates import create_root
 from manager.dispatcher import absences
-from manager.problems.rules import Observations, check_service, is_sound, judge, with_reason
+from manager.problems.rules import Observations, check_service, find_problems, is_sound, with_reason
 from manager.startup.order import find_wait
 from manager.store.memory import Memory
 from manager.store.view import View
@@ -148,7 +148,7 @@ def test_a_paused_update_says_how_far_it_came() -> None:
 
 
 def nodes(*items: Node, **observations: Any) -> list[Problem]:
-    return judge(view(*items), [], Observations("n1", **observations), NOW)
+    return find_problems(view(*items), [], Observations("n1", **observations), NOW)
 
 
 def test_unhealthy_nodes_and_a_missing_leader_are_problems() -> None:
@@ -165,7 +165,9 @@ def test_unhealthy_nodes_and_a_missing_leader_are_problems() -> None:
     (found,) = nodes(well, usages={"n1": NodeUsage(disk_bytes=99 * 2**30, disk_size=100 * 2**30)})
     assert (found.about, found.what) == ("disk", "The disk of host-n1 is 99% full")
     assert nodes(well, usages={"n1": NodeUsage(disk_bytes=93 * 2**30, disk_size=100 * 2**30)}) == []
-    assert [problem.what for problem in judge(view(well), [], Observations(""), NOW)] == ["The swarm has no leader"]
+    assert [problem.what for problem in find_problems(view(well), [], Observations(""), NOW)] == [
+        "The swarm has no leader"
+    ]
 
 
 def test_a_flapping_node_is_reported_while_it_is_up() -> None:
@@ -174,7 +176,7 @@ def test_a_flapping_node_is_reported_while_it_is_up() -> None:
         up = absences.record_loss(up, NOW - age_s * NS)
     (found,) = nodes(up)
     assert found.what == "Node host-n1 is flapping: down 3 times in 8 min"
-    assert judge(view(up), [], Observations("n1"), NOW + 3600 * NS) == []
+    assert find_problems(view(up), [], Observations("n1"), NOW + 3600 * NS) == []
 
 
 def test_a_certificate_that_nobody_renews_is_reported_before_its_end() -> None:
@@ -183,7 +185,7 @@ def test_a_certificate_that_nobody_renews_is_reported_before_its_end() -> None:
     node = make.node("n1", certificate=Certificate(certificate_pem=pem, state="issued"))
 
     def problem_areas(now: int) -> list[str]:
-        return [problem.about for problem in judge(view(node), [], Observations("n1"), now)]
+        return [problem.about for problem in find_problems(view(node), [], Observations("n1"), now)]
 
     assert problem_areas(NOW + life_ns // 2) == []
     assert problem_areas(NOW + life_ns - life_ns // 100) == problem_areas(NOW + 2 * life_ns) == ["certificates"]
@@ -251,7 +253,7 @@ def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
 def test_no_hint_moves_tasks_off_a_node_with_local_volumes(state: NodeState, advice: str, driver: str) -> None:
     service = make.service(task=make.template(driver=driver))
     observations = Observations("n1")
-    (found,) = judge(
+    (found,) = find_problems(
         view(make.node("n1", state=state, losses=[NOW - NS] * 3), *slot_history(service, "n1")), [], observations, NOW
     )
     assert (advice in found.hint) == (not driver)

@@ -36,7 +36,7 @@ class Budget:
         if self.steps < 0:
             raise InvalidArgument(f"the Dockerfile is too complex: its evaluation takes more than {STEPS_MAX:,} steps")
 
-    def insert(self, characters: int) -> None:
+    def spend_characters(self, characters: int) -> None:
         """Pay for the value of a variable. Raises InvalidArgument."""
         self.characters -= characters
         if self.characters < 0:

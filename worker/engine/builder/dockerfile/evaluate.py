@@ -86,7 +86,7 @@ class State(msgspec.Struct):
             order=dict(self.order),
         )
 
-    def stand_on(self, config: Config) -> None:
+    def inherit_config(self, config: Config) -> None:
         """Begin with the settings of the base, and always with a PATH."""
         env = config.get("Env") or []
         has_path = any(entry.partition("=")[0] == "PATH" for entry in env)
@@ -109,7 +109,7 @@ class State(msgspec.Struct):
             self.parsed_env = (entries, dict(entry.partition("=")[::2] for entry in listed))
         return self.parsed_env[1]
 
-    def lookup(self, name: str) -> str | None:
+    def lookup_variable(self, name: str) -> str | None:
         """The value of one of `variables`; None for any other name."""
         value = self.env().get(name)
         may_be_argument = value is None or name in self.covered
@@ -133,11 +133,11 @@ class State(msgspec.Struct):
 
     def expand(self, text: str) -> str:
         """See `shell.expand`."""
-        return shell.expand(text, self.lookup, self.escape, self.missing, self.budget)
+        return shell.expand(text, self.lookup_variable, self.escape, self.missing, self.budget)
 
-    def fill(self, document: str) -> str:
+    def expand_heredoc(self, document: str) -> str:
         """See `shell.fill`."""
-        return shell.fill(document, self.lookup, self.escape, self.missing, self.budget)
+        return shell.fill(document, self.lookup_variable, self.escape, self.missing, self.budget)
 
 
 def shell_of(config: Mapping[str, Any]) -> list[str]:
@@ -238,14 +238,14 @@ def _apply_arg(instruction: Instruction, state: State, config: Config) -> str:
 def _read_argument(word: str, state: State) -> tuple[str, str | None]:
     """The name and the default of a word of ARG."""
     written, equals, text = word.partition("=")
-    name = shell.expand(written, state.lookup, state.escape, budget=state.budget)
+    name = shell.expand(written, state.lookup_variable, state.escape, budget=state.budget)
     if not equals:
         return name, None
     if not state.args.is_given(name):
         return name, state.expand(text)
     # The default is only shown in the history, so it gives neither a warning nor an error.
     try:
-        return name, shell.expand(text, state.lookup, state.escape, budget=state.budget)
+        return name, shell.expand(text, state.lookup_variable, state.escape, budget=state.budget)
     except InvalidArgument:
         return name, text
 
@@ -292,7 +292,9 @@ def _apply_entrypoint(instruction: Instruction, state: State, config: Config) ->
 
 
 def _apply_expose(instruction: Instruction, state: State, config: Config) -> str:
-    split = (shell.split(text, state.lookup, state.escape, state.missing, state.budget) for text in instruction.args)
+    split = (
+        shell.split(text, state.lookup_variable, state.escape, state.missing, state.budget) for text in instruction.args
+    )
     named = sorted({word for port_spec in split for word in port_spec})
     ranges = [_parse_ports(text) for text in named]
     state.budget.spend(sum(len(numbers) for numbers, _ in ranges))

@@ -29,10 +29,10 @@ def may_match_nothing(path: str) -> bool:
 
 def component_matcher(pattern: str) -> Callable[[str], bool]:
     """A function that tells whether a file name matches. Raises InvalidArgument for an invalid pattern."""
-    return _compile(_glob_to_regex(pattern), pattern).covers
+    return _compile_regex(_glob_to_regex(pattern), pattern).covers
 
 
-def _compile(text: str, pattern: str) -> regex.Pattern:
+def _compile_regex(text: str, pattern: str) -> regex.Pattern:
     try:
         return regex.compile_pattern(text, dot_all=True)
     except regex.BadPattern as error:
@@ -112,7 +112,7 @@ class Ignored:
             self._ignores.append(not text.startswith("!"))
             check_count(len(self._ignores), PATTERNS_MAX, "patterns in .dockerignore")
             if has_wildcards(pattern):
-                self._compiled.append((position, _compile(_glob_to_regex(pattern) + "(?:/.*)?", pattern)))
+                self._compiled.append((position, _compile_regex(_glob_to_regex(pattern) + "(?:/.*)?", pattern)))
             else:
                 self._plain[pattern] = position
         self.has_exceptions = not all(self._ignores)

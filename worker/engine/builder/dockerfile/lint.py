@@ -73,7 +73,7 @@ class Checks(msgspec.Struct, frozen=True):
             return False
         return rule not in _EXPERIMENTAL or any(name in checks.experimental for checks in settings for name in names)
 
-    def select(self, findings: Iterable[Finding]) -> list[Finding]:
+    def filter_findings(self, findings: Iterable[Finding]) -> list[Finding]:
         """The findings to show, by line."""
         wanted = [finding for finding in findings if self.is_enabled(finding.rule, finding.line)]
         return sorted(wanted, key=lambda finding: finding.line)[:FINDINGS_MAX]

@@ -58,7 +58,7 @@ def parse_mounts(texts: Sequence[str], workdir: str, expand: Callable[[str], str
     mounts: list[MountRequest] = []
     sockets = 0
     for text in texts:
-        mounts.append(_parse(text, workdir, expand, sockets))
+        mounts.append(_parse_mount_flag(text, workdir, expand, sockets))
         sockets += mounts[-1].kind == "ssh"
     last = {mount.target: mount for mount in mounts}
     # A secret that another mount hides is still a variable.
@@ -91,7 +91,7 @@ def _split_fields(text: str) -> list[str]:
         raise InvalidArgument(f"invalid mount {text!r}: {error}") from None
 
 
-def _parse(text: str, workdir: str, expand: Callable[[str], str], sockets: int) -> MountRequest:
+def _parse_mount_flag(text: str, workdir: str, expand: Callable[[str], str], sockets: int) -> MountRequest:
     fields: dict[str, str] = {}
     for field in _split_fields(text):
         key, equals, value = field.strip().partition("=")

@@ -230,7 +230,7 @@ def _parse_instruction(line: Line, escape: str) -> Instruction:
         gap=line.gap,
         comments=line.comments,
     )
-    _check(instruction)
+    _check_argument_count(instruction)
     if name == "ONBUILD":
         _check_trigger(instruction, escape)
     return instruction
@@ -361,7 +361,7 @@ def _check_trigger(instruction: Instruction, escape: str) -> None:
     parse_instruction(Line(text, instruction.line, instruction.last, instruction.documents), escape)
 
 
-def _check(instruction: Instruction) -> None:
+def _check_argument_count(instruction: Instruction) -> None:
     """The number of arguments."""
     name, args, line = instruction.name, instruction.args, instruction.line
     if name in ("ADD", "COPY") and len(args) < 2:

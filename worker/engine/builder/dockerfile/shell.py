@@ -169,23 +169,23 @@ class _Scanner:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise InvalidArgument(f"variables are nested too deeply: the limit is {DEPTH_MAX} levels")
-        value = self._substitute()
+        value = self._substitute_variable()
         self._depth -= 1
-        self._budget.insert(len(value))
+        self._budget.spend_characters(len(value))
         return value
 
-    def _substitute(self) -> str:
+    def _substitute_variable(self) -> str:
         self._at += 1
         if self._peek() != "{":
             name = self._read_name()
-            return self._look_up(name) or "" if name else "$"
+            return self._look_up_variable(name) or "" if name else "$"
         self._at += 1
         if not self._peek():
             raise self._syntax_error("syntax error: missing '}'")
         if self._peek() in "{}:":
             raise self._syntax_error("syntax error: bad substitution")
         name = self._read_name()
-        value, char = self._look_up(name), self._next_char()
+        value, char = self._look_up_variable(name), self._next_char()
         if char == "}":
             return value or ""
         if char in ("#", "%"):
@@ -205,7 +205,7 @@ class _Scanner:
             raise self._syntax_error(f"{name}: {word or 'is not allowed to be unset'}")
         return value if value is not None else word
 
-    def _look_up(self, name: str) -> str | None:
+    def _look_up_variable(self, name: str) -> str | None:
         value = self._lookup(name)
         if value is None:
             self._missing.add(name)
@@ -236,5 +236,5 @@ class _Scanner:
             parts = patterns.split_at(value, pattern, self._escape, every=every)
         except ValueError as error:
             raise self._syntax_error(str(error)) from None
-        self._budget.insert(len(by) * (len(parts) - 1))  # before the result takes any memory
+        self._budget.spend_characters(len(by) * (len(parts) - 1))  # before the result takes any memory
         return by.join(parts)

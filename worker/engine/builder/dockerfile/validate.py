@@ -35,9 +35,9 @@ def validate_stage(
             if step.name == "WORKDIR" and not state.placed:
                 yield from relative_workdir(state.expand(step.args[0]), step.line)
             if step.name == "RUN":
-                _run(step, state, plan, index, replaced)
+                _validate_run(step, state, plan, index, replaced)
             elif step.name in ("COPY", "ADD"):
-                _copy(step, state, plan, index, replaced)
+                _validate_copy(step, state, plan, index, replaced)
             else:
                 state.config, _ = evaluate(step, state)
         except InvalidArgument as error:
@@ -49,14 +49,14 @@ def validate_stage(
             raise failure
 
 
-def _run(step: Instruction, state: State, plan: Plan, index: int, replaced: Callable[[str], bool]) -> None:
+def _validate_run(step: Instruction, state: State, plan: Plan, index: int, replaced: Callable[[str], bool]) -> None:
     for mount in parse_mounts(step.many.get("mount", ()), state.config.get("WorkingDir") or "/", state.expand):
         if _comes_later(mount.origin, plan, index, replaced):
             why = "stage needs to be defined before current command"
             raise InvalidArgument(f'cannot mount from stage "{mount.origin}" to "{mount.target}", {why}')
 
 
-def _copy(step: Instruction, state: State, plan: Plan, index: int, replaced: Callable[[str], bool]) -> None:
+def _validate_copy(step: Instruction, state: State, plan: Plan, index: int, replaced: Callable[[str], bool]) -> None:
     origin = state.expand(step.flags.get("from", ""))
     if _comes_later(origin, plan, index, replaced):
         own = plan.stages[index].name or index
@@ -71,7 +71,7 @@ def _copy(step: Instruction, state: State, plan: Plan, index: int, replaced: Cal
             state.expand(word)
     for document in step.documents:
         if document.expand:
-            state.fill(document.text)
+            state.expand_heredoc(document.text)
 
 
 def _comes_later(name: str, plan: Plan, index: int, replaced: Callable[[str], bool]) -> bool:

@@ -67,7 +67,9 @@ class CacheMounts:
                 remove_tree(directory)
 
     @contextlib.asynccontextmanager
-    async def take(self, key: str, sharing: str, description: str, fill: Callable[[Path], None]) -> AsyncIterator[Path]:
+    async def acquire(
+        self, key: str, sharing: str, description: str, fill: Callable[[Path], None]
+    ) -> AsyncIterator[Path]:
         """Provide a cache's directory for the time of a `with` block.
 
         Args:
@@ -81,7 +83,7 @@ class CacheMounts:
                               not (sharing == "private" and entry.users)), None)  # fmt: skip
                 if cache is None:
                     cache = await self._disk.run(
-                        self._make, CacheMountInfo(key, description, self._clock.now_ns()), fill
+                        self._create_cache, CacheMountInfo(key, description, self._clock.now_ns()), fill
                     )
                     self._known[cache.directory.name] = cache
                 cache.users += 1
@@ -92,15 +94,15 @@ class CacheMounts:
                 about = cache.about
                 now = self._clock.now_ns()
                 cache.about = msgspec.structs.replace(about, used_ns=now, times=about.times + 1)
-                await self._disk.clean_up(_write, cache)
+                await self._disk.clean_up(_write_metadata, cache)
 
-    def _make(self, about: CacheMountInfo, fill: Callable[[Path], None]) -> _Cache:
+    def _create_cache(self, about: CacheMountInfo, fill: Callable[[Path], None]) -> _Cache:
         directory = self._root / secrets.token_hex(12)
         directory.mkdir(0o700)
         try:
             fill(directory / _FILES)
             cache = _Cache(directory, about)
-            _write(cache)
+            _write_metadata(cache)
         except BaseException:
             remove_tree(directory)
             raise
@@ -116,18 +118,18 @@ class CacheMounts:
         """Remove the caches that no step uses; returns the ids of removed caches."""
         gone = [name for name in ids if name in self._known and not self._known[name].users]
         for cache in [self._known.pop(name) for name in gone]:
-            await self._disk.run(_remove, cache)
+            await self._disk.run(_remove_cache, cache)
         return gone
 
 
-def _write(cache: _Cache) -> None:
+def _write_metadata(cache: _Cache) -> None:
     with cache.writing:
         if cache.directory.exists():
             (cache.directory / "new").write_bytes(msgspec.json.encode(cache.about))
             (cache.directory / "new").rename(cache.directory / _ABOUT)
 
 
-def _remove(cache: _Cache) -> None:
+def _remove_cache(cache: _Cache) -> None:
     with cache.writing:
         # removed first: after a crash, the rest no longer counts as a cache
         (cache.directory / _ABOUT).unlink(missing_ok=True)

@@ -82,7 +82,7 @@ class Committer:
                 raw, new_image.references, parent=new_image.parent, built=new_image.built, classic=new_image.classic
             )
 
-    async def take_over(self, new_image: NewImage, source: str) -> str:
+    async def reuse_layer(self, new_image: NewImage, source: str) -> str:
         """Make the image with the layer of the same step in `source`. If this was the last step of `source`, the result
         is `source` itself. Returns the image's id. Raises the errors of `commit`."""
         store = self._store
@@ -165,7 +165,7 @@ class Committer:
         if new_image.give and layer.whole:
             # on another file system the move fails, and the layer is unpacked from its archive instead
             with contextlib.suppress(OSError):
-                ready = self._store.layers.take(upper, blob, layer.size, tar_size)
+                ready = self._store.layers.adopt_directory(upper, blob, layer.size, tar_size)
         await ingestion.add_layer(blob, blob, ready=ready)
         return True
 

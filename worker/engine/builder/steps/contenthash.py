@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import PurePosixPath
 
-from worker.engine.builder.cachekey import make_absolute
+from worker.engine.builder.cachekey import normalize_from_root
 from worker.engine.builder.dockerfile.globs import may_match_nothing
 from worker.engine.files import overlayxattrs
 from worker.engine.files.descriptors import closing_fd
@@ -36,8 +36,8 @@ def checksum(root: int, paths_by_source: Mapping[str, Sequence[str]], *, sent: b
         sent: the files are a client's: they have no owners, and their top directory has no attributes.
     """
     look = _Look(root, sent=sent)
-    patterns = {make_absolute(text): paths for text, paths in paths_by_source.items() if may_match_nothing(text)}
-    plain = {make_absolute(text) for text in paths_by_source if not may_match_nothing(text)}
+    patterns = {normalize_from_root(text): paths for text, paths in paths_by_source.items() if may_match_nothing(text)}
+    plain = {normalize_from_root(text) for text in paths_by_source if not may_match_nothing(text)}
     apart = [path for path in plain if not any(str(above) in plain for above in PurePosixPath(path).parents)]
     digests = [
         look.digest_matching(patterns[path]) if path in patterns else look.digest_path(path.lstrip("/"))

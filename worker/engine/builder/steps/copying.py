@@ -37,7 +37,7 @@ def copy(source: Source, root: int, destination: str, look: FileAttrs, aside: St
         if source.is_directory:
             _copy_into_directory(source, root, destination, look, aside)
         elif source.unpack and _is_archive(source):
-            _unpack(source, root, destination, look)
+            _unpack_archive(source, root, destination, look)
         else:
             _copy_file_to(source, root, destination, look)
     except ValueError as error:  # Python's word for a NUL
@@ -144,7 +144,7 @@ def _is_archive(source: Source) -> bool:
         return is_archive(file)
 
 
-def _unpack(source: Source, root: int, destination: str, look: FileAttrs) -> None:
+def _unpack_archive(source: Source, root: int, destination: str, look: FileAttrs) -> None:
     make_directories(root, destination, look.unpacked)
     with closing_fd(open_directory(root, destination)) as target:
         fd = open_in_root(source.root, source.path, os.O_RDONLY)

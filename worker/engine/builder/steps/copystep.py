@@ -100,7 +100,7 @@ class _Copy:
                 f"{NOP}{name} {self._cache_key_flags()}{sources.combined_digest(opened)} in {target} "
             )
             after = await self._keys_after(target, destination) if layers.files.known else UNKNOWN
-            async with layers.turn(command, files=after) as done:
+            async with layers.lock_step(command, files=after) as done:
                 if done:
                     return
                 if not self._from and layers.may_lend():
@@ -225,15 +225,15 @@ class _Copy:
         if not self._from:
             return open_on_stack(stack, await job.contexts.get(whole=self._layers.triggered))
         self._taken.origin = origin = await self._layers.resolve_origin(self._from)
-        root = await stack.enter_async_context(job.tools.workspace.root(origin.layers))
+        root = await stack.enter_async_context(job.tools.workspace.writable_root(origin.layers))
         return open_on_stack(stack, root.merged)
 
     async def _open_heredoc(self, stack: contextlib.AsyncExitStack, document: Heredoc) -> Source:
         state, tools = self._layers.state, self._layers.job.tools
-        text = await tools.disk.run(lambda: state.fill(document.text) if document.expand else document.text)
+        text = await tools.disk.run(lambda: state.expand_heredoc(document.text) if document.expand else document.text)
         scratch = await stack.enter_async_context(tools.workspace.directory())
         data = text.encode("utf-8", "surrogateescape")
-        await tools.disk.run(_write, scratch / "document", data)
+        await tools.disk.run(_write_file, scratch / "document", data)
         self._taken.documents.append(cachekey.heredoc_source(document.name, data))
         digest = hashlib.sha256(document.name.encode() + b"\0" + data).hexdigest()
         return Source(
@@ -276,14 +276,14 @@ class _Copy:
             digest = await tools.disk.run(_sha256, scratch / "download")
             job.taken.files[address] = digest
             if flags.get("checksum"):
-                _check(digest, self._checksum, address)
+                _verify_checksum(digest, self._checksum, address)
         if not got.name and self._instruction.args[-1].endswith("/"):
             raise InvalidArgument(f"cannot determine filename for source {address}")
         source = await tools.disk.run(_as_source, stack, scratch, got.name, got.modified_ns)
         return replace(source, unpack=flags.get("unpack") == "true")
 
 
-def _write(path: Path, data: bytes) -> None:
+def _write_file(path: Path, data: bytes) -> None:
     path.write_bytes(data)
     path.chmod(0o644)
 
@@ -293,7 +293,7 @@ def _sha256(file: Path) -> str:
         return hashlib.file_digest(reader, "sha256").hexdigest()
 
 
-def _check(digest: str, checksum: str, address: str) -> None:
+def _verify_checksum(digest: str, checksum: str, address: str) -> None:
     if not checksum.startswith(_CHECKSUM):
         raise InvalidArgument(f"unsupported checksum {checksum!r}: only sha256:... is offered")
     actual = _CHECKSUM + digest

@@ -75,12 +75,12 @@ class LayerBuilder:
         self._cached = cached
         self._sources = job.sources
 
-    def stand_on(self, image: str) -> None:
+    def set_base_image(self, image: str) -> None:
         self.state.image = image
-        self.job.keep(image)
+        self.job.pin_image(image)
 
     @contextlib.asynccontextmanager
-    async def turn(
+    async def lock_step(
         self, command: list[str], container_config: Config | None = None, files: Files | None = None
     ) -> AsyncIterator[bool]:
         """Keep other builds from making the same step for the time of a `with` block. Yields True if the step was found
@@ -88,7 +88,7 @@ class LayerBuilder:
         async with self._lock_step(command, self._step_config(command, container_config), files) as done:
             yield done
         if files is not None and files is not self.files:
-            self._stand_for(files)
+            self._record_image_files(files)
 
     async def find_cached_image(self, files: Files) -> str | None:
         """The image of a step whose sources are not here; None if no cache has it."""
@@ -100,12 +100,12 @@ class LayerBuilder:
         config, limits = override or {**self.state.config, "Cmd": command}, self.job.tools.limits
         return config if limits is None else {**config, "Cmd": [*config["Cmd"], mark(limits.scope)]}
 
-    def take(self, image: str, files: Files) -> None:
+    def continue_from_cached(self, image: str, files: Files) -> None:
         """Go on from an image that `find_cached_image` has found."""
         self._continue_from(image)
-        self._stand_for(files)
+        self._record_image_files(files)
 
-    def _stand_for(self, files: Files) -> None:
+    def _record_image_files(self, files: Files) -> None:
         """Remember the newest image's files, also for caches."""
         self.files = files
         job, chains = self.job, self._layer_chains()
@@ -157,7 +157,7 @@ class LayerBuilder:
     def _continue_from(self, cached_image: str) -> None:
         """Go on from the image of the same step, made before."""
         self.reporter.mark_cached()
-        self.stand_on(cached_image)
+        self.set_base_image(cached_image)
         self.state.config["Image"] = cached_image
 
     async def _find_in_cache_images(self, command: list[str], container_config: Config) -> str | None:
@@ -168,7 +168,7 @@ class LayerBuilder:
         if source is None:
             return None
         self._sources = [source]  # later steps may only continue the same history
-        return await tools.committer.take_over(self._new_image(command, container_config), source)
+        return await tools.committer.reuse_layer(self._new_image(command, container_config), source)
 
     async def _import_from_cache(self, files: Files, command: list[str], container_config: Config) -> str | None:
         """The image of this step, made with the step's files from a cache; None if no cache has them."""
@@ -202,7 +202,7 @@ class LayerBuilder:
         if self.state.image:
             return
         command = self.nop_command(f"{NOP}FROM scratch")
-        async with self.turn(command) as done:
+        async with self.lock_step(command) as done:
             if not done:
                 await self.commit(command)
 
@@ -249,7 +249,7 @@ class LayerBuilder:
         )
         if self.job.classic:
             self.job.tools.store.publish("create", image, image)
-        self.stand_on(image)
+        self.set_base_image(image)
         state.config = {**state.config, "Image": image}
 
     @contextlib.asynccontextmanager
@@ -258,7 +258,7 @@ class LayerBuilder:
         layers: Sequence[Path] = ()
         if self.state.image:
             layers = (await self.job.tools.store.resolve(self.state.image)).layers
-        async with self.job.tools.workspace.root(layers) as root:
+        async with self.job.tools.workspace.writable_root(layers) as root:
             yield root
 
     def nop_command(self, comment: str) -> list[str]:
@@ -282,7 +282,7 @@ class LayerBuilder:
         if not pull:
             with contextlib.suppress(NotFound):
                 view = await self.job.tools.local_image(name, platform or HOST)
-                if platform is None or platform.takes(platform_of(store.index.configs[view.id])):
+                if platform is None or platform.is_satisfied_by(platform_of(store.index.configs[view.id])):
                     return view
         return await store.resolve(await self.job.pull(name, platform, report))
 
@@ -305,7 +305,7 @@ class LayerBuilder:
                 files = self.files_of(view.id, job.platform)
         except (NotFound, Upstream) as error:
             raise type(error)(f"invalid from flag value {name}: {error.message}") from error
-        job.keep(view.id)
+        job.pin_image(view.id)
         return Origin(view.layers, view.id, files)
 
     def files_of(self, image: str, platform: Platform | None) -> Files:

@@ -56,7 +56,7 @@ class _Merge:
         """Copy the entries of a directory. `fresh`: the directory's path in `aside`; None if the directory is in the
         root. Returns the subdirectories in the same form."""
         with closing_fd(open_directory(self._origin, where)) as source:
-            names = [name for name in sorted(Root(source).names()) if not self._what.excluded(_join(where, name))]
+            names = [name for name in sorted(Root(source).names()) if not self._what.excluded(_join_path(where, name))]
             if fresh is not None:
                 return self._copy_entries(source, names, where, self._beside, fresh)
             if self._aside is None:
@@ -70,7 +70,7 @@ class _Merge:
                 if new:
                     os.utime(target)  # as new entries would
                     below += self._copy_entries(
-                        source, new, where, self._beside, self._aside.begin(_join(self._top, where))
+                        source, new, where, self._beside, self._aside.stage_directory(_join_path(self._top, where))
                     )
             return below
 
@@ -82,7 +82,7 @@ class _Merge:
         with closing_fd(open_directory(base, destination)) as into:
             for name in names:
                 info = os.stat(name, dir_fd=source, follow_symlinks=False)
-                path, new = _join(where, name), _join(destination, name)
+                path, new = _join_path(where, name), _join_path(destination, name)
                 if stat.S_ISDIR(info.st_mode):
                     _make_directory(into, name, path, replaces=self._look.replaces)
                     self._made.append((base, new, info))
@@ -102,7 +102,7 @@ class _Merge:
         if first[0] == where[0]:
             link_in_root(first[0], first[1], into, name)
         elif self._aside is not None:
-            self._aside.link(_join(self._top, first[2]), _join(self._top, where[2]))
+            self._aside.link(_join_path(self._top, first[2]), _join_path(self._top, where[2]))
 
     def _try_hard_link(self, source: int, name: str, info: os.stat_result, into: int) -> bool:
         """Make a hard link instead of a copy, if possible. Returns whether this was possible."""
@@ -119,7 +119,7 @@ class _Merge:
         return True
 
 
-def _join(above: str, name: str) -> str:
+def _join_path(above: str, name: str) -> str:
     return f"{above}/{name}" if above else name
 
 

@@ -85,7 +85,7 @@ class RunMounts:
         async with contextlib.AsyncExitStack() as stack:
             root = origin.layers[0]
             if origin.image:
-                root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
+                root = (await stack.enter_async_context(tools.workspace.writable_root(origin.layers))).merged
             matches = await tools.disk.run(
                 sources.find_sources, open_on_stack(stack, root), "/" if whole else _escape_pattern(mount.source),
                 what="RUN --mount", unpack=False, from_context=not mount.origin, owned=True, strict=False,
@@ -112,7 +112,7 @@ class RunMounts:
         async with contextlib.AsyncExitStack() as stack:
             root = origin.layers[0]
             if origin.image:
-                root = (await stack.enter_async_context(tools.workspace.root(origin.layers))).merged
+                root = (await stack.enter_async_context(tools.workspace.writable_root(origin.layers))).merged
             content = await tools.disk.run(checksum, open_on_stack(stack, root), paths_by_source, sent=not origin.image)
         return Copied(origin.files, paths, content)
 
@@ -161,7 +161,7 @@ class RunMounts:
         """The directory or file to mount. Changes to it are lost after the step."""
         origin, tools = await self._resolve_origin(mount.origin), self._job.tools
         # Also for a read-only mount, which a privileged step can remount: other steps rely on an unchanged context.
-        root = await self._stack.enter_async_context(tools.workspace.root(origin.layers, tools.remap))
+        root = await self._stack.enter_async_context(tools.workspace.writable_root(origin.layers, tools.remap))
         return await tools.disk.run(_resolve_within, root.merged, mount.source)
 
     async def _prepare_cache(self, mount: MountRequest, command: str) -> Path:
@@ -170,7 +170,7 @@ class RunMounts:
         if mount.origin:
             origin = await self._resolve_origin(mount.origin)
             key = "\0".join((key, origin.image or mount.origin, mount.source))
-            async with tools.workspace.root(origin.layers) as root:
+            async with tools.workspace.writable_root(origin.layers) as root:
                 start = await tools.disk.run(_resolve_within, root.merged, mount.source)
                 return await self._acquire_cache(mount, key, command, start)
         return await self._acquire_cache(mount, key, command, start)
@@ -180,8 +180,8 @@ class RunMounts:
         if limits is not None:
             key += mark(limits.scope)
         about = f"cached mount {mount.target} from exec {command}"
-        fill = functools.partial(_fill, mount, start)
-        path = await self._stack.enter_async_context(caches.take(key, mount.sharing, about, fill))
+        fill = functools.partial(_populate_cache_mount, mount, start)
+        path = await self._stack.enter_async_context(caches.acquire(key, mount.sharing, about, fill))
         return self._job.tools.remap.remapped_path(path)
 
     async def _mount_secret(self, mount: MountRequest, done: Prepared) -> None:
@@ -217,7 +217,7 @@ class RunMounts:
     async def _write_in_memory(self, data: bytes, mode: int, uid: int, gid: int) -> Path:
         if self._memory is None:
             self._memory = await self._stack.enter_async_context(self._job.tools.workspace.memory())
-        return await self._job.tools.disk.run(_write, self._memory, data, mode, *self._host_ids(uid, gid))
+        return await self._job.tools.disk.run(_write_numbered_file, self._memory, data, mode, *self._host_ids(uid, gid))
 
 
 def _make_bind_mount(source: Path, target: str, *, writable: bool) -> Mount:
@@ -249,7 +249,7 @@ def _resolve_within(root: Path, path: str) -> Path:
         os.close(fd)
 
 
-def _fill(mount: MountRequest, start: Path | None, directory: Path) -> None:
+def _populate_cache_mount(mount: MountRequest, start: Path | None, directory: Path) -> None:
     directory.mkdir(0o700)
     if start is not None:
         with directory_fd(start) as source, directory_fd(directory) as target:
@@ -263,7 +263,7 @@ def _set_owner_and_mode(path: Path, mode: int, uid: int, gid: int) -> None:
     path.chmod(mode)
 
 
-def _write(directory: Path, data: bytes, mode: int, uid: int, gid: int) -> Path:
+def _write_numbered_file(directory: Path, data: bytes, mode: int, uid: int, gid: int) -> Path:
     path = directory / str(len(Root(directory).names()))
     path.touch(0o600)
     path.write_bytes(data)

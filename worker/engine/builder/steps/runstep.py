@@ -27,7 +27,7 @@ _HOSTNAME = "BUILDKIT_SANDBOX_HOSTNAME"
 async def run(layers: LayerBuilder, instruction: Instruction) -> None:
     """Run one RUN. Raises CommandFailed, InvalidArgument, NotFound, NotSupported, Upstream."""
     try:
-        await _run(layers, instruction)
+        await _run_instruction(layers, instruction)
     except CommandFailed as error:
         platform = layers.platform
         if layers.job.classic or not error.unknown_program or platform is None or HOST.rank(platform) is not None:
@@ -38,12 +38,12 @@ async def run(layers: LayerBuilder, instruction: Instruction) -> None:
         ) from error
 
 
-async def _run(layers: LayerBuilder, instruction: Instruction) -> None:
+async def _run_instruction(layers: LayerBuilder, instruction: Instruction) -> None:
     state, job = layers.state, layers.job
     if not state.image and job.classic:
         raise InvalidArgument("Please provide a source image with `from` prior to run")
     await layers.make_empty_image()  # the program can come from a mount
-    script, mounts = await layers.job.tools.disk.run(_read, instruction, state)
+    script, mounts = await layers.job.tools.disk.run(_expand_instruction, instruction, state)
     network = instruction.flags.get("network", "default")
     if network == "host" and not job.request.host_network:
         raise InvalidArgument("network.host is not allowed: the build needs --allow network.host")
@@ -74,7 +74,7 @@ async def _run(layers: LayerBuilder, instruction: Instruction) -> None:
         files = UNKNOWN
         if layers.files.known and not script.file:
             files = _keys_after_run(layers, script.command, network, mounts, await mounting.sources_by_origin())
-        async with layers.turn(words, container_config, files) as done:
+        async with layers.lock_step(words, container_config, files) as done:
             if done:
                 return
             prepared = await mounting.prepare(script.file, " ".join(script.command))
@@ -94,7 +94,7 @@ async def _run(layers: LayerBuilder, instruction: Instruction) -> None:
                 )
 
 
-def _read(instruction: Instruction, state: State) -> tuple[Script, list[MountRequest]]:
+def _expand_instruction(instruction: Instruction, state: State) -> tuple[Script, list[MountRequest]]:
     """Expands the instruction's words, and so belongs in a thread."""
     workdir = state.config.get("WorkingDir") or "/"
     return script_of(instruction, state.config), parse_mounts(instruction.many.get("mount", ()), workdir, state.expand)
@@ -124,7 +124,7 @@ async def predict_keys(
     """The keys of the files after a RUN that is not carried out. `origin`: returns those of stages and images. Raises
     InvalidArgument, NotFound."""
     state = layers.state
-    script, mounts = await layers.job.tools.disk.run(_read, instruction, state)
+    script, mounts = await layers.job.tools.disk.run(_expand_instruction, instruction, state)
     if script.file:
         return UNKNOWN
     async with contextlib.AsyncExitStack() as stack:

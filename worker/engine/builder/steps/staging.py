@@ -28,7 +28,7 @@ class Staging:
         self._paths: list[str] = []
         self._links: list[tuple[str, str]] = []
 
-    def begin(self, path: str) -> str:
+    def stage_directory(self, path: str) -> str:
         """A directory in `directory` for new entries of a directory of the root."""
         name = str(len(self._paths))
         (self.directory / name).mkdir(0o700)

@@ -41,9 +41,9 @@ class Workspace:
         daemon ends, so this set need not be stored."""
 
     async def start_up(self) -> None:
-        await self._disk.run(self._prepare)
+        await self._disk.run(self._prepare_directory)
 
-    def _prepare(self) -> None:
+    def _prepare_directory(self) -> None:
         if self._root.exists():
             for directory in self._root.iterdir():
                 self._remove(directory)
@@ -76,17 +76,17 @@ class Workspace:
     async def unmount(self, root: MountedRoot) -> bool:
         """Unmount a root early, so that `root.upper` is a plain directory with all changes. Returns False if the mount
         is still in use."""
-        return await self._disk.run(_unmount, root)
+        return await self._disk.run(_unmount_root, root)
 
     @contextlib.asynccontextmanager
-    async def root(self, layers: Sequence[Path], remap: Remap = NOT_REMAPPED) -> AsyncIterator[MountedRoot]:
+    async def writable_root(self, layers: Sequence[Path], remap: Remap = NOT_REMAPPED) -> AsyncIterator[MountedRoot]:
         """Provide a writable root over `layers` (lowest first) for the time of a `with` block. `remap`: for a root that
         a container uses."""
         async with self.directory() as directory:
-            yield await self._disk.run(_mount, directory, list(layers), remap)
+            yield await self._disk.run(_mount_root, directory, list(layers), remap)
 
 
-def _mount(directory: Path, layers: list[Path], remap: Remap) -> MountedRoot:
+def _mount_root(directory: Path, layers: list[Path], remap: Remap) -> MountedRoot:
     root = MountedRoot(directory / "merged", directory / "upper", Staging(directory / "aside"))
     empty, work = directory / "empty", directory / "work"
     for path in (root.merged, root.upper, root.aside.directory, work, empty):
@@ -100,7 +100,7 @@ def _mount(directory: Path, layers: list[Path], remap: Remap) -> MountedRoot:
     return root
 
 
-def _unmount(root: MountedRoot) -> bool:
+def _unmount_root(root: MountedRoot) -> bool:
     try:
         ended = mounts.umount(root.merged, lazy=False)
     except OSError:

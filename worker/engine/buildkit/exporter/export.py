@@ -124,9 +124,9 @@ class BuildExporter:
         response = {"containerimage.digest": built.image, "containerimage.config.digest": built.image}
         for number, exporter in enumerate(exporters):
             if exporter.type in _STORE:
-                response |= await self._store(built, exporter.attributes)
+                response |= await self._tag_and_push(built, exporter.attributes)
                 continue
-            with self._progress.begin(_TITLES.get(exporter.type, "exporting to client")) as step:
+            with self._progress.begin_step(_TITLES.get(exporter.type, "exporting to client")) as step:
                 options = {"buildkit-attachable-exporter-id": [str(number)]}
                 if exporter.type == "local":
                     await self._send_files(built, options)
@@ -170,7 +170,7 @@ class BuildExporter:
             if entry.type == _LOCAL:
                 return await self._write_cache(images, steps, entry.attributes["dest"])
             if entry.type == _SERVICE:
-                with self._progress.begin("exporting to GitHub Actions Cache"):
+                with self._progress.begin_step("exporting to GitHub Actions Cache"):
                     await CacheExporter(self._registries).to_github_actions(
                         entry.attributes, images, ignore_progress, steps
                     )
@@ -187,18 +187,18 @@ class BuildExporter:
 
     async def _write_cache(self, images: Sequence[str], steps: Sequence[MadeStep], directory: str) -> dict[str, str]:
         """The client adds the manifest to the directory's index."""
-        with self._progress.begin("exporting cache to client directory"):
+        with self._progress.begin_step("exporting cache to client directory"):
             content_store = Contents(self._session, directory)
             descriptor = await CacheExporter(self._registries).to_backend(content_store, images, ignore_progress, steps)
         about = {"mediaType": descriptor.mediaType, "digest": descriptor.digest, "size": descriptor.size}
         return {"cache.manifest": msgspec.json.encode(about).decode()}
 
-    async def _store(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
+    async def _tag_and_push(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
         """Name the image, or the images of all platforms, and push them."""
         references = _parse_references(attributes)
-        with self._progress.begin("exporting to image") as step:
+        with self._progress.begin_step("exporting to image") as step:
             for image in dict.fromkeys(built.platforms.values()) or [built.image]:
-                step.amount(f"writing image {image}", 0, done=True)
+                step.report_amount(f"writing image {image}", 0, done=True)
             if not _is_pushed_by_digest(attributes):
                 for reference in references:
                     await self._images.store.name(
@@ -208,7 +208,7 @@ class BuildExporter:
                         built.attestations,
                         by_hand=not is_deployment(references),
                     )
-                    step.amount(f"naming to {reference}", 0, done=True)
+                    step.report_amount(f"naming to {reference}", 0, done=True)
         response = (
             {"image.name": ",".join(str(image_reference.parse(name.strip())) for name in attributes["name"].split(","))}
             if references
@@ -247,13 +247,13 @@ class BuildExporter:
         self, reference: Reference, title: str = ""
     ) -> AsyncIterator[tuple[AuthConfig | None, Report]]:
         """A step for a push, with the client's login for the registry, and what takes the messages of the push."""
-        with self._progress.begin(title or f"pushing {reference} with docker") as step:
+        with self._progress.begin_step(title or f"pushing {reference} with docker") as step:
 
             def on_progress(message: Message) -> None:
                 if message.get("id") and message.get("status"):
                     detail = message.get("progressDetail") or {}
                     done = message["status"] in ("Pushed", "Layer already exists")
-                    step.amount(
+                    step.report_amount(
                         f"pushing layer {message['id']}", detail.get("current", 0), detail.get("total", 0), done=done
                     )
 
@@ -295,7 +295,7 @@ class BuildExporter:
             roots: dict[str, int] = {}
             for name, image_id in wanted.items():
                 view = await self._images.store.resolve(image_id)
-                mounted = await stack.enter_async_context(self._directories.workspace.root(view.layers))
+                mounted = await stack.enter_async_context(self._directories.workspace.writable_root(view.layers))
                 roots[name] = stack.enter_context(directory_fd(mounted.merged))
                 if reported := built.attestations.get(image_id):
                     await self._directories.disk.run(write_statements, roots[name], reported)
@@ -310,9 +310,9 @@ class BuildExporter:
                 for start in range(0, len(piece), _PIECE_BYTES_MAX):
                     await call.send(BytesMessage(data=piece[start : start + _PIECE_BYTES_MAX]))
                 sent += len(piece)
-                step.amount("sending tarball", sent)
+                step.report_amount("sending tarball", sent)
             await call.finish()
-        step.amount("sending tarball", sent, done=True)
+        step.report_amount("sending tarball", sent, done=True)
 
     async def _send_files(self, built: Built, options: Mapping[str, Sequence[str]]) -> None:
         async with self._open_roots(built) as roots, self._session.call(SEND, Packet, options) as call:

@@ -68,7 +68,7 @@ class Receiver:
     def complete(self) -> bool:
         return self._listing_complete and not self._wanted
 
-    def take(self, packets: Sequence[Packet]) -> list[int]:
+    def process_packets(self, packets: Sequence[Packet]) -> list[int]:
         """Process packets; returns the ids of files to request. Raises InvalidArgument, Upstream, OSError."""
         requested: list[int] = []
         for packet in packets:
@@ -89,7 +89,7 @@ class Receiver:
 
     def close(self) -> None:
         for above in self._above:
-            _close(above)
+            _close_directory(above)
         for fd in (self._root, *self._open.values()):
             os.close(fd)
         self._above, self._open = [], {}
@@ -120,9 +120,9 @@ class Receiver:
             elif kind:
                 _make_special(parent.made, name, entry)
             elif entry.linkname:
-                self._link(parent, name, entry)
+                self._make_hard_link(parent, name, entry)
             else:
-                self._count(entry)
+                self._count_against_limits(entry)
                 return not stays and self._begin_file(parent, name, entry)
         except FileExistsError:
             raise InvalidArgument(f"{entry.path!r} came twice") from None
@@ -149,9 +149,9 @@ class Receiver:
             above = self._above.pop()
             _remove_left(above)
             os.utime(above.made, ns=(above.modified_ns, above.modified_ns))
-            _close(above)
+            _close_directory(above)
 
-    def _link(self, parent: _Above, name: str, entry: Stat) -> None:
+    def _make_hard_link(self, parent: _Above, name: str, entry: Stat) -> None:
         """Make a hard link to a file that was received before."""
         *parents, first = _split_path(entry.linkname)
         directory = open_in_root(self._root, "/".join(parents), _DIRECTORY)
@@ -164,7 +164,7 @@ class Receiver:
         finally:
             os.close(directory)
 
-    def _count(self, entry: Stat) -> None:
+    def _count_against_limits(self, entry: Stat) -> None:
         self.size += max(entry.size, 0)
         if self.size > limits.UNPACKED_MAX:
             raise InvalidArgument(f"a build context can't have more than {limits.UNPACKED_MAX} bytes")
@@ -180,7 +180,7 @@ class Receiver:
                 pass  # the file has the highest possible number of links
         fd = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=parent.made)
         try:
-            _finish(fd, entry)
+            _set_file_attributes(fd, entry)
         finally:
             os.close(fd)
         return entry.size != 0
@@ -205,7 +205,7 @@ class Receiver:
             return
         del self._wanted[packet.id], self._open[packet.id]
         try:
-            _finish(fd, entry)
+            _set_file_attributes(fd, entry)
             if entry.size >= LONG:
                 begin_writeback(fd)
         finally:
@@ -220,7 +220,7 @@ def _split_path(path: str) -> list[str]:
     return parts
 
 
-def _close(above: _Above) -> None:
+def _close_directory(above: _Above) -> None:
     os.close(above.made)
     if above.before >= 0:
         os.close(above.before)
@@ -239,7 +239,7 @@ def _can_keep(directory: int, name: str, entry: Stat) -> bool:
     return not modes.kind_of(entry.mode) and not entry.linkname and _is_unchanged(directory, name, entry)
 
 
-def _finish(fd: int, entry: Stat) -> None:
+def _set_file_attributes(fd: int, entry: Stat) -> None:
     os.fchmod(fd, modes.to_unix_permissions(entry.mode))
     os.utime(fd, ns=(entry.modified_ns, entry.modified_ns))
 

@@ -63,7 +63,7 @@ async def receive_directory(
 
 def _process_packets(receiver: Receiver, packets: Sequence[Packet]) -> list[int]:
     try:
-        return receiver.take(packets)
+        return receiver.process_packets(packets)
     except (ValueError, OverflowError) as error:
         raise InvalidArgument(f"the client sent a file that can't be: {error}") from None
     except OSError as error:

@@ -63,7 +63,7 @@ class Trees:
         try:
             yield tree.files
         finally:
-            self._let_go(tree)
+            self._release_tree(tree)
 
     async def _get_current(self, key: str, receive: Receive) -> Tree:
         """The present version of a client's directory. If two builds start at the same time, the second waits for the
@@ -80,15 +80,15 @@ class Trees:
                 tree = await self._receive_new(former, receive)
                 self._cache_tree(key, tree)
                 return tree
-            self._use(former)
+            self._mark_used(former)
             self._kept[key] = self._kept.pop(key)
             try:  # files that arrive before a failure are kept, and the next build requests the rest
-                await self._fill(former, None, receive)
+                await self._receive_tree(former, None, receive)
             except BaseException:
-                self._let_go(former)
+                self._release_tree(former)
                 raise
             former.times += 1
-            self._trim()
+            self._evict_over_limit()
             return former
         finally:
             turn.release()
@@ -101,17 +101,17 @@ class Trees:
             await self._disk.run(files.mkdir, 0o755)
             tree = Tree(directory.name, files, stack, made_ns=self._clock.now_ns())
             if former is not None:
-                self._use(former)
+                self._mark_used(former)
             try:
-                await self._fill(tree, former, receive)
+                await self._receive_tree(tree, former, receive)
             finally:
                 if former is not None:
-                    self._let_go(former)
+                    self._release_tree(former)
             tree.cleanup = stack.pop_all()
-        self._use(tree)
+        self._mark_used(tree)
         return tree
 
-    async def _fill(self, tree: Tree, former: Tree | None, receive: Receive) -> None:
+    async def _receive_tree(self, tree: Tree, former: Tree | None, receive: Receive) -> None:
         receiver = await to_its_end(self._disk.run(Receiver, tree.files, former.files if former else None))
         try:
             await receive(receiver)
@@ -127,21 +127,21 @@ class Trees:
         """Remove directories that no build uses; returns the ids of removed directories."""
         gone = {key: tree.id for key, tree in self._kept.items() if tree.id in ids and tree.users == 1}
         for key in gone:
-            self._drop(key)
+            self._evict(key)
         await self._owner.drain()
         return list(gone.values())
 
     async def close(self) -> None:
         for key in list(self._kept):
-            self._drop(key)
+            self._evict(key)
         await self._owner.drain()
         await self._owner.close()
 
-    def _use(self, tree: Tree) -> None:
+    def _mark_used(self, tree: Tree) -> None:
         tree.users += 1
         tree.used_ns = self._clock.now_ns()
 
-    def _let_go(self, tree: Tree) -> None:
+    def _release_tree(self, tree: Tree) -> None:
         """Nobody waits for the removal of thousands of files."""
         tree.users -= 1
         if not tree.users:
@@ -154,15 +154,15 @@ class Trees:
             tree.made_ns, tree.times = former.made_ns, former.times + 1
         self._kept[key] = tree
         if former is not None:
-            self._let_go(former)
-        self._trim()
+            self._release_tree(former)
+        self._evict_over_limit()
 
-    def _trim(self) -> None:
+    def _evict_over_limit(self) -> None:
         while len(self._kept) > KEPT_MAX or sum(kept.size for kept in self._kept.values()) > KEPT_BYTES_MAX:
-            self._drop(next(iter(self._kept)))
+            self._evict(next(iter(self._kept)))
 
-    def _drop(self, key: str) -> None:
-        self._let_go(self._kept.pop(key))
+    def _evict(self, key: str) -> None:
+        self._release_tree(self._kept.pop(key))
 
 
 def _to_cache_record(tree: Tree) -> CacheRecord:

@@ -26,7 +26,7 @@ def check(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
         checks = checks_of(parsed, request.build_args)
         todo = plan(parsed, request.target, request.labels)
         defaults = invalid_defaults(todo, automatic_arguments(HOST, HOST, todo.stages[-1].name), Budget())
-        findings = checks.select([*lint(parsed, todo.stages), *shell_forms(todo), *defaults])
+        findings = checks.filter_findings([*lint(parsed, todo.stages), *shell_forms(todo), *defaults])
     except BadLine as error:
         raise BuildFailed(error.message, error.line, error.last) from error
     except ValueError as error:

@@ -31,7 +31,7 @@ Entry = dict[str, Any]
 
 def list_targets(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """All stages that can be built. Raises BuildFailed for an invalid Dockerfile."""
-    todo = _read(source)
+    todo = _read_stages(source)
     targets: list[Entry] = []
     for stage in todo.stages:
         start = stage.start
@@ -56,7 +56,7 @@ def list_targets(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
 def build_outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     """The build arguments, secrets and ssh agents that the target takes. Raises the errors of `list_targets`, and
     InvalidArgument for an unknown target."""
-    todo = _read(source, request.target)
+    todo = _read_stages(source, request.target)
     own = automatic_arguments(HOST, HOST, todo.stages[-1].name)
     arguments = BuildArguments(request.build_args, own)
     declare_arguments(arguments, todo.meta, todo.escape)
@@ -101,7 +101,7 @@ def build_outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]
 _KEYS = {"args": ("name", "value", "description"), "secrets": ("name", "required"), "ssh": ("name", "required")}
 
 
-def _read(source: SourceInfo, target: str = "") -> Plan:
+def _read_stages(source: SourceInfo, target: str = "") -> Plan:
     """The stages of the Dockerfile."""
     try:
         return plan(parse(decode_text_file(source.data, comment=b"#")), target, {})

@@ -39,7 +39,9 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
         attach_stdin=body.attach_stdin,
         attach_stdout=body.attach_stdout,
         attach_stderr=body.attach_stderr,
-        exposed_ports=_set({*_expand_ports(image.get("ExposedPorts") or {}), *_expand_ports(body.exposed_ports or {})}),
+        exposed_ports=_to_json_set(
+            {*_expand_ports(image.get("ExposedPorts") or {}), *_expand_ports(body.exposed_ports or {})}
+        ),
         tty=body.tty,
         open_stdin=body.open_stdin,
         stdin_once=body.stdin_once,
@@ -47,7 +49,7 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
         cmd=cmd,
         healthcheck=_merge_health(body.healthcheck, image.get("Healthcheck")),
         image=body.image,
-        volumes=_set(_check_volumes({**(image.get("Volumes") or {}), **(body.volumes or {})})),
+        volumes=_to_json_set(_check_volumes({**(image.get("Volumes") or {}), **(body.volumes or {})})),
         working_dir=_clean_directory(body.working_dir or str(image.get("WorkingDir") or "")),
         entrypoint=entrypoint,
         network_disabled=body.network_disabled,
@@ -152,7 +154,7 @@ def _check_volumes(volumes: Iterable[str]) -> list[str]:
     return [check_destination(path, path, "volume") for path in volumes]
 
 
-def _set(keys: Iterable[str]) -> dict[str, Empty] | None:
+def _to_json_set(keys: Iterable[str]) -> dict[str, Empty] | None:
     return {key: Empty() for key in sorted(keys)} or None
 
 

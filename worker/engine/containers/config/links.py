@@ -80,7 +80,7 @@ def link_variables(parent: str, linked: Linked) -> list[str]:
     """Variables of the container `parent` about its linked container, named by the alias in capitals."""
     prefix = linked.alias.replace("-", "_").upper()
     variables: list[str] = []
-    ports = sorted(_split(linked.ports))
+    ports = sorted(_split_port_and_protocol(linked.ports))
     if ports:
         number, protocol = ports[0]
         variables.append(f"{prefix}_PORT={protocol}://{linked.address}:{number}")
@@ -100,7 +100,7 @@ def link_variables(parent: str, linked: Linked) -> list[str]:
     return variables
 
 
-def _split(ports: Iterable[str]) -> Iterable[tuple[int, str]]:
+def _split_port_and_protocol(ports: Iterable[str]) -> Iterable[tuple[int, str]]:
     for port in ports:
         number, _, protocol = port.partition("/")
         yield int(number), protocol or "tcp"

@@ -73,7 +73,7 @@ class Inspector:
                 data={
                     "MergedDir": str(layout.merged_root(record.id).host_path()),
                     "UpperDir": str(layout.upper(record.id).host_path()),
-                    "WorkDir": str(layout.work(record.id)),
+                    "WorkDir": str(layout.work_directory(record.id)),
                 },
             ),
             storage=Storage(root_fs=RootFSStorage(snapshot=Snapshot(name=DRIVER))),

@@ -348,7 +348,7 @@ class _Body(io.RawIOBase):
         return taken
 
     def _next_chunk(self) -> bytes:
-        waiting = self._ahead or asyncio.run_coroutine_threadsafe(self._fetch(), self._loop)
+        waiting = self._ahead or asyncio.run_coroutine_threadsafe(self._fetch_chunk(), self._loop)
         while True:
             try:
                 data = waiting.result(CLIENT_CHECK_S)
@@ -358,10 +358,10 @@ class _Body(io.RawIOBase):
                     waiting.cancel()
                     raise Cancelled("the client went away") from None
         # The next piece arrives while this piece is unpacked.
-        self._ahead = asyncio.run_coroutine_threadsafe(self._fetch(), self._loop) if data else None
+        self._ahead = asyncio.run_coroutine_threadsafe(self._fetch_chunk(), self._loop) if data else None
         return data
 
-    async def _fetch(self) -> bytes:
+    async def _fetch_chunk(self) -> bytes:
         """Some of the body, in pieces large enough for a change of thread; `b""` at its end."""
         pieces: list[bytes] = []
         size = 0

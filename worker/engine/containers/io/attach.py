@@ -62,11 +62,11 @@ class AttachSession:
         """Serve the client until the process ends, the client leaves or detaches. Closes the connection."""
         try:
             if self._options.logs:
-                await self._replay(connection)
+                await self._replay_log(connection)
             if self._future is not None:
                 stream = await self._wait_for_stream(connection)
                 if stream is not None:
-                    await self._pump(stream, connection)
+                    await self._relay_streams(stream, connection)
             await connection.write_eof()
         except (ShoalError, ConnectionResetError):
             pass  # the response header is sent: the start request reports the failure
@@ -74,7 +74,7 @@ class AttachSession:
             self.close()
             await connection.close()
 
-    async def _pump(self, stream: Stream, connection: Connection) -> None:
+    async def _relay_streams(self, stream: Stream, connection: Connection) -> None:
         container = self._container
         run_ended = container.run_ended  # the event of the run behind this stream
         over = await pump(stream, connection, self._wiring)
@@ -83,7 +83,7 @@ class AttachSession:
         elif over is EndReason.ENDED:
             await run_ended.wait()  # after all output, the client finds the exit code
 
-    async def _replay(self, connection: Connection) -> None:
+    async def _replay_log(self, connection: Connection) -> None:
         """Send the log up to the beginning of the stream: no byte is missing in between, and none comes twice. Without
         a stream, send the whole log."""
         options = LogOptions(stdout=self._options.stdout, stderr=self._options.stderr)

@@ -43,9 +43,9 @@ class ViewAccess:
     async def close(self) -> None:
         """Closing an open file can block like any other call."""
         if self._sources:
-            await pathcalls.run(", ".join(map(str, self._sources)), self._release, cleanup=True)
+            await pathcalls.run(", ".join(map(str, self._sources)), self._run_cleanups, cleanup=True)
         else:
-            self._release()
+            self._run_cleanups()
 
     def _call_and_release(self, call: Callable[[], R]) -> R:
         with self._lock:
@@ -55,9 +55,9 @@ class ViewAccess:
         try:
             return call()
         finally:
-            self._release()
+            self._run_cleanups()
 
-    def _release(self) -> None:
+    def _run_cleanups(self) -> None:
         with self._lock:
             self._references -= 1
             if self._references:

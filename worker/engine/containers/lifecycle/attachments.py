@@ -39,7 +39,9 @@ class Attachments:
             if mode.startswith("container:"):
                 raise InvalidArgument(SHARED)
             endpoints = {**record.endpoints, network: endpoint_settings}
-            await self._check(msgspec.structs.replace(record, endpoints=endpoints), network, endpoint_settings)
+            await self._check_endpoint_settings(
+                msgspec.structs.replace(record, endpoints=endpoints), network, endpoint_settings
+            )
             present = networks_of(record, None)
             if network in present:
                 if not container.running:
@@ -63,7 +65,7 @@ class Attachments:
                 container, endpoints={**record.endpoints, network: replace(known, aliases=aliases)}
             )
 
-    async def _check(self, record: ContainerRecord, network: str, settings: EndpointSettings) -> None:
+    async def _check_endpoint_settings(self, record: ContainerRecord, network: str, settings: EndpointSettings) -> None:
         """Whether the network can have a container with these settings. The container's other networks may be gone, and
         its ports are checked already."""
         request = network_request(self._deps, record, checking=True)
@@ -86,7 +88,7 @@ class Attachments:
                 raise NotFound(f"{where} the network {network}", legacy_message=f"{where} network {network}")
             await self._store_networks(container, {name for name in networks_of(record, None) if name != network})
 
-    async def take_up(self, container: Container) -> None:
+    async def reconcile_after_restart(self, container: Container) -> None:
         """For a container that ran while the daemon was away. A crash may have come between the change of the network
         and the change of the record, or, in a rename, the other way round."""
         record = container.record

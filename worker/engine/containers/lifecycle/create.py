@@ -164,7 +164,7 @@ class Creator:
         if config.working_dir not in ("", "/"):
             await deps.disk.run(check_working_directory, layers, config.working_dir)
         async with contextlib.AsyncExitStack() as undo:
-            ensured = [await self._ensure(mount, record.id, undo) for mount in mount_requests]
+            ensured = [await self._ensure_volume(mount, record.id, undo) for mount in mount_requests]
             record = msgspec.structs.replace(record, mounts=ensured)
             if volumes := mounts.filled_from_image(record.mounts, host):
                 await deps.disk.run(check_volume_targets, layers, volumes)
@@ -218,7 +218,9 @@ class Creator:
             readonly_recursive=options.readonly_recursive,
         )
 
-    async def _ensure(self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack) -> MountRecord:
+    async def _ensure_volume(
+        self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack
+    ) -> MountRecord:
         if mount.type == "image":
             return await self._hold_mounted_image(mount, container_id, undo)
         if mount.type != "volume":

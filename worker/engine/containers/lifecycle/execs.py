@@ -100,14 +100,14 @@ class ExecSession:
                 await connection.write(self._wiring.encode_output(STDOUT, text))
             else:
                 assert stream is not None
-                await self._serve(stream, connection)
+                await self._relay_streams(stream, connection)
             await connection.write_eof()
         except ConnectionResetError:
             pass
         finally:
             await connection.close()
 
-    async def _serve(self, stream: Stream, connection: Connection) -> None:
+    async def _relay_streams(self, stream: Stream, connection: Connection) -> None:
         over = await pump(stream, connection, self._wiring)
         if over is EndReason.DETACHED:
             self._execs.publish(self._item, "exec_detach")
@@ -142,12 +142,12 @@ class Execs:
             if item.exit_code is None:
                 container.execs.add(item.id)
                 if item.started:
-                    await self._adopt(item)
+                    await self._adopt_running_exec(item)
             else:  # the daemon may have crashed between saving the exit code and cleaning up
                 await self._deps.runtime.forget_exec(container.id, item.id)
         await self._deps.disk.run(self._records.remove, orphans)
 
-    async def _adopt(self, item: Exec) -> None:
+    async def _adopt_running_exec(self, item: Exec) -> None:
         try:
             process = await self._deps.runtime.adopt_exec(item.container.id, item.id)
         except (ShoalError, OSError) as error:
@@ -159,7 +159,7 @@ class Execs:
         item.process, item.running = process, True
         item.pid = item.pid or process.pid
         self._deps.owner.supervise(
-            partial(self._watch, item, process), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
+            partial(self._watch_for_exit, item, process), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
         )
 
     async def _save(self, item: Exec) -> None:
@@ -269,7 +269,7 @@ class Execs:
         item.process, item.pid, item.running = running, running.pid, True
         stream = await running.attach() if attached else None
         self._deps.owner.supervise(
-            partial(self._watch, item, running), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
+            partial(self._watch_for_exit, item, running), name=f"exec {item.id[:12]}", on_failure=OnFailure.RESTART
         )
         return stream
 
@@ -335,7 +335,7 @@ class Execs:
             oom_score_adj=host_config.oom_score_adj,
         )
 
-    async def _watch(self, item: Exec, running: Process) -> None:
+    async def _watch_for_exit(self, item: Exec, running: Process) -> None:
         ended = await running.wait()
         await self._on_exit(item, ended.code)
 
@@ -395,16 +395,16 @@ class Execs:
 
     async def forget(self, container: Container) -> None:
         """Drop the execs of a removed container."""
-        await self._drop([key for key, item in self._execs.items() if item.container is container])
+        await self._remove_records([key for key, item in self._execs.items() if item.container is container])
         container.execs.clear()
 
     async def forget_unstarted(self, container: Container) -> None:
         """Drop the execs that were made for a run that has ended: a later run must not start them."""
         if waiting := [key for key in container.execs if key in self._execs and not self._execs[key].started]:
             container.execs.difference_update(waiting)
-            await self._drop(waiting)
+            await self._remove_records(waiting)
 
-    async def _drop(self, ids: list[str]) -> None:
+    async def _remove_records(self, ids: list[str]) -> None:
         for exec_id in ids:
             self._execs.pop(exec_id)
         await self._deps.disk.run(self._records.remove, ids)
@@ -413,7 +413,7 @@ class Execs:
         finished = [
             item for item in self._execs.values() if item.container is container and item.started and not item.running
         ]
-        await self._drop([item.id for item in finished[:-FINISHED_KEPT]])
+        await self._remove_records([item.id for item in finished[:-FINISHED_KEPT]])
 
 
 def _event_text(command: list[str]) -> str:

@@ -117,7 +117,7 @@ class HealthChecks:
         self.checks = DurationHistogram()
         """All logged checks; `failed` counts checks with a bad result."""
 
-    def begin(self, container: Container) -> None:
+    def start_watching(self, container: Container) -> None:
         """Watch a run from its start or adoption, if the container has a health check."""
         config = container.record.config.healthcheck
         line = command_of(config, container.record.config.shell)
@@ -128,7 +128,7 @@ class HealthChecks:
             container.health = watch = Watch()
             if before is not None:
                 watch.log = before.log  # why the last run failed is still of interest
-            work = partial(self._watch, container, watch, config, line, container.run_ended)
+            work = partial(self._check_periodically, container, watch, config, line, container.run_ended)
             self._deps.owner.supervise(work, name=f"health {container.id[:12]}", on_failure=OnFailure.RESTART)
 
     async def wait_for_change(self, ref: str, known: str) -> None:
@@ -147,7 +147,7 @@ class HealthChecks:
         watch: Watch | None = self._deps.store.get(ref).health
         return 0 if watch is None else watch.early_ns
 
-    async def _watch(
+    async def _check_periodically(
         self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
     ) -> None:
         clock = self._deps.clock
@@ -156,7 +156,7 @@ class HealthChecks:
             due = clock.monotonic() + pause_ns(config, watch.regular_status, age) / NS
             await self._check_early(container, watch, config, line, ended, due)
             if not await _is_set_within(ended, due - clock.monotonic()) and container.record.status is Status.RUNNING:
-                await self._check(container, watch, config, line, ended)
+                await self._check_once(container, watch, config, line, ended)
 
     async def _check_early(
         self,
@@ -184,23 +184,23 @@ class HealthChecks:
             if timeout_s <= 0 or container.record.status is not Status.RUNNING:
                 continue
             begun = clock.now_ns()
-            code, output = await self._probe(container, line, timeout_s)
+            code, output = await self._run_probe(container, line, timeout_s)
             now = clock.now_ns()
             watch.last_took_ns = now - begun
             if code == 0:
                 # Only after the pass: a temporary server has written its data by the time it responds.
                 if not await new_data.has_appeared() and not ended.is_set() and container.running:
-                    self._record(watch, Probe(begun, now, code, output))
+                    self._record_probe_result(watch, Probe(begun, now, code, output))
                     watch.streak = 0
                     watch.early_ns = max(int((due - clock.monotonic()) * NS), 0)
                     self._set_status(container, watch, HEALTHY)
                 return
 
-    async def _check(
+    async def _check_once(
         self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
     ) -> None:
         begun = self._deps.clock.now_ns()
-        code, output = await self._probe(container, line, (config.timeout or TIMEOUT_NS) / NS)
+        code, output = await self._run_probe(container, line, (config.timeout or TIMEOUT_NS) / NS)
         now = self._deps.clock.now_ns()
         watch.last_took_ns = now - begun
         if code == KILLED_EXIT_CODE or (code == HUNG_EXIT_CODE and _is_exiting(container.record.pid)):
@@ -210,7 +210,7 @@ class HealthChecks:
             return  # the check failed because the container ended
         if code != 0 and container.record.status is Status.PAUSED:
             return  # the check was frozen with the container
-        self._record(watch, Probe(begun, now, code, output))
+        self._record_probe_result(watch, Probe(begun, now, code, output))
         if code != 0 and self._was_prevented(container, code, output):
             return
         watch.regular_status, watch.streak = judge(
@@ -223,7 +223,7 @@ class HealthChecks:
         if watch.regular_status != STARTING:
             self._set_status(container, watch, watch.regular_status)
 
-    def _record(self, watch: Watch, probe: Probe) -> None:
+    def _record_probe_result(self, watch: Watch, probe: Probe) -> None:
         watch.log.append(probe)
         self.checks.observe((probe.end_ns - probe.start_ns) / NS)
         self.checks.failed += probe.exit_code != 0
@@ -244,7 +244,7 @@ class HealthChecks:
             return False  # it has reached a limit of its own
         return is_start_failure(code, output) or usage.lacks_pids(cgroup)
 
-    async def _probe(self, container: Container, line: list[str], timeout_s: float) -> tuple[int, str]:
+    async def _run_probe(self, container: Container, line: list[str], timeout_s: float) -> tuple[int, str]:
         """(exit code, beginning of the output)."""
         try:
             result = await self._execs.run_check(container, line, timeout_s, OUTPUT_BYTES_MAX + 1)

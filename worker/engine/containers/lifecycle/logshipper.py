@@ -60,7 +60,7 @@ class LogShipper:
         except OSError as error:
             raise Internal(f"failed to initialize logging driver: {error.strerror or error}") from None
 
-    def begin(self, container: Container) -> None:
+    def start_shipping(self, container: Container) -> None:
         """Send all lines of the log, present and future, until the container has ended. Idempotent."""
         if not is_remote(container.record.host_config.log_config) or container.id in self._shipments:
             return
@@ -128,12 +128,12 @@ class _Shipment:
         reader = LogReader(deps.layout.log(container.id))
         path = deps.layout.log_position_file(container.id)
         with deps.directories.watch(deps.layout.directory(container.id)) as changed:
-            return await self._run(reader, path, changed)
+            return await self._send_lines(reader, path, changed)
 
-    async def _run(self, reader: LogReader, path: Path, changed: asyncio.Event | None) -> bool:
+    async def _send_lines(self, reader: LogReader, path: Path, changed: asyncio.Event | None) -> bool:
         deps, container = self._deps, self.container
         try:
-            cursor = await deps.disk.run(_load, path)
+            cursor = await deps.disk.run(_load_cursor, path)
             if cursor is not None and not await deps.disk.run(reader.resume, cursor):
                 log.warning("log rotated before it was sent, lines are lost container=%s", container.id[:12])
             while True:
@@ -144,7 +144,7 @@ class _Shipment:
                 lines = await deps.disk.run(reader.read)
                 if lines:
                     await self._send(lines)
-                    await deps.disk.run(_save, path, reader.cursor())
+                    await deps.disk.run(_save_cursor, path, reader.cursor())
                 elif over:
                     if self._link is not None:
                         await self._link.finish()
@@ -163,14 +163,14 @@ class _Shipment:
                     self._link = await self._driver.connect()
                 await self._link.send(messages, acks)
             except OSError as error:
-                self._report(False, error)
+                self._report_reachability(False, error)
                 self._hang_up()
                 await asyncio.sleep(self._driver.retry_s)
             else:
-                self._report(True)
+                self._report_reachability(True)
                 return
 
-    def _report(self, reachable: bool, error: OSError | None = None) -> None:
+    def _report_reachability(self, reachable: bool, error: OSError | None = None) -> None:
         self.error = "" if error is None else error.strerror or str(error)
         if reachable != self.reachable:
             self.reachable = reachable
@@ -210,7 +210,7 @@ def container_info_of(record: ContainerRecord) -> ContainerInfo:
     )
 
 
-def _load(path: Path) -> Cursor | None:
+def _load_cursor(path: Path) -> Cursor | None:
     """None before the first sent line. A damaged file (after a power loss) counts as none: all lines are sent again."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=Cursor)
@@ -218,7 +218,7 @@ def _load(path: Path) -> Cursor | None:
         return None
 
 
-def _save(path: Path, cursor: Cursor | None) -> None:
+def _save_cursor(path: Path, cursor: Cursor | None) -> None:
     if cursor is None:
         return
     temporary = path.with_suffix(".tmp")

@@ -87,7 +87,7 @@ def build_settings(record: ContainerRecord, layout: Layout, around: StartInputs,
     return ContainerSettings(
         id=record.id,
         process=ProcessSettings(
-            args=[*_init(record, host), *command_line(config)],
+            args=[*_init_arguments(record, host), *command_line(config)],
             env=process_env(record, around.identity, env, tty=config.tty),
             cwd=config.working_dir or "/",
             user=around.identity.user,
@@ -142,7 +142,7 @@ def _build_sysctls(host_config: HostConfig, *, all_groups: bool) -> dict[str, st
 _ALL_IPV6 = ("net.ipv6.conf.all.disable_ipv6", "net.ipv6.conf.default.disable_ipv6")
 
 
-def _init(record: ContainerRecord, host: Host) -> list[str]:
+def _init_arguments(record: ContainerRecord, host: Host) -> list[str]:
     """The words of the init before the command. Empty where the container's first process would not be pid 1. Raises
     Internal."""
     if not record.host_config.init or record.host_config.pid_mode:
@@ -154,7 +154,7 @@ def _init(record: ContainerRecord, host: Host) -> list[str]:
 
 def host_programs(record: ContainerRecord, host: Host) -> dict[str, Path]:
     """Those that the container needs, by their paths in it. Raises Internal."""
-    return {INIT_TARGET: Path(host.init)} if _init(record, host) else {}
+    return {INIT_TARGET: Path(host.init)} if _init_arguments(record, host) else {}
 
 
 def chosen_capabilities(host_config: HostConfig, host: Host) -> tuple[str, ...]:
@@ -219,7 +219,7 @@ def build_mounts(record: ContainerRecord, around: StartInputs, host: Host) -> li
         else:
             whole = _is_recursively_readonly(mount, host) and mount.destination not in around.flat
             limits = around.limits.get(mount.destination, ())
-            by_target[mount.destination] = _bind(
+            by_target[mount.destination] = _to_bind_mount(
                 mount, around.sources[mount.destination], readonly_below=whole, limits=limits
             )
     for target, options in (record.host_config.tmpfs or {}).items():
@@ -236,7 +236,7 @@ def _is_recursively_readonly(mount: MountRecord, host: Host) -> bool:
     return bool(mount.readonly_below) and host.readonly_below
 
 
-def _bind(mount: MountRecord, source: Path, *, readonly_below: bool, limits: Sequence[str]) -> Mount:
+def _to_bind_mount(mount: MountRecord, source: Path, *, readonly_below: bool, limits: Sequence[str]) -> Mount:
     """`limits` are named again because a runtime that mounts a bind itself lifts those that are not named."""
     writable = mount.rw and "ro" not in limits
     access = "rw" if writable else ("rro" if readonly_below else "ro")

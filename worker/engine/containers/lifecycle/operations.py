@@ -86,7 +86,9 @@ class Lifecycle:
             await self._runs.call_off(container)
             return
         await self._mark_stopped(container)
-        await self._end(container, number, _stop_timeout(container, STOP_TIMEOUT_S) if timeout_s is None else timeout_s)
+        await self._signal_then_kill(
+            container, number, _stop_timeout(container, STOP_TIMEOUT_S) if timeout_s is None else timeout_s
+        )
         # The process may have ended just before the container was marked as stopped, and a restart may be planned.
         await self._runs.call_off(container)
 
@@ -109,11 +111,11 @@ class Lifecycle:
         try:
             async with container.lock:
                 number = parse_signal(container.record.config.stop_signal or SIGTERM)
-                await self._end(container, number, _stop_timeout(container, timeout_s))
+                await self._signal_then_kill(container, number, _stop_timeout(container, timeout_s))
         except ShoalError as error:
             log.error("container does not end with the host container=%s error=%s", container.id[:12], error.message)
 
-    async def _end(self, container: Container, number: int, wait_s: int) -> None:
+    async def _signal_then_kill(self, container: Container, number: int, wait_s: int) -> None:
         """A signal, then SIGKILL after a while; below 0: never."""
         await self._send_signal(container, number)
         if not await _wait_for_end(container, max(wait_s, STOP_WAIT_S_MIN) if wait_s >= 0 else None):
@@ -135,7 +137,7 @@ class Lifecycle:
         if container.record.status is not Status.PAUSED or not _ends_with(container, number):
             return
         # Emitted before the process is resumed, so that its exit event comes later.
-        if number != SIGKILL and await self._move(container, Status.PAUSED, Status.RUNNING):
+        if number != SIGKILL and await self._change_status_if(container, Status.PAUSED, Status.RUNNING):
             self._deps.events.publish("container", "unpause", container.id, container.attributes())
         await self._deps.runtime.resume(container.id)
 
@@ -201,7 +203,7 @@ class Lifecycle:
             if container.record.status is not Status.RUNNING:
                 raise not_running_error(container.id)
             await self._deps.runtime.pause(container.id)
-            if not await self._move(container, Status.RUNNING, Status.PAUSED):
+            if not await self._change_status_if(container, Status.RUNNING, Status.PAUSED):
                 raise not_running_error(container.id)
         self._deps.events.publish("container", "pause", container.id, container.attributes())
 
@@ -212,10 +214,10 @@ class Lifecycle:
                 raise Conflict(f"Container {container.id} is not paused")
             await self._deps.runtime.resume(container.id)
             # the process may end at the moment of its wake-up
-            await self._move(container, Status.PAUSED, Status.RUNNING)
+            await self._change_status_if(container, Status.PAUSED, Status.RUNNING)
         self._deps.events.publish("container", "unpause", container.id, container.attributes())
 
-    async def _move(self, container: Container, before: Status, after: Status) -> bool:
+    async def _change_status_if(self, container: Container, before: Status, after: Status) -> bool:
         """False if the run has ended meanwhile."""
         return await self._deps.store.change(
             container, lambda record: {"status": after} if record.status is before else None

@@ -44,7 +44,7 @@ class Orphans:
         written = await self._deps.disk.run(tree_bytes, [self._deps.layout.upper(container_id)])
         return Orphan(container_id, self._deps.layout.directory(container_id), running, written)
 
-    def select(self, ids: Collection[str]) -> Sequence[str]:
+    def resolve_ids(self, ids: Collection[str]) -> Sequence[str]:
         """Full ids for ids or prefixes of ids. Raises NotFound, InvalidArgument (ambiguous)."""
         chosen = []
         for container_id in ids:

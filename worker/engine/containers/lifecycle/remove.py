@@ -58,7 +58,7 @@ class Remover:
         event: a client that leaves on the event (`docker run --rm` does) would else cut off its own request.
         """
         if link:
-            await self._unlink(ref)
+            await self._remove_legacy_link(ref)
             if respond is not None:
                 await respond()
             return
@@ -96,7 +96,7 @@ class Remover:
         except (ShoalError, OSError) as error:
             log.error("a container stays that was to go container=%s error=%s", container.id[:12], error)
 
-    async def _unlink(self, ref: str) -> None:
+    async def _remove_legacy_link(self, ref: str) -> None:
         """Take the link `container/alias` out of the container's settings. The change counts from the next start on."""
         parent, _, alias = ref.strip("/").rpartition("/")
         if not parent:
@@ -137,7 +137,7 @@ class Remover:
     async def _remove(self, container: Container, *, volumes: bool) -> None:
         await self._deps.store.save(container, status=Status.REMOVING, remove_volumes=volumes)
         try:
-            await self._finish(container, volumes=volumes)
+            await self._finish_removal(container, volumes=volumes)
         except (ShoalError, OSError) as error:
             await self._deps.store.save(container, status=Status.DEAD)
             container.leave(str(error))
@@ -145,10 +145,10 @@ class Remover:
 
     async def finish_interrupted(self, container: Container) -> None:
         """Finish a removal that a crash of the daemon interrupted."""
-        await self._finish(container, volumes=container.record.remove_volumes)
+        await self._finish_removal(container, volumes=container.record.remove_volumes)
         self._on_destroyed(container)
 
-    async def _finish(self, container: Container, *, volumes: bool) -> None:
+    async def _finish_removal(self, container: Container, *, volumes: bool) -> None:
         """Take away everything of a marked container. Every step may be taken twice."""
         deps, record = self._deps, container.record
         for future in container.pending:

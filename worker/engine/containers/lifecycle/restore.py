@@ -78,7 +78,9 @@ class Restorer:
             if container.record.hidden:
                 deps.events.mute(container.id)
         await self._execs.restore()
-        adopted = [(container, await self._adopt(container)) for container in deps.store.all() if container.running]
+        adopted = [
+            (container, await self._adopt_process(container)) for container in deps.store.all() if container.running
+        ]
         alive = [container for container, process in adopted if process is not None]
         running = {container.id for container, process in adopted if process is not None and not process.ended}
         without_files = await self._report_missing_files({container.id for container in alive})
@@ -87,9 +89,9 @@ class Restorer:
         await self._sweep_runtime({container.id for container in alive})
         await deps.networks.reconcile([*(container.id for container in alive), *self._unknown.ids])
         await self._sweep_disk()
-        await self._let_go()
+        await self._release_stale_holds()
         for container, process in adopted:
-            await self._take_up(container, process)
+            await self._resume_supervision(container, process)
         self._deps.owner.spawn(self._renew_sockets(alive), name="renew sockets")
         for container in deps.store.all():
             if container.record.status in (Status.REMOVING, Status.DEAD) and not container.damaged:
@@ -118,7 +120,7 @@ class Restorer:
         async with container.lock:  # a restart that has begun holds the lock
             pass
 
-    async def _adopt(self, container: Container) -> Process | None:
+    async def _adopt_process(self, container: Container) -> Process | None:
         record, layout = container.record, self._deps.layout
         try:
             return await self._deps.runtime.adopt(record.id, process_io(record, layout), layout.exit_file(record.id))
@@ -152,12 +154,12 @@ class Restorer:
             await deps.store.save(container, status=Status.EXITED, pid=0, error=error, **lost)
         return set(missing)
 
-    async def _take_up(self, container: Container, process: Process | None) -> None:
+    async def _resume_supervision(self, container: Container, process: Process | None) -> None:
         container.begin_run()
-        self._rootfs.keep(container.id)
+        self._rootfs.mark_in_use(container.id)
         if process is not None:
             container.process = process
-            await self._attachments.take_up(container)
+            await self._attachments.reconcile_after_restart(container)
             self._runs.watch(container, process)
             return
         log.warning("container exited without leaving an exit status container=%s", container.id[:12])
@@ -212,7 +214,7 @@ class Restorer:
             elif container.record.status not in WITH_PROCESS:
                 await self._rootfs.unmount(container.id)
 
-    async def _let_go(self) -> None:
+    async def _release_stale_holds(self) -> None:
         """Release images and volumes held for containers that were never finished."""
         images = {container.id: container.record.image_id for container in self._deps.store.all()}
         everyone = images.keys() | self._unknown.ids
@@ -280,7 +282,7 @@ def _missing_directories(layout: Layout, container_ids: list[str]) -> dict[str, 
     for container_id in container_ids:
         upper = layout.upper(container_id).host_path()
         merged = layout.merged_root(container_id).host_path()
-        for path in (layout.directory(container_id), upper, layout.work(container_id), merged):
+        for path in (layout.directory(container_id), upper, layout.work_directory(container_id), merged):
             if not os.path.isdir(path):
                 missing[container_id] = path
                 break

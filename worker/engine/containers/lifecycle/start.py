@@ -87,7 +87,7 @@ class Starter:
             async with contextlib.AsyncExitStack() as undo:
                 process = await self._create(container, undo)
                 container.begin_run()
-                await self._hand_out(container, process)
+                await self._attach_waiting_clients(container, process)
                 await deps.runtime.start(container.id)
                 await deps.store.save(
                     container,
@@ -136,8 +136,10 @@ class Starter:
             try:
                 async with asyncio.TaskGroup() as group:
                     placed: asyncio.Future[Sandbox] = asyncio.get_running_loop().create_future()
-                    attaching = group.create_task(deps.networks.attach(request, partial(_resolve, placed)))
-                    around = await self._look_up(record, image.layers, sources, placed)
+                    attaching = group.create_task(
+                        deps.networks.attach(request, partial(_resolve_sandbox_future, placed))
+                    )
+                    around = await self._gather_start_inputs(record, image.layers, sources, placed)
                     files = self.secret_mounts.provide_mounts(record, host_programs(record, deps.host))
                     around = replace(
                         around,
@@ -148,7 +150,7 @@ class Starter:
                     if self._needs_links(record):
                         await attaching
                     try:
-                        process = await deps.runtime.create(self._plan(record, around))
+                        process = await deps.runtime.create(self._build_container_plan(record, around))
                     except ShoalError:
                         await attaching  # a network that fails takes the namespace away, and is the cause to report
                         raise
@@ -167,7 +169,7 @@ class Starter:
             host_config.runtime
         )
 
-    def _plan(self, record: ContainerRecord, around: StartInputs) -> ContainerPlan:
+    def _build_container_plan(self, record: ContainerRecord, around: StartInputs) -> ContainerPlan:
         deps = self._deps
         fence = deps.store.get(record.id).fence
         return ContainerPlan(
@@ -202,7 +204,7 @@ class Starter:
                 path = await made_for_runtime.enter_async_context(deps.subpaths.mount_subpath(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
                 if new_data is not None and mount.rw:
-                    await new_data.note(whole, mount.destination, mount.subpath)
+                    await new_data.record_mount(whole, mount.destination, mount.subpath)
                 if mount.copy_up:
                     await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, path))
             elif mount.type == "image":
@@ -215,10 +217,10 @@ class Starter:
                     mount = msgspec.structs.replace(mount, source=str(stand_in))
                 sources[mount.destination] = await prepare_bind(mount, remap, deps.layout.data_root)
                 if new_data is not None and mount.rw:
-                    await new_data.note(Path(mount.source), mount.destination)
+                    await new_data.record_mount(Path(mount.source), mount.destination)
         return sources
 
-    async def _look_up(
+    async def _gather_start_inputs(
         self,
         record: ContainerRecord,
         layers: Sequence[Path],
@@ -231,11 +233,11 @@ class Starter:
             edits = await deps.disk.run(cdi.resolve_edits, host_config.device_requests, deps.defaults.cdi_spec_dirs)
         pid_ns = namespaces.resolve_namespace(deps, host_config.pid_mode, "pid")
         ipc_ns = namespaces.resolve_namespace(deps, host_config.ipc_mode, "ipc")
-        for path in _device_paths(record):  # `_prepare` reads them in a shared thread
+        for path in _device_paths(record):  # `_prepare_root` reads them in a shared thread
             await pathcalls.probe(path)
         # A single job in a thread: each change of thread costs as much as the whole job. It ends before the root is
         # unmounted.
-        preparing = deps.disk.run(_prepare, record, deps.layout, deps.remap_of(record), sources, deps.host, layers)
+        preparing = deps.disk.run(_prepare_root, record, deps.layout, deps.remap_of(record), sources, deps.host, layers)
         identity, devices, throttles, limits = await to_its_end(preparing)
         sandbox = await placed
         return StartInputs(
@@ -254,7 +256,7 @@ class Starter:
             remap=deps.remap_of(record),
         )
 
-    async def _hand_out(self, container: Container, process: Process) -> None:
+    async def _attach_waiting_clients(self, container: Container, process: Process) -> None:
         """Connect waiting clients before the process can write a byte."""
         waiting, container.pending = container.pending, []
         for future in waiting:
@@ -287,7 +289,7 @@ def exit_code_of(message: str) -> int:
     return EXIT_FAILED
 
 
-def _resolve(future: asyncio.Future[Sandbox], sandbox: Sandbox) -> None:
+def _resolve_sandbox_future(future: asyncio.Future[Sandbox], sandbox: Sandbox) -> None:
     if not future.done():  # a start that was given up waits no more
         future.set_result(sandbox)
 
@@ -300,7 +302,7 @@ async def _undo_quietly(what: str, step: Callable[..., Awaitable[None]], *args: 
         log.warning("undoing a failed start: step failed step=%s error=%s", what, error)
 
 
-def _prepare(
+def _prepare_root(
     record: ContainerRecord,
     layout: Layout,
     remap: Remap,

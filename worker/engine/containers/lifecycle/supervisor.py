@@ -69,10 +69,12 @@ class Supervisor:
         """Wait for the end of `process` in the background."""
         self._began(container)
         self._deps.owner.supervise(
-            partial(self._watch, container, process), name=f"watch {container.id[:12]}", on_failure=OnFailure.RESTART
+            partial(self._watch_for_exit, container, process),
+            name=f"watch {container.id[:12]}",
+            on_failure=OnFailure.RESTART,
         )
 
-    async def _watch(self, container: Container, process: Process) -> None:
+    async def _watch_for_exit(self, container: Container, process: Process) -> None:
         killed_by_host = False
         while (kill := await process.next_oom()) is not None:
             killed_by_host = kill.by_host
@@ -120,7 +122,7 @@ class Supervisor:
             if ended.oom and not oom_reported:
                 deps.events.publish("container", "oom", container.id, container.attributes())
             container.run_ended.set()
-            await self.clean(container)
+            await self.release_run_resources(container)
             # Emitted last: whoever receives the event finds ports, networks and volumes free.
             seconds = max(0, ended.at_ns - container.record.started_ns) // NS
             attributes = container.attributes(exitCode=str(ended.code), execDuration=str(seconds))
@@ -134,7 +136,7 @@ class Supervisor:
         else:
             self.over(container)
 
-    async def clean(self, container: Container) -> None:
+    async def release_run_resources(self, container: Container) -> None:
         """Free the resources of a run. A failing step does not keep the other steps from being taken."""
         deps = self._deps
         async with asyncio.TaskGroup() as both:  # the process is dead, and neither needs the other
@@ -149,12 +151,12 @@ class Supervisor:
     def restart_later(self, container: Container, delay_s: float) -> None:
         """Start the container again after a while. `call_off` cancels this."""
         container.restart_task = self._deps.owner.supervise(
-            partial(self._restart, container, delay_s),
+            partial(self._restart_after_delay, container, delay_s),
             name=f"restart {container.id[:12]}",
             on_failure=OnFailure.RESTART,
         )
 
-    async def _restart(self, container: Container, delay_s: float) -> None:
+    async def _restart_after_delay(self, container: Container, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
         async with container.lock:
             container.restart_task = None

@@ -89,13 +89,13 @@ class Updater:
                 if parse_device_limits(after) != parse_device_limits(before):
                     warnings += await self._deps.disk.run(self._change_devices, container, after)
                 if container.running and _limits_of(after) != _limits_of(before):
-                    warnings += await self._apply(container, before, after)
+                    warnings += await self._apply_resource_limits(container, before, after)
                 await self._deps.store.save(container, host_config=after)
             finally:  # as with dockerd, there is an event for limits that the kernel refuses, too
                 self._deps.events.publish("container", "update", container.id, container.attributes())
         return WarningsResponse(warnings=warnings)
 
-    async def _apply(self, container: Container, before: HostConfig, after: HostConfig) -> list[str]:
+    async def _apply_resource_limits(self, container: Container, before: HostConfig, after: HostConfig) -> list[str]:
         """Change the limits of a running container. Returns warnings. Raises Conflict."""
         runtime, host = self._deps.runtime, self._deps.host
         others = msgspec.structs.replace(build_resources(after), cpu_realtime_runtime=None)

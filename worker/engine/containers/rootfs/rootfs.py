@@ -85,11 +85,11 @@ class Rootfs:
         layout = self._layout
         os.makedirs(layout.directory(container_id), DIRECTORY_MODE | stat.S_ISVTX)  # see `mirror.abandon`
         upper = layout.upper(container_id).host_path()
-        for path in (upper, layout.work(container_id), layout.merged_root(container_id).host_path()):
+        for path in (upper, layout.work_directory(container_id), layout.merged_root(container_id).host_path()):
             path.mkdir()
         if size:
             try:
-                quota.set_limit(upper, layout.work(container_id), size)
+                quota.set_limit(upper, layout.work_directory(container_id), size)
             except OSError as error:
                 raise Internal(f"cannot set the container's size limit: {error.strerror}") from error
         if self._docker_layout:
@@ -123,13 +123,13 @@ class Rootfs:
         try:
             common = layout.init_of_steps if step else layout.init
             init = initlayer.choose_layer(layers, common, layout.directory(container_id) / "init", marked=not step)
-            with quota.room_to_mount(layout.work(container_id)):
-                remap.mount_overlay([*layers, init], upper, layout.work(container_id), target)
+            with quota.room_to_mount(layout.work_directory(container_id)):
+                remap.mount_overlay([*layers, init], upper, layout.work_directory(container_id), target)
         except OSError as error:
             raise Internal(f"error creating overlay mount to {target}: {error}") from error
         faultpoint.reach("root.mounted")
 
-    def keep(self, container_id: str) -> None:
+    def mark_in_use(self, container_id: str) -> None:
         """Count a root in use by a process from before the daemon's restart. The root may not be mounted in this mount
         namespace, and must not be mounted a second time."""
         self._users[container_id] = self._users.get(container_id, 0) + 1
@@ -165,10 +165,10 @@ class Rootfs:
             if self._users.get(container_id):
                 return False
             await self._unmount_unused(container_id)
-            await to_its_end(self._reclaim.run(self._clear, container_id))
+            await to_its_end(self._reclaim.run(self._empty_directory, container_id))
         return True
 
-    def _clear(self, container_id: str) -> None:
+    def _empty_directory(self, container_id: str) -> None:
         """The directory itself stays, with its owner and its quota."""
         self._layout.upper(container_id).clear()
 
@@ -189,7 +189,7 @@ class Rootfs:
         _unmount_all(self._layout.merged_root(container_id).host_path())
         remove_tree(self._layout.bundle(container_id))
         faultpoint.reach("root.removing")
-        quota.release(self._layout.work(container_id))
+        quota.release(self._layout.work_directory(container_id))
         directory = self._layout.directory(container_id)
         try:
             remove_tree(directory)

@@ -22,7 +22,7 @@ from base.supervise import to_its_end
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs import archives
-from worker.engine.containers.subpaths import take_away, take_away_all
+from worker.engine.containers.subpaths import remove_mount_point, take_away_all
 from worker.engine.idmap import IdMap
 from worker.engine.remap import Remap
 from worker.engine.runtime.spec import Mount
@@ -82,7 +82,7 @@ class SecretMounts:
         try:
             yield await to_its_end(self._disk.run(_lay_out, path, files, self._remap_of(record).ids))
         finally:
-            await to_its_end(self._disk.run(take_away, path))
+            await to_its_end(self._disk.run(remove_mount_point, path))
 
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
@@ -90,12 +90,12 @@ class SecretMounts:
 
 
 def _lay_out(directory: Path, files: Sequence[SecretFile], ids: IdMap) -> list[Mount]:
-    take_away(directory)
+    remove_mount_point(directory)
     directory.mkdir(mode=DIRECTORY_MODE, parents=True)
     mounts.mount("ramfs", directory, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
     laid_out = []
     for number, file in enumerate(files):
-        path = (_unpack if file.is_archive else _write)(directory / str(number), file, ids)
+        path = (_unpack_secret_archive if file.is_archive else _write_secret_file)(directory / str(number), file, ids)
         laid_out.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
     _make_read_only(directory)
     faultpoint.reach("files.handed")
@@ -116,7 +116,7 @@ def _make_read_only(directory: Path) -> None:
         time.sleep(0.01)
 
 
-def _write(path: Path, file: SecretFile, ids: IdMap) -> Path:
+def _write_secret_file(path: Path, file: SecretFile, ids: IdMap) -> Path:
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     with os.fdopen(fd, "wb") as opened:
         opened.write(file.data)
@@ -125,7 +125,7 @@ def _write(path: Path, file: SecretFile, ids: IdMap) -> Path:
     return path
 
 
-def _unpack(path: Path, file: SecretFile, ids: IdMap) -> Path:
+def _unpack_secret_archive(path: Path, file: SecretFile, ids: IdMap) -> Path:
     try:
         return archives.unpack(file.data, path, ids)
     except InvalidArgument as error:

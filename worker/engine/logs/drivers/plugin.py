@@ -39,16 +39,16 @@ class PluginDriver:
 
     async def check(self) -> None:
         """Before a container's start: the plugin looks at the options. Raises as `connect`."""
-        await (await self._begin(first=False)).finish()
+        await (await self._open_link(first=False)).finish()
 
     async def connect(self) -> Link:
         """Raises OSError with the plugin's words."""
-        return await self._begin(first=True)
+        return await self._open_link(first=True)
 
-    async def _begin(self, *, first: bool) -> Link:
+    async def _open_link(self, *, first: bool) -> Link:
         try:
             plugin = await self._finder.get_driver(self._name, LOG)
-            return await _begin(plugin, self._about, first=first)
+            return await _start_logging(plugin, self._about, first=first)
         except ShoalError as error:
             raise OSError(errno.EIO, error.message) from None
 
@@ -57,13 +57,13 @@ class PluginDriver:
         return [self._entries.message(line) for line in lines], []
 
 
-async def _begin(plugin: Plugin, about: ContainerInfo, *, first: bool) -> PipeLink:
+async def _start_logging(plugin: Plugin, about: ContainerInfo, *, first: bool) -> PipeLink:
     """`first`: no other link of the container is alive."""
     directory = Path(plugin.on_host(LOGGING))
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if first:
         for left in directory.glob(f"{about.id}.*"):
-            await _stop(plugin, left)
+            await _stop_logging(plugin, left)
     path = directory / f"{about.id}.{hex_id()[:8]}"
     with contextlib.ExitStack() as undo:
         os.mkfifo(path, 0o600)
@@ -79,7 +79,7 @@ async def _begin(plugin: Plugin, about: ContainerInfo, *, first: bool) -> PipeLi
     return PipeLink(plugin, path, pipe)
 
 
-async def _stop(plugin: Plugin, path: Path) -> None:
+async def _stop_logging(plugin: Plugin, path: Path) -> None:
     with contextlib.suppress(ShoalError):  # a plugin that was started again does not know the pipe
         await plugin.post("LogDriver.StopLogging", {"File": f"{LOGGING}/{path.name}"}, ASK_S, Failure)
     path.unlink(missing_ok=True)
@@ -121,7 +121,7 @@ class PipeLink(Link):
         await asyncio.sleep(LOOK_S)
 
     async def finish(self) -> None:
-        await _stop(self._plugin, self._path)
+        await _stop_logging(self._plugin, self._path)
         self.close()
 
     def close(self) -> None:

@@ -50,8 +50,8 @@ def follow_resolver(record: SandboxRecord, config: NetworkConfig) -> bool:
     """Update the resolv.conf of a running container, unless the user has changed the file. Returns whether the file was
     written. Raises OSError."""
     directory = Path(record.directory)
-    written = _read(directory / _DIGEST)
-    present, wanted = _read(directory / "resolv.conf"), resolver_text(record, config)
+    written = _read_untrusted_file(directory / _DIGEST)
+    present, wanted = _read_untrusted_file(directory / "resolv.conf"), resolver_text(record, config)
     if record.files_of or present == wanted or written != _digest(present):
         return False
     _write_resolver(record, wanted)
@@ -64,7 +64,7 @@ def follow_leaving(
     """Update the files of a running container after some of its endpoints were removed. A hosts file without an address
     of these endpoints stays as it is. Raises OSError."""
     gone = {address for endpoint in left for address in endpoint.addresses}
-    lines = map(str.split, _read(Path(record.directory) / "hosts").splitlines())
+    lines = map(str.split, _read_untrusted_file(Path(record.directory) / "hosts").splitlines())
     if any(gone.intersection(words[:1]) for words in lines):
         write_hosts(record, config, names)
     follow_resolver(record, config)
@@ -82,7 +82,7 @@ def write_hosts(record: SandboxRecord, config: NetworkConfig, names: NameTable) 
     gateways = config.host_gateway_ips or (first.host or first.gateway if first else "127.0.0.1",)
     extra = [entry for text in record.extra_hosts for entry in etcfiles.parse_extra_host(text, gateways)]
     if record.mode in (HOST, CONTAINER):
-        text = _read(config.hosts) or etcfiles.hosts_text(())
+        text = _read_untrusted_file(config.hosts) or etcfiles.hosts_text(())
         text += "" if text.endswith("\n") else "\n"
         text += "".join(f"{address}\t{to_one_line(name)}\n" for address, name in extra)
     else:
@@ -112,7 +112,7 @@ def reachable_endpoints(endpoints: Sequence[EndpointRecord]) -> Sequence[Endpoin
 def resolver_text(record: SandboxRecord, config: NetworkConfig) -> str:
     """The content of resolv.conf: a copy of the host's file in host mode without options, and otherwise servers that
     the container can reach."""
-    host_text = _read(config.resolv_conf)
+    host_text = _read_untrusted_file(config.resolv_conf)
     dns, search = record.dns or config.dns, record.dns_search or config.dns_search
     options = record.dns_options or config.dns_options
     shared = record.mode in (HOST, CONTAINER)
@@ -133,7 +133,7 @@ def resolver_text(record: SandboxRecord, config: NetworkConfig) -> str:
 def _bypass_systemd_resolved(host: etcfiles.Resolver, config: NetworkConfig) -> etcfiles.Resolver:
     """The upstream servers of systemd-resolved if the host asks systemd-resolved; otherwise `host` itself."""
     if etcfiles.asks_resolved(host) and config.resolved_conf.exists():
-        return etcfiles.parse_resolv_conf(_read(config.resolved_conf))
+        return etcfiles.parse_resolv_conf(_read_untrusted_file(config.resolved_conf))
     return host
 
 
@@ -149,7 +149,7 @@ def has_host_only_servers(record: SandboxRecord, config: NetworkConfig) -> bool:
         return False
     if requested := record.dns or config.dns:
         return all("%" in server for server in requested)
-    host = etcfiles.parse_resolv_conf(_read(config.resolv_conf))
+    host = etcfiles.parse_resolv_conf(_read_untrusted_file(config.resolv_conf))
     return bool(host.servers) and not etcfiles.reachable_servers(
         _bypass_systemd_resolved(host, config).servers, ipv6=_has_ipv6(record)
     )
@@ -157,17 +157,17 @@ def has_host_only_servers(record: SandboxRecord, config: NetworkConfig) -> bool:
 
 def host_servers(config: NetworkConfig) -> tuple[str, str]:
     """The host's resolver files, to notice changes."""
-    return _read(config.resolv_conf), _read(config.resolved_conf)
+    return _read_untrusted_file(config.resolv_conf), _read_untrusted_file(config.resolved_conf)
 
 
 def upstreams_of(record: SandboxRecord, config: NetworkConfig) -> tuple[str, ...]:
     """Servers to which the embedded DNS forwards this container's questions. It asks from the host's namespace, so
     servers on the host's loopback work too."""
-    host = etcfiles.parse_resolv_conf(_read(config.resolv_conf))
+    host = etcfiles.parse_resolv_conf(_read_untrusted_file(config.resolv_conf))
     return record.dns or config.dns or host.servers or etcfiles.FALLBACK_SERVERS
 
 
-def _read(path: Path) -> str:
+def _read_untrusted_file(path: Path) -> str:
     """A container can make its files huge, or hold a lease on them."""
     try:
         with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), errors="replace") as file:

@@ -37,11 +37,11 @@ class Handover:
             connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
             connection.settimeout(RESPONSE_S)
             try:
-                _connect(connection, path)
+                _connect_unix_socket(connection, path)
                 self._receive(connection)
             except OSError as error:
                 if isinstance(error, TimeoutError):
-                    _kill(connection)
+                    _kill_previous_process(connection)
                 connection.close()
                 path.unlink(missing_ok=True)
             else:
@@ -78,13 +78,13 @@ class Handover:
         self._connections, self.sockets = {}, {}
 
 
-def _connect(connection: socket.socket, path: Path) -> None:
+def _connect_unix_socket(connection: socket.socket, path: Path) -> None:
     """Through a descriptor, because the path may be too long for a socket address."""
     with open_descriptor(path, os.O_PATH) as descriptor:
         connection.connect(f"/proc/self/fd/{descriptor}")
 
 
-def _kill(connection: socket.socket) -> None:
+def _kill_previous_process(connection: socket.socket) -> None:
     pid = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))[0]
     if pid > 0:
         log.warning("killing the previous DNS process, which does not respond pid=%d", pid)

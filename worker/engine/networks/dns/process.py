@@ -64,7 +64,7 @@ class DnsProcess:
         await self._done.wait()
         await asyncio.gather(*(server.finish() for server in self._servers.values()))
 
-    def _find(self, container_id: str, question: Question) -> Found:
+    def _find_answer(self, container_id: str, question: Question) -> Found:
         self._read_updates()  # a change that an API client has seen must not be missed
         return self._index.find(container_id, question.name, question.address)
 
@@ -98,9 +98,9 @@ class DnsProcess:
             self._received += packet[1:]
             if packet[:1] == protocol.LAST:
                 data, self._received = self._received, bytearray()
-                self._apply(self._decoder.decode(data), sockets)
+                self._apply_update(self._decoder.decode(data), sockets)
 
-    def _apply(self, update: Update, sockets: Sequence[socket.socket]) -> None:
+    def _apply_update(self, update: Update, sockets: Sequence[socket.socket]) -> None:
         match update:
             case SetService():
                 self._index.set_service(update)
@@ -110,7 +110,7 @@ class DnsProcess:
                 self._close(update.namespace)
                 udp, tcp = sockets
                 find, upstreams = (
-                    partial(self._find, update.container_id),
+                    partial(self._find_answer, update.container_id),
                     partial(self._upstreams_of, update.container_id),
                 )
                 self._servers[update.namespace] = DnsServer(udp, tcp, find, upstreams)
@@ -121,9 +121,9 @@ class DnsProcess:
                     if number <= update.number:
                         refreshed.set()
             case Sync():
-                self._owner.spawn(self._acknowledge(update.number, set(self._closing)), name="sync")
+                self._owner.spawn(self._acknowledge_update(update.number, set(self._closing)), name="sync")
 
-    async def _acknowledge(self, number: int, closing: set[asyncio.Task[None]]) -> None:
+    async def _acknowledge_update(self, number: int, closing: set[asyncio.Task[None]]) -> None:
         if closing:
             await asyncio.wait(closing)
         if self._daemon is not None:

@@ -49,9 +49,9 @@ class EmbeddedResolver:
         if record.owned:
             await self._servers.stop(Path(record.netns))
 
-    async def withdraw(self, record: SandboxRecord) -> None:
+    async def stop_server(self, record: SandboxRecord) -> None:
         """Stop the server of a container that runs on without a DNS server. Idempotent."""
-        await self._servers.withdraw(Path(record.netns))
+        await self._servers.stop_server(Path(record.netns))
 
     def refresh(self) -> None:
         """Update the containers' upstream servers if those of the host have changed."""

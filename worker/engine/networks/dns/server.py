@@ -108,7 +108,7 @@ class DnsServer:
             log.debug("dns datagram lost error=%s", error)
 
     async def _forward_datagram(self, data: bytes, addr: Any, todo: Forward) -> None:
-        self._send(await self._forward(data, todo.failure, _ask_udp), addr)
+        self._send(await self._forward_upstream(data, todo.failure, _ask_udp), addr)
 
     # --- TCP --------------------------------------------------------------------------------------------------
 
@@ -158,11 +158,13 @@ class DnsServer:
         todo = answer(question, result.addresses, result.name, self._chance, udp=False)
         if isinstance(todo, Reply):
             return todo.wire
-        return await self._forward(data, todo.failure, _ask_tcp)
+        return await self._forward_upstream(data, todo.failure, _ask_tcp)
 
     # --- upstream ---------------------------------------------------------------------------------------------
 
-    async def _forward(self, data: bytes, failed: bytes, ask: Callable[[bytes, str], Awaitable[bytes]]) -> bytes:
+    async def _forward_upstream(
+        self, data: bytes, failed: bytes, ask: Callable[[bytes, str], Awaitable[bytes]]
+    ) -> bytes:
         """The first response of an upstream server, or `failed` without any."""
         self._waiting += 1
         try:

@@ -136,10 +136,12 @@ class DnsServers:
         """Call after `start` for all of these containers. The old process serves them until the new one is ready."""
         handover, self._handover = self._handover, None
         if handover is not None:
-            self._owner.spawn(self._retire(handover), name="handover").add_done_callback(lambda _: handover.close())
+            self._owner.spawn(self._retire_previous_processes(handover), name="handover").add_done_callback(
+                lambda _: handover.close()
+            )
 
-    async def _retire(self, handover: Handover) -> None:
-        while self._served and not await self._sync(START_S):
+    async def _retire_previous_processes(self, handover: Handover) -> None:
+        while self._served and not await self._wait_until_applied(START_S):
             log.warning("the DNS process has not started, the previous one keeps serving")
         handover.finish()
 
@@ -152,7 +154,7 @@ class DnsServers:
         sockets = await self._pool.run(open_sockets, namespace, inherited, gateway)
         self._served[namespace.name] = _Served(container_id, sockets)
         self._send_sockets(namespace.name)
-        if self._handover is None and not self._acknowledged and not await self._sync(START_S):
+        if self._handover is None and not self._acknowledged and not await self._wait_until_applied(START_S):
             log.warning("container starts before the DNS process is ready container=%s", container_id[:12])
 
     async def stop(self, namespace: Path) -> None:
@@ -163,10 +165,10 @@ class DnsServers:
         for sock in served.sockets:
             sock.close()
         self._send_sockets(namespace.name)
-        if self._queue is not None and not await self._sync(RELEASE_S):
+        if self._queue is not None and not await self._wait_until_applied(RELEASE_S):
             log.warning("the DNS process keeps a container's sockets container=%s", served.container_id[:12])
 
-    async def withdraw(self, namespace: Path) -> None:
+    async def stop_server(self, namespace: Path) -> None:
         """Stop a server and remove the rules that redirect port 53. Idempotent."""
         await self.stop(namespace)
         await self._pool.run(netns.call, namespace, lambda: remove_here(rules.RESOLVER_TABLE))
@@ -177,7 +179,7 @@ class DnsServers:
         if self._handover is not None:
             self._handover.close()
         if self._served:
-            await self._sync(RELEASE_S)
+            await self._wait_until_applied(RELEASE_S)
         await self._process.close(leave_running=bool(self._served))
         self._queue = None
         if not self._served:
@@ -230,7 +232,7 @@ class DnsServers:
         if self._queue is not None:
             self._queue.put("sync", lambda: (Sync(self._requested), ()), last=True)
 
-    async def _sync(self, timeout_s: float) -> bool:
+    async def _wait_until_applied(self, timeout_s: float) -> bool:
         """Wait until the process has applied all updates so far. Returns False after the timeout."""
         self._send_sync()
         number = self._requested

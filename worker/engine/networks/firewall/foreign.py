@@ -39,7 +39,7 @@ class Firewalls:
         """Families in which a firewall of others decides on all forwarded packets. Firewalld (`inet`) is in no family
         of ours, and rightly so: within a zone, it lets all packets pass."""
 
-    async def let_through(self, networks: Sequence[NetworkRecord]) -> None:
+    async def allow_networks(self, networks: Sequence[NetworkRecord]) -> None:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
         links = [*(record.bridge for record in networks), *self.links]
         in_zone = await self._run_or_log("firewalld", self._firewalld.update(links))
@@ -86,7 +86,7 @@ class Firewalls:
             return False
         others = {name: await self._read_chain(foreign_chain, name) for name in (self._own, *theirs.calls())}
         known = {name: other for name, other in others.items() if other}
-        step = await self._decide(foreign_chain, networks, theirs, known)
+        step = await self._decide_chain_rules(foreign_chain, networks, theirs, known)
         if step is not None:
             await self._nft.run(foreignrules.to_nft_commands(foreign_chain, step))
             self._log_update(foreign_chain)
@@ -102,13 +102,13 @@ class Firewalls:
         listing = await self._pool.run(legacy.list_rules, foreign_chain)
         theirs = legacy.read(listing, foreign_chain.chain)
         others = {name: legacy.read(listing, name) for name in (self._own, *theirs.calls())}
-        step = await self._decide(foreign_chain, networks, theirs, others)
+        step = await self._decide_chain_rules(foreign_chain, networks, theirs, others)
         if step is not None:
             await self._pool.run(legacy.perform, foreign_chain, step)
             self._log_update(foreign_chain)
         return foreignrules.denies_by_default(theirs, _refusing_chains(others))
 
-    async def _decide(
+    async def _decide_chain_rules(
         self, foreign_chain: ForeignChain, networks: Sequence[NetworkRecord], theirs: Chain, others: Mapping[str, Chain]
     ) -> Step | None:
         apart = await self._pool.run(_list_foreign_bridges, {record.bridge for record in networks})

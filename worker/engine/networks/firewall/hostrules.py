@@ -95,7 +95,7 @@ class HostRules:
         """Bring the rules to the present networks, then let the host forward packets."""
         async with self._writing:
             await self._sync_rules(await self._to_drop(), without)
-            await self._firewalls.let_through(self._wanted()[0])
+            await self._firewalls.allow_networks(self._wanted()[0])
             outward = await self._to_drop()
             if outward != self._outward:
                 await self._sync_rules(outward, without)
@@ -106,9 +106,9 @@ class HostRules:
             self._firewalls.links = links
             async with self._writing:
                 if self._written is not None:  # otherwise the first `write` follows
-                    await self._firewalls.let_through(self._wanted()[0])
+                    await self._firewalls.allow_networks(self._wanted()[0])
 
-    async def _rewrite(self, *, without: Sequence[PublishedPort] = ()) -> None:
+    async def _rewrite_tables(self, *, without: Sequence[PublishedPort] = ()) -> None:
         """Replace our tables, because another program has changed them."""
         async with self._writing:
             self._written = None
@@ -127,15 +127,15 @@ class HostRules:
         if (
             self._written is None
             or _chains_by_family(wanted) != _chains_by_family(self._written)
-            or not await self._adjust(wanted)
+            or not await self._adjust_set_members(wanted)
         ):
-            await self._replace(wanted, without)
+            await self._replace_tables(wanted, without)
         self._written = wanted
         self._outward = outward
         await self._pool.run(self._forwarding.turn_on, [family.word for family in needed])
         self._settings = _required_sysctls(networks, needed)
 
-    async def _adjust(self, wanted: dict[Family, Written]) -> bool:
+    async def _adjust_set_members(self, wanted: dict[Family, Written]) -> bool:
         """Returns whether the sets have the wanted members now. Another program may have flushed them."""
         commands = []
         for family, written in wanted.items():
@@ -154,7 +154,7 @@ class HostRules:
             return False
         return True
 
-    async def _replace(self, wanted: dict[Family, Written], without: Sequence[PublishedPort]) -> None:
+    async def _replace_tables(self, wanted: dict[Family, Written], without: Sequence[PublishedPort]) -> None:
         published = self._wanted()[1]  # at the last moment: a port that is published meanwhile must not get lost
         ports = [port for port in published if port not in without and rules.family_of(port) in wanted]
         texts = [rules.remove_table(self.table, family) for family in self._families if family not in wanted]
@@ -183,19 +183,19 @@ class HostRules:
 
     async def publish(self, ports: Sequence[PublishedPort]) -> None:
         """Lead these ports to their containers. `wanted` contains them already."""
-        await self._change(rules.publish(self.table, ports))
+        await self._change_elements(rules.publish(self.table, ports))
         self._ports.update(ports)
 
     async def unpublish(self, ports: Sequence[PublishedPort]) -> None:
         """Idempotent."""
-        await self._change(rules.unpublish(self.table, ports), without=ports)
+        await self._change_elements(rules.unpublish(self.table, ports), without=ports)
         self._ports.difference_update(ports)
 
-    async def _change(self, commands: str, *, without: Sequence[PublishedPort] = ()) -> None:
+    async def _change_elements(self, commands: str, *, without: Sequence[PublishedPort] = ()) -> None:
         """Add or delete elements. If another program has flushed the table (restart of a firewall service), write the
         whole table."""
         if not await self._try_to_run(commands):
-            await self._rewrite(without=without)
+            await self._rewrite_tables(without=without)
 
     def needs_check_after(self, change: Change) -> bool:
         """Whether a change calls for a check at once. The regular check finds additions to our own tables."""
@@ -237,14 +237,14 @@ class HostRules:
             await asyncio.sleep(LOOK_AGAIN_S)
             wrong &= await self._find_differences()
         if not wrong:
-            await self._firewalls.let_through(self._wanted()[0])
+            await self._firewalls.allow_networks(self._wanted()[0])
             if await self._to_drop(look=True) != self._outward:
                 await self.write()
             return ""
         names = sorted(name for name, _, _ in wrong)
         text = ", ".join(names[:NAMED_MAX]) + (" ..." if len(names) > NAMED_MAX else "")
         log.warning("another program changed the firewall rules; rewriting them table=%s what='%s'", self.table, text)
-        await self._rewrite()
+        await self._rewrite_tables()
         return text
 
     async def _find_differences(self) -> set[tuple[str, str, str]]:

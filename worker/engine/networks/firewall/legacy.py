@@ -76,15 +76,17 @@ def to_restore_input(foreign_chain: ForeignChain, step: Step) -> str:
 
 def list_rules(foreign_chain: ForeignChain) -> str:
     """All rules of the table. Blocking. Raises Internal."""
-    return _run([_PROGRAMS[foreign_chain.family], "-w", "-S"])
+    return _run_iptables([_PROGRAMS[foreign_chain.family], "-w", "-S"])
 
 
 def perform(foreign_chain: ForeignChain, step: Step) -> None:
     """Blocking. Raises Internal."""
-    _run([f"{_PROGRAMS[foreign_chain.family]}-restore", "-w", "--noflush"], to_restore_input(foreign_chain, step))
+    _run_iptables(
+        [f"{_PROGRAMS[foreign_chain.family]}-restore", "-w", "--noflush"], to_restore_input(foreign_chain, step)
+    )
 
 
-def _run(command: list[str], text: str = "") -> str:
+def _run_iptables(command: list[str], text: str = "") -> str:
     program = shutil.which(command[0])
     if program is None:
         raise Internal(f"this host has rules of the older iptables, and no program {command[0]}")

@@ -33,13 +33,13 @@ class CertificateFiles:
         (self._directory / config.CERTIFICATE_DIRECTORY).mkdir(mode=0o700, exist_ok=True)
         for certificate in wanted.values():
             if certificate.pem and certificate.id not in self.ids and certificate.id not in self.rejected:
-                self._add(certificate)
+                self._validate_and_add(certificate)
         for certificate_id in self.ids - wanted.keys():
             (self._directory / config.certificate_file(certificate_id)).unlink(missing_ok=True)
         self.ids = self.ids & wanted.keys()
         self.rejected = {key: error for key, error in self.rejected.items() if key in wanted}
 
-    def _add(self, certificate: HostCertificate) -> None:
+    def _validate_and_add(self, certificate: HostCertificate) -> None:
         """HAProxy does not start if OpenSSL rejects any certificate, so each is loaded here first."""
         temporary = self._directory / config.CERTIFICATE_DIRECTORY / "new"
         temporary.touch(mode=0o600)

@@ -47,7 +47,7 @@ class LogReceiver:
         """Leaves the listening socket open."""
         await self._owner.close()
 
-    def learn(self, task_names: Mapping[str, str]) -> None:
+    def learn_task_names(self, task_names: Mapping[str, str]) -> None:
         """By server name. A request can end after its task is gone, so earlier names are kept."""
         if len(self._names) > len(task_names) + FORMER_NAMES_MAX:
             self._names = {}
@@ -71,10 +71,10 @@ class LogReceiver:
                     if len(data) < BATCH_BYTES:
                         await asyncio.sleep(BATCH_S)
             except asyncio.CancelledError:  # HAProxy does not send again what the socket has taken
-                await asyncio.to_thread(self._drain, connection, rest)
+                await asyncio.to_thread(self._drain_connection, connection, rest)
                 raise
 
-    def _drain(self, connection: socket.socket, data: bytes) -> None:
+    def _drain_connection(self, connection: socket.socket, data: bytes) -> None:
         """HAProxy closes its side in turn, and sends the next line on a new connection."""
         deadline_s = time.monotonic() + CLOSE_S
         with contextlib.suppress(OSError):

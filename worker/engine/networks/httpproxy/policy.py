@@ -94,7 +94,7 @@ def render_rules(subject: Subject) -> Rules:
     name = f"users-{hashlib.sha256(subject.users.encode()).hexdigest()[:16]}"
     try:
         lines = [
-            *_allow(policy.allow),
+            *_allowlist_lines(policy.allow),
             *_protected_path_rules(subject.protected),
             *_limit_rate(policy),
             *_redirect_rules(policy.redirect, subject.origin),
@@ -109,7 +109,7 @@ def render_rules(subject: Subject) -> Rules:
         ]
         return Rules(_indent(lines), _render_userlist(name, subject.users), page, policy.forward_auth is not None)
     except ValueError:
-        return Rules(_indent(_refuse("invalid", 503, "the route is invalid")))
+        return Rules(_indent(_refusal_lines("invalid", 503, "the route is invalid")))
 
 
 def _indent(lines: Iterator[str] | Sequence[str]) -> str:
@@ -133,15 +133,15 @@ def _set_reason_rule(name: str) -> str:
     return f"http-request set-var(txn.reason) str({name})"
 
 
-def _refuse(reason: str, status: int, message: str, rest: str = "") -> Iterator[str]:
+def _refusal_lines(reason: str, status: int, message: str, rest: str = "") -> Iterator[str]:
     yield _set_reason_rule(reason)
     yield f'http-request return status {status} content-type text/plain string "{message}\\n" {rest}'
 
 
-def _allow(subnets: Sequence[str]) -> Iterator[str]:
+def _allowlist_lines(subnets: Sequence[str]) -> Iterator[str]:
     if subnets:
         yield from (f"acl allowed var(txn.client) -m ip {httppolicy.parse_subnet(subnet)}" for subnet in subnets)
-        yield from _refuse("allow", 403, "your address is not allowed", "unless allowed")
+        yield from _refusal_lines("allow", 403, "your address is not allowed", "unless allowed")
 
 
 def _protected_path_rules(protected: Sequence[tuple[str, str]]) -> Iterator[str]:
@@ -152,7 +152,9 @@ def _protected_path_rules(protected: Sequence[tuple[str, str]]) -> Iterator[str]
         below = "".join(_BETWEEN_SEGMENTS + pattern for pattern in segments) + _END_OF_SEGMENT
         on_host = f"-m end {host[1:]}" if host.startswith("*") else f"-m str {host}"
         clear = f"path -i -m reg '^(?!{below})(?!.*?({PARENT_SEGMENT}))'"
-        yield from _refuse("path", 400, "the path is ambiguous", f"if {{ var(txn.host) {on_host} }} !{{ {clear} }}")
+        yield from _refusal_lines(
+            "path", 400, "the path is ambiguous", f"if {{ var(txn.host) {on_host} }} !{{ {clear} }}"
+        )
 
 
 def _regex_for_spellings(segment: str) -> str:
@@ -167,7 +169,7 @@ def _limit_rate(policy: HttpPolicy) -> Iterator[str]:
         yield f"stick-table type ipv6 size 100k expire {2 * limit.period_s}s store gpc0_rate({limit.period_s}s)"
         yield f"http-request track-sc0 {_CLIENT}"
         rest = f"hdr Retry-After {limit.period_s} if {{ sc0_gpc0_rate ge {limit.requests} }}"
-        yield from _refuse("rate-limit", 429, "too many requests", rest)
+        yield from _refusal_lines("rate-limit", 429, "too many requests", rest)
         yield "http-request sc-inc-gpc0(0)"
 
 
@@ -201,7 +203,7 @@ def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
     if not policy.users_secret:
         return
     if not userlist:
-        yield from _refuse("no-users", 503, "authentication is not available", "if TRUE")
+        yield from _refusal_lines("no-users", 503, "authentication is not available", "if TRUE")
         return
     yield "acl login var(req.login) -m found"
     yield "acl known var(req.login),in_table(logins) -m bool"
@@ -210,12 +212,12 @@ def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
     yield "acl wrong var(req.login),in_table(refusals) -m bool"
     yield f"http-request track-sc1 {_CLIENT} table checks if login !known !wrong"
     rest = f"hdr Retry-After 10 if {{ sc1_http_req_rate gt {CHECKS_MAX} }}"
-    yield from _refuse("logins", 429, "too many attempts to log in", rest)
+    yield from _refusal_lines("logins", 429, "too many attempts to log in", rest)
     yield "acl valid var(req.valid) -m bool"
     yield f"http-request set-var(req.valid) bool(true) if known || !wrong {{ http_auth({userlist}) }}"
     yield "http-request track-sc2 var(req.login) table refusals if login !valid"
     challenge = """hdr WWW-Authenticate 'Basic realm="Restricted", charset="UTF-8"'"""
-    yield from _refuse(
+    yield from _refusal_lines(
         "basic-auth", 401, "authentication is required", f"{challenge} unless valid{_exemption_condition(policy)}"
     )
     yield "http-request track-sc2 var(req.login) table logins if valid"
@@ -247,7 +249,7 @@ def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
         when = f" unless {_IS_PREFLIGHT}" if policy.preflight else ""
         yield f"http-request lua.forward_auth {_require_match(SERVICE_PATTERN, target.service)} ,{copied}{when}"
         rest = f"unless {{ var(req.authorized) -m bool }}{_exemption_condition(policy)}"
-        yield from _refuse("no-auth", 503, "authentication is not available", rest)
+        yield from _refusal_lines("no-auth", 503, "authentication is not available", rest)
         for number in range(1, COOKIES_MAX + 1):
             cookie = f"var(txn.auth_cookie{number})"
             yield f"http-after-response add-header Set-Cookie %[{cookie}] if {{ {cookie} -m found }}"
@@ -259,11 +261,11 @@ def _limit_body(limit: int) -> Iterator[str]:
         yield "acl declared req.hdr(content-length) -m found"
         yield "acl chunked req.hdr(transfer-encoding) -m found"
         rest = f"if {{ req.hdr_val(content-length) gt {limit} }}"
-        yield from _refuse("body-limit", 413, "the request is too large", rest)
+        yield from _refusal_lines("body-limit", 413, "the request is too large", rest)
         yield "acl upgrade req.hdr(upgrade) -m found"
         yield "http-request wait-for-body time 30s at-least 1 unless declared || chunked || upgrade"
         rest = "if !declared { req.body_len gt 0 } || chunked"
-        yield from _refuse("no-length", 411, "the request needs a Content-Length", rest)
+        yield from _refusal_lines("no-length", 411, "the request needs a Content-Length", rest)
 
 
 def _strip_rules(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:

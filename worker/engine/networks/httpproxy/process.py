@@ -203,13 +203,13 @@ class HaproxyProcess:
         """As `finish`, but waits for the exit."""
         if self._api is not None:
             self._api.close()  # the process would wait for this connection too
-        await self._end(signal.SIGUSR1, timeout_s)
+        await self._signal_and_wait(signal.SIGUSR1, timeout_s)
 
     async def kill(self) -> None:
         """Returns when the process has released its ports. Includes `close`."""
-        await self._end(signal.SIGKILL, EXIT_S)
+        await self._signal_and_wait(signal.SIGKILL, EXIT_S)
 
-    async def _end(self, number: int, timeout_s: float) -> None:
+    async def _signal_and_wait(self, number: int, timeout_s: float) -> None:
         loop, exited = asyncio.get_running_loop(), asyncio.Event()
         try:
             with contextlib.suppress(ProcessLookupError, TimeoutError):

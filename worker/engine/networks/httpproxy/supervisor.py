@@ -241,12 +241,12 @@ class HttpProxy:
             try:
                 if not self._adopted:
                     self._adopted = True
-                    await self._adopt()
+                    await self._adopt_running_process()
                 if self._assignment is None:
                     await self._stop()
                     return
                 await self._check_code()
-                await self._serve(self._assignment)
+                await self._apply_assignment(self._assignment)
                 if check and self._current is not None:
                     await self._read_counts(self._current)
             except (ShoalError, OSError) as error:
@@ -263,7 +263,7 @@ class HttpProxy:
             log.info("replacing the HTTP proxy after an update files=%s", ",".join(sorted(files)))
             process.signature = ""
 
-    async def _adopt(self) -> None:
+    async def _adopt_running_process(self) -> None:
         if not self._directory.exists():
             return
         process = HaproxyProcess.find(self._directory)
@@ -287,7 +287,7 @@ class HttpProxy:
         else:
             self._current = process
 
-    async def _serve(self, assignment: Assignment) -> None:
+    async def _apply_assignment(self, assignment: Assignment) -> None:
         routed = [service.http for service in assignment.services if service.http]
         certificates = [certificate for http in routed for certificate in http.certificates]
         users = [route.users for http in routed for route in http.routes if route.users is not None]
@@ -296,7 +296,7 @@ class HttpProxy:
                 await self._write_secrets(certificates, users)
                 self._open_receiver()
             finally:
-                self._derive(assignment)
+                self._derive_desired_state(assignment)
             # New rules need a new process first: the old one passes it the requests of their routes.
             if self._current is not None and not self._current.has_rules(self._desired):
                 await self._start_if_needed(assignment, certificates, outdated=True)
@@ -316,7 +316,7 @@ class HttpProxy:
         if self._receiver is None and self._access_log is not None:
             self._receiver = LogReceiver(self._log_socket, self._access_log)
 
-    def _derive(self, assignment: Assignment) -> None:
+    def _derive_desired_state(self, assignment: Assignment) -> None:
         self._desired = derive(assignment.services, assignment.listeners, self._certificates.ids, self._users.lines)
         tasks = [task for service in assignment.services for task in service.tasks]
         self._desired.is_cut_off = assignment.is_cut_off
@@ -325,7 +325,7 @@ class HttpProxy:
             task.serving and task.node == assignment.local for task in tasks
         )
         if self._receiver is not None:
-            self._receiver.learn(self._desired.task_names)
+            self._receiver.learn_task_names(self._desired.task_names)
 
     async def _start_if_needed(
         self, assignment: Assignment, certificates: Sequence[HostCertificate], *, outdated: bool
@@ -422,7 +422,7 @@ class HttpProxy:
         )
         await asyncio.to_thread(launch, program, self._directory, files, fds, assignment.namespace)
         if previous is not None:
-            await self._retire(previous)
+            await self._retire_process(previous)
         self._close_sockets(keep=(listeners.http_port, listeners.https_port) if https else (listeners.http_port,))
         self._current, self._counters = HaproxyProcess.find(self._directory), {}
         self._traffic.start_process()
@@ -435,7 +435,7 @@ class HttpProxy:
             raise
         log.info("HTTP proxy started pid=%d routes=%d https=%s", self._current.pid, len(self._desired.routes), https)
 
-    async def _retire(self, process: HaproxyProcess) -> None:
+    async def _retire_process(self, process: HaproxyProcess) -> None:
         try:
             await process.stop_accepting()
         except (Internal, OSError):

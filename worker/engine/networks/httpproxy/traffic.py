@@ -151,7 +151,7 @@ class Traffic:
             self._waits[request.id] = wait
         for pool, outcomes in pools.items():
             own = [wait for wait in ended.values() if wait.request.pool == pool and not wait.request.is_arriving]
-            self._count(
+            self._count_requests(
                 self._counts_of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, own, begun, arrived[pool]
             )
 
@@ -160,14 +160,14 @@ class Traffic:
         self._waits = {}
         before, self._outcomes = pools if self._outcomes is None else self._outcomes, pools
         for pool, outcomes in pools.items():
-            self._count(
+            self._count_requests(
                 self._counts_of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, (), (), outcomes.forwarded
             )
 
     def _counts_of(self, pool: str) -> _Counts:
         return self._counts.setdefault(_route_of(pool), _Counts())
 
-    def _count(
+    def _count_requests(
         self,
         counts: _Counts,
         old: Outcomes,

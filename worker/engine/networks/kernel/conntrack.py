@@ -102,7 +102,8 @@ def forget_backends(backends: Collection[str]) -> int:
     Raises OSError when the kernel has no connection tracking.
     """
     return sum(
-        _forget(partial(leads_to, backends=theirs, udp=True), family) for family, theirs in _group_by_family(backends)
+        _delete_flows(partial(leads_to, backends=theirs, udp=True), family)
+        for family, theirs in _group_by_family(backends)
     )
 
 
@@ -116,7 +117,7 @@ def forget_unanswered(backends: Collection[str]) -> int:
     def select_flow(entry: bytes) -> bytes:
         return b"" if _status_of(entry) & _SEEN_REPLY else leads_to(entry, backends)
 
-    return sum(_forget(select_flow, family) for family, _ in _group_by_family(backends))
+    return sum(_delete_flows(select_flow, family) for family, _ in _group_by_family(backends))
 
 
 def forget_ended(addresses: Collection[str]) -> int:
@@ -129,7 +130,7 @@ def forget_ended(addresses: Collection[str]) -> int:
     for family, ended in _group_by_family(addresses):
         # One search for all addresses, because each search reads the flows of all namespaces.
         which = _reply_source_filter(*ended) if len(ended) == 1 else b""
-        count += _forget(partial(leads_to, backends=ended), family, which)
+        count += _delete_flows(partial(leads_to, backends=ended), family, which)
     return count
 
 
@@ -154,7 +155,7 @@ def abort_connections(addresses: Collection[str]) -> int:
         return whole[_ORIGINAL]
 
     packed = {ip_address(address).packed for address in addresses}
-    count = sum(_forget(select_flow, family) for family, _ in _group_by_family(addresses))
+    count = sum(_delete_flows(select_flow, family) for family, _ in _group_by_family(addresses))
     tcpsockets.abort(connections)
     return count
 
@@ -193,7 +194,7 @@ def forget_udp(ports: Collection[int], family: int, *, untranslated: bool = Fals
     def select_flow(entry: bytes) -> bytes:
         return b"" if untranslated and _status_of(entry) & _TRANSLATED else leads_to_port(entry, ports)
 
-    return _forget(select_flow, family)
+    return _delete_flows(select_flow, family)
 
 
 def forget_subnets(subnets: Collection[str]) -> int:
@@ -209,11 +210,11 @@ def forget_subnets(subnets: Collection[str]) -> int:
         def select_flow(entry: bytes, ended: Collection[IPv4Network | IPv6Network] = ended) -> bytes:
             return next(filter(None, (tuple_if_within(entry, subnet) for subnet in ended)), b"")
 
-        count += _forget(select_flow, family)
+        count += _delete_flows(select_flow, family)
     return count
 
 
-def _forget(chosen: Callable[[bytes], bytes], family: int = socket.AF_INET, which: bytes = b"") -> int:
+def _delete_flows(chosen: Callable[[bytes], bytes], family: int = socket.AF_INET, which: bytes = b"") -> int:
     """Delete flows. `chosen` returns the original tuple of an entry to delete; `which` has attributes that narrow the
     search."""
     if _COUNT.exists() and _COUNT.read_text().strip() == "0":
@@ -221,7 +222,7 @@ def _forget(chosen: Callable[[bytes], bytes], family: int = socket.AF_INET, whic
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as link:
         link.bind((0, 0))
         link.send(_encode_message(_GET, _REQUEST | _DUMP, which, family))
-        gone = [original for entry in _dump(link) if (original := chosen(entry))]
+        gone = [original for entry in _read_dump_replies(link) if (original := chosen(entry))]
         for original in gone:
             nested = encode_attribute(_ORIGINAL | NESTED, original)
             link.send(_encode_message(_DELETE, _REQUEST | _ACK, nested, family))
@@ -234,7 +235,7 @@ def _encode_message(kind: int, flags: int, body: bytes, family: int) -> bytes:
     return _HEADER.pack(_HEADER.size + len(about) + len(body), kind, flags, 1, 0) + about + body
 
 
-def _dump(link: socket.socket) -> Iterator[bytes]:
+def _read_dump_replies(link: socket.socket) -> Iterator[bytes]:
     while True:
         for kind, body in parse_messages(link.recv(_RECEIVE_BYTES)):
             if kind == _DONE:

@@ -114,8 +114,8 @@ class Links:
         """Join `namespace` to the bridge; on failure no link is left. Raises OSError."""
         if plan.within is not None:
             netns.call(plan.within, lambda: _add_pair_here(plan, namespace))
-            netns.call(namespace, lambda: _configure(plan))  # a failure is undone with the namespace
-            netns.call(plan.within, lambda: _settle_here(plan))
+            netns.call(namespace, lambda: _configure_interface(plan))  # a failure is undone with the namespace
+            netns.call(plan.within, lambda: _wait_for_link_in_namespace(plan))
             return
         if plan.parent:
             self._add_macvlan(plan, namespace)
@@ -123,7 +123,7 @@ class Links:
         _add_pair(self._route, plan, namespace)
         try:
             self._route.enable_hairpin(_existing_index(plan.link))
-            netns.call(namespace, lambda: _configure(plan))
+            netns.call(namespace, lambda: _configure_interface(plan))
             _wait_until_forwarding(self._route, plan)
         except BaseException:
             self.remove(plan.link)
@@ -140,7 +140,7 @@ class Links:
                 mtu=plan.mtu,
             )
         try:
-            netns.call(namespace, lambda: _configure(plan))
+            netns.call(namespace, lambda: _configure_interface(plan))
         except BaseException:
             remove_inside(namespace, plan.interface)
             raise
@@ -209,16 +209,16 @@ def _add_pair_here(plan: EndpointPlan, namespace: Path) -> None:
 def _wait_until_forwarding(route: RouteSocket, plan: EndpointPlan) -> None:
     """Wait until the bridge passes frames to and from the container. This includes the bridge's own link, which gets
     its carrier with the first port."""
-    route.settle(socket.if_nametoindex(plan.link))
-    route.settle(socket.if_nametoindex(plan.bridge))
+    route.refresh_carrier(socket.if_nametoindex(plan.link))
+    route.refresh_carrier(socket.if_nametoindex(plan.bridge))
 
 
-def _settle_here(plan: EndpointPlan) -> None:
+def _wait_for_link_in_namespace(plan: EndpointPlan) -> None:
     with RouteSocket() as route:
         _wait_until_forwarding(route, plan)
 
 
-def _configure(plan: EndpointPlan) -> None:
+def _configure_interface(plan: EndpointPlan) -> None:
     """Inside the namespace: address, up, default route."""
     with RouteSocket() as route:
         index = socket.if_nametoindex(plan.interface)

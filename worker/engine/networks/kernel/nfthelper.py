@@ -55,11 +55,11 @@ def send_frame(connection: socket.socket, kind: int, body: bytes) -> None:
 
 def receive_frame(connection: socket.socket) -> tuple[int, bytes]:
     """The type and body of the next frame. Raises OSError, also at the end of the stream."""
-    kind, size = _HEADER.unpack(_receive(connection, _HEADER.size))
-    return kind, _receive(connection, size)
+    kind, size = _HEADER.unpack(_receive_exactly(connection, _HEADER.size))
+    return kind, _receive_exactly(connection, size)
 
 
-def _receive(connection: socket.socket, size: int) -> bytes:
+def _receive_exactly(connection: socket.socket, size: int) -> bytes:
     data = bytearray()
     while len(data) < size:
         if not (chunk := connection.recv(size - len(data))):
@@ -90,7 +90,7 @@ class _Server:
         self._library: ctypes.CDLL | None = None
         self._free_slots = threading.Semaphore(CONTEXTS_MAX)
 
-    def enter(self, namespace: int) -> None:
+    def enter_namespace(self, namespace: int) -> None:
         """Move the calling thread to a network namespace, and close the descriptor. Raises OSError."""
         try:
             # setns() needs privileges even for the current namespace, and `shoal doctor` may run without them.
@@ -112,13 +112,13 @@ class _Server:
             message, descriptors, _, _ = socket.recv_fds(control, 1, 2)
             if not message:
                 return
-            threading.Thread(target=self._serve, args=descriptors, daemon=True).start()
+            threading.Thread(target=self._serve_connection, args=descriptors, daemon=True).start()
 
-    def _serve(self, descriptor: int, namespace: int) -> None:
+    def _serve_connection(self, descriptor: int, namespace: int) -> None:
         name_thread()
         try:
             with socket.socket(fileno=descriptor) as connection:
-                problem = self._prepare(namespace)
+                problem = self._prepare_thread(namespace)
                 if problem:
                     send_frame(connection, FAILED, problem.encode())
                 else:
@@ -128,10 +128,10 @@ class _Server:
         finally:
             self._free_slots.release()
 
-    def _prepare(self, namespace: int) -> str:
+    def _prepare_thread(self, namespace: int) -> str:
         """Enter the namespace and load the library. Returns the error message, if any."""
         try:
-            self.enter(namespace)
+            self.enter_namespace(namespace)
         except OSError as error:
             return f"nftables: failed to enter the network namespace: {error.strerror}"
         try:
@@ -163,7 +163,7 @@ class _Server:
 def _main(control: int, namespace: int) -> None:
     limit_arenas(1)
     server = _Server()
-    server.enter(namespace)
+    server.enter_namespace(namespace)
     server.run(socket.socket(fileno=control))
     os._exit(0)  # threads may still be inside the library
 

@@ -361,7 +361,7 @@ class RouteSocket:
     def set_up(self, index: int) -> None:
         self._request(_NEWLINK, 0, _link_header(0, index, _IFF_UP, _IFF_UP), f"set link {index} up")
 
-    def settle(self, index: int) -> None:
+    def refresh_carrier(self, index: int) -> None:
         """Make the kernel notice a link's new carrier at once. Otherwise the kernel notices a moment later and drops
         frames until then. A query for the link is enough."""
         self._link_attributes(index)

@@ -239,7 +239,7 @@ class Attachments:
             self._made -= idle
             self._owner.spawn(self._remove_networks(idle), name="networks")
         if self._find_surplus() and self._returning is None:
-            self._returning = self._owner.supervise(self._give_back, name="places", on_failure=OnFailure.RESTART)
+            self._returning = self._owner.supervise(self._release_unused, name="places", on_failure=OnFailure.RESTART)
 
     def _used_network_ids(self) -> set[str]:
         return {endpoint.network_id for box in self._sandboxes() for endpoint in box.endpoints}
@@ -248,7 +248,7 @@ class Attachments:
         for network_id in network_ids:
             await self._maker.unmake(network_id)
 
-    async def _give_back(self) -> None:
+    async def _release_unused(self) -> None:
         while surplus := self._find_surplus():
             try:
                 async with self._turn:

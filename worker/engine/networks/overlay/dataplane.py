@@ -119,7 +119,7 @@ class DataPlane:
         parts = self._host_parts | {"rules of the host": self._rules.check, "routing mesh": self._mesh.check}
         for name, part in parts.items():
             try:
-                wrong = await self._repair(name, part)
+                wrong = await self._repair_part(name, part)
             except (ShoalError, OSError) as error:
                 report = replace(report, failures=(*report.failures, f"{name}: {error}"))
                 continue
@@ -132,7 +132,7 @@ class DataPlane:
             self._overlays.acknowledge()
         return replace(report, applied_index=self._overlays.applied_index)
 
-    async def _repair(self, name: str, part: Callable[[], Awaitable[str]]) -> str:
+    async def _repair_part(self, name: str, part: Callable[[], Awaitable[str]]) -> str:
         if wrong := await part():
             self._overlays.repaired += 1
             log.warning("data plane repaired what='%s: %s'", name, wrong)
@@ -146,7 +146,7 @@ class DataPlane:
                     await asyncio.sleep(SETTLE_S)
                     for name, part in self._host_parts.items():
                         with contextlib.suppress(ShoalError, OSError):  # the regular check reports it
-                            await self._repair(name, part)
+                            await self._repair_part(name, part)
                 if self._rules.has_legacy_changed():
                     self._disturbed.set()
 

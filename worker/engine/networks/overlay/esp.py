@@ -71,7 +71,7 @@ class XfrmSocket:
             if code and not (gone and code in (errno.ENOENT, errno.ESRCH)):
                 raise OSError(code, f"{what}: {os.strerror(code)}")
 
-    def _dump(self, kind: int, body_bytes: int) -> list[bytes]:
+    def _dump_entries(self, kind: int, body_bytes: int) -> list[bytes]:
         self._send(kind, _DUMP, bytes(body_bytes))
         messages: list[bytes] = []
         while True:
@@ -85,11 +85,11 @@ class XfrmSocket:
 
     def read(self) -> Kernel:
         """List the states and policies of this program."""
-        states = map(xfrm.read_state, self._dump(xfrm.GET_STATES, 24))
-        policies = map(xfrm.read_policy, self._dump(xfrm.GET_POLICIES, 64))
+        states = map(xfrm.read_state, self._dump_entries(xfrm.GET_STATES, 24))
+        policies = map(xfrm.read_policy, self._dump_entries(xfrm.GET_POLICIES, 64))
         return Kernel(frozenset(filter(None, states)), frozenset(filter(None, policies)))
 
-    def perform(self, steps: Steps) -> None:
+    def apply_steps(self, steps: Steps) -> None:
         """Carry out the steps: first the guards, then states, then the policies that need the states. After a failure
         the other steps still run, and the first OSError is raised."""
         failure: OSError | None = None
@@ -287,7 +287,7 @@ class Esp:
                 log.info("packets of encrypted networks are sent with the next key")
                 self._replace = False
             self._save(steps.keys, clean=False)
-            kernel.perform(steps)
+            kernel.apply_steps(steps)
         return steps
 
     def _clear(self) -> None:
@@ -295,7 +295,7 @@ class Esp:
         with closing(XfrmSocket()) as kernel:
             steps = sendingkeys.plan_teardown(self._keys, kernel.read(), generate_key)
             self._save(steps.keys, clean=False)
-            kernel.perform(steps)
+            kernel.apply_steps(steps)
         apply_here(f"add table inet {FENCE}\ndelete table inet {FENCE}")
         self._save(steps.keys, clean=True)
         self._heard = {}

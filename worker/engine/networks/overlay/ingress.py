@@ -142,7 +142,7 @@ class Ingress:
             self._assignment = None
             await self._http_proxy.apply(None)
         if ingress is None or not (plan.published or listeners):
-            await self._take_away()
+            await self._tear_down()
             return failure
         ingress_sandbox = await self._set_up(ingress)
         if ingress_sandbox is not None:
@@ -209,7 +209,7 @@ class Ingress:
         if addresses:
             await self._pool.run(netns.call, namespace, lambda: forget(addresses))
 
-    async def _take_away(self) -> None:
+    async def _tear_down(self) -> None:
         self._hold_ports(set())
         if not self._host_removed:
             self._host.written = False
@@ -255,10 +255,10 @@ class Ingress:
     def _hold_ports(self, wanted: set[tuple[str, str, int]]) -> None:
         """Bind sockets to the published ports, so that no other program can use these ports."""
         for protocol, address, port in self._held - wanted:
-            self._ports.give_back(protocol, address, port)
+            self._ports.release_port(protocol, address, port)
         self._held &= wanted
         for protocol, address, port in wanted - self._held:
-            if self._ports.hold_again(protocol, address, port, absent=address not in (ANY, ANY6)):
+            if self._ports.reserve_after_restart(protocol, address, port, absent=address not in (ANY, ANY6)):
                 self._held.add((protocol, address, port))
                 if protocol == "tcp" and listener_number((address, port)) not in self._plan.proxied.values:
                     self._ports.reset_connections(address, port)
@@ -298,7 +298,7 @@ class Ingress:
         """Take over the sockets of proxies that ran on without a daemon."""
         for known, listener in (await self._proxy_client.find()).items():
             address, port = listen_address(known)
-            self._ports.take_up("tcp", address, port, listener)
+            self._ports.adopt_socket("tcp", address, port, listener)
             self._held.add(("tcp", address, port))
 
     async def _update_proxy(

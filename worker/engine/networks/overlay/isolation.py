@@ -107,7 +107,7 @@ def _format_elements(addresses: Iterable[str]) -> str:
     return ", ".join(map(quote.address, sorted(addresses)))
 
 
-def _write(namespace: Path, commands: str, replacing: str = "") -> None:
+def _run_nft_transaction(namespace: Path, commands: str, replacing: str = "") -> None:
     """Run commands in one transaction, after deleting the table `replacing`. Blocking. Raises Internal, OSError."""
     delete = f"add table bridge {replacing}\ndelete table bridge {replacing}\n" if replacing else ""
     netns.call(namespace, lambda: apply_here(delete + commands))
@@ -145,7 +145,7 @@ class BridgeFilters:
         wanted = render_rules(network, self._state.services_on(network_id))
         if wanted != self._written.get(network_id) or (force and wanted):
             try:
-                await self._pool.run(_write, self._directory / network_id, wanted, TABLE)
+                await self._pool.run(_run_nft_transaction, self._directory / network_id, wanted, TABLE)
             except ShoalError:
                 if wanted or network_id in self._written:  # else the kernel may lack the bridge family
                     raise
@@ -158,13 +158,13 @@ class BridgeFilters:
         path = self._directory / network.id
         if joining is not None and network.id in self._with_sources:
             with suppress(ShoalError):  # the table is gone
-                await self._pool.run(_write, path, _source_elements(joining))
+                await self._pool.run(_run_nft_transaction, path, _source_elements(joining))
                 return
         endpoints = [
             endpoint for box in self._sandboxes() for endpoint in box.endpoints if endpoint.network_id == network.id
         ]
         try:
-            await self._pool.run(_write, path, _source_rules(endpoints), SOURCES)
+            await self._pool.run(_run_nft_transaction, path, _source_rules(endpoints), SOURCES)
         except ShoalError as error:  # published ports still work on a kernel without the bridge family
             log.warning("source addresses on the ingress network are not checked error=%s", error)
         else:

@@ -101,7 +101,7 @@ def main(directory: str, lock: str) -> None:
             if not watched and time.monotonic() - started_s >= DELAY_S:
                 for path in namespaces:
                     with suppress(OSError):  # a namespace without links
-                        watched[netns.call(path, begin)] = path
+                        watched[netns.call(path, enable_and_watch)] = path
             poll = select.poll()
             for events in watched:
                 poll.register(events, select.POLLIN)
@@ -126,7 +126,7 @@ def _is_free(lock: Path) -> bool:
     return True
 
 
-def begin() -> socket.socket:
+def enable_and_watch() -> socket.socket:
     """Turn learning on. Returns a socket that is readable after each change of the tables."""
     index = socket.if_nametoindex(vxlan.VXLAN)
     events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)

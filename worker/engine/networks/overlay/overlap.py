@@ -78,14 +78,14 @@ class OverlapRules:
         for container_id, sandbox in self._seen.changes(self._sandboxes()).items():
             self._members.put(container_id, dict.fromkeys(members_of(sandbox)) if sandbox is not None else {})
         changed, written, self._written = self._members.take_changed(), self._written, None
-        if written is None or not await self._adjust(written, changed):
+        if written is None or not await self._adjust_elements(written, changed):
             await self._nft.run(table_text(self._table, self._members.values))
             written = {}
             for subnet, target in self._members.values:
                 written.setdefault(subnet, set()).add(target)
         self._written = written
 
-    async def _adjust(self, written: dict[str, set[str]], changed: Collection[Member]) -> bool:
+    async def _adjust_elements(self, written: dict[str, set[str]], changed: Collection[Member]) -> bool:
         """Add and delete elements. False if a subnet comes or goes, or another program has changed the table."""
         if any(subnet not in written for subnet, _ in changed):
             return False

@@ -1,8 +1,9 @@
 """Overlay networks on this host: puts the managers' state into the kernel and keeps it there.
 
 `apply` takes a change: it writes the change to disk, then updates the forwarding tables, then the load balancer tables
-of the containers on the changed networks (`viptables.py`). `join` and `settle` connect a new container. `leave`
-removes a network that its last container has left. `check` compares everything with the kernel and repairs the kernel.
+of the containers on the changed networks (`viptables.py`). `join` and `write_vip_table` connect a new container.
+`leave` removes a network that its last container has left. `check` compares everything with the kernel and repairs the
+kernel.
 
 Invariant: `_peers` contains what was last written to the kernel. A failed write is not part of it, so
 the next change or check repeats it.
@@ -117,7 +118,7 @@ class Overlays:
         self._lingering: dict[str, set[str]] = {}
         """By network: the links of containers that have just left."""
         self._learning: dict[str, socket.socket] = {}
-        """The networks whose VXLAN link learns, with the result of `learning.begin`."""
+        """The networks whose VXLAN link learns, with the result of `learning.enable_and_watch`."""
         self._ended: set[str] = set()
         """The names of the tasks that have ended while no daemon ran, as in a reboot, until the managers know that."""
         self._silent: set[str] = set()
@@ -161,17 +162,17 @@ class Overlays:
     async def apply(self, change: OverlayChange) -> bool:
         """Apply a change. Returns whether the kernel has taken all of it. The next check repeats the failed parts."""
         # A session can end at any moment. The next one repeats the change, to no effect once the state has it.
-        complete = await to_its_end(self._apply(change))
+        complete = await to_its_end(self._apply_change(change))
         if change.complete and self._removals:  # also after the node has left the swarm: then nothing may be left
             await asyncio.wait(self._removals.values())
         return complete
 
-    async def _apply(self, change: OverlayChange) -> bool:
+    async def _apply_change(self, change: OverlayChange) -> bool:
         async with self._lock:
             effect = self.state.apply(change)
             vips = self._vips.plan(effect)
             exact, self._exact = self._exact, self._exact - effect.touched
-            self._announce(effect)
+            self._notify_listeners(effect)
             if effect:
                 self.changed.set()
                 await self._save(effect)
@@ -196,7 +197,7 @@ class Overlays:
         """Apply the results of probes. Returns as `apply`."""
         async with self._lock:
             effect = self.state.set_reachability(nodes)
-            self._announce(effect)
+            self._notify_listeners(effect)
             complete = await self._vips.write(self._vips.plan(effect))
             await self._abort_connections(effect)
             return complete
@@ -216,7 +217,7 @@ class Overlays:
                 if on and network_id in self.generations:
                     with suppress(OSError):  # the check repairs the namespace
                         self._learning[network_id] = await self._pool.run(
-                            netns.call, self.path(network_id), learning.begin
+                            netns.call, self.path(network_id), learning.enable_and_watch
                         )
         for network_id, events in list(self._learning.items()):
             if learning.has_news(events):
@@ -252,7 +253,7 @@ class Overlays:
                 self._pool.run(vxlan.answer_probes, self.path(network_id), on=False), "responses to probes"
             )
 
-    def _announce(self, effect: Effect) -> None:
+    def _notify_listeners(self, effect: Effect) -> None:
         self.on_services({service.key for pair in effect.services for service in pair if service is not None})
 
     async def _write_mtu(self, network: Overlay) -> bool:
@@ -379,7 +380,7 @@ class Overlays:
             await self._end_silence()  # the managers' state may have changed meanwhile
         if was_created or network_id not in self.generations:
             if not was_created:
-                await self._pool.run(vxlan.take_over, self.path(network_id))
+                await self._pool.run(vxlan.reset_after_restart, self.path(network_id))
             self.generations[network_id] = next(self._generation)
             self.changed.set()
             self._standby.start()
@@ -401,7 +402,7 @@ class Overlays:
             await self._filters.write(network_id)
         await self._filters.write_sources(network, joining)
 
-    async def settle(self, sandbox: SandboxRecord) -> None:
+    async def write_vip_table(self, sandbox: SandboxRecord) -> None:
         """Write the table of VIPs into a container's namespace. Comes after a change of the container's links."""
         if sandbox.owned and (self._vips.networks_of(sandbox) or sandbox.id in self._vips):
             async with self._lock:
@@ -435,9 +436,9 @@ class Overlays:
 
     async def _drop_if_unused(self, network_id: str) -> None:
         if network_id not in self.state.networks:
-            await self._drop(network_id)
+            await self._remove_namespace_if_unused(network_id)
 
-    async def _drop(self, network_id: str) -> bool:
+    async def _remove_namespace_if_unused(self, network_id: str) -> bool:
         """Remove the network's namespace unless a container needs it. Returns whether it was removed."""
         async with self._standing.of(network_id):
             if self._is_in_use(network_id) or not self.path(network_id).exists():
@@ -472,7 +473,7 @@ class Overlays:
             async with self._lock:
                 what = f"balancing of {sandbox.container_name}"
                 await self._run_check(self._vips.check(sandbox), what, repairs, failures)
-        await self._sweep(repairs)
+        await self._remove_unused_namespaces(repairs)
         self.repaired += len(repairs)
         for line in repairs:
             log.warning("data plane repaired what=%r", line)
@@ -536,15 +537,15 @@ class Overlays:
             return "the VXLAN link was down or missing"
         return f"{len(difference.missing)} entries missing or wrong, {len(difference.surplus)} too many"
 
-    async def _sweep(self, repairs: list[str]) -> None:
+    async def _remove_unused_namespaces(self, repairs: list[str]) -> None:
         """Remove the namespaces of networks without containers."""
         if not self.directory.is_dir():
             return
         for path in list(self.directory.iterdir()):
-            if await self._drop(path.name) and path.name not in self.state.networks:
+            if await self._remove_namespace_if_unused(path.name) and path.name not in self.state.networks:
                 repairs.append(f"namespace of a network that is not here: {path.name}")
 
-    async def take_up(self) -> None:
+    async def repair_after_restart(self) -> None:
         """After a restart of the daemon, repair the networks and tables of containers that ran on."""
         self._ended = self.state.local_tasks() - {sandbox.container_name for sandbox in self._sandboxes()}
         for sandbox in list(self._sandboxes()):
@@ -557,7 +558,7 @@ class Overlays:
             if sandbox.owned and self._vips.networks_of(sandbox):
                 async with self._lock:
                     await self._run_or_log(self._vips.replace(sandbox), f"balancing of {sandbox.container_id}")
-        await self._sweep([])
+        await self._remove_unused_namespaces([])
 
     # --- small things -----------------------------------------------------------------------------------------
 

@@ -50,17 +50,17 @@ class PortTable:
         self._targets |= after
         known, self.written = self.written, False
         fits = known and loadbalancer.slots_for(after.values()) <= self._slots
-        if not (fits and await self._adjust(namespace, before, after)):
+        if not (fits and await self._adjust_elements(namespace, before, after)):
             self._slots, self._verified = loadbalancer.slots_for(self._targets.values()), None
             commands = self._whole(self._targets, self._slots)
-            await self._run(namespace, lambda: apply_here(commands))
+            await self._run_in_namespace(namespace, lambda: apply_here(commands))
         self.written = True
         return (before, after) if known else ({}, self._targets)
 
-    async def _adjust(self, namespace: Path | None, before: Publications, after: Publications) -> bool:
+    async def _adjust_elements(self, namespace: Path | None, before: Publications, after: Publications) -> bool:
         if encoded := nftelements.encode_transaction(self._name, *loadbalancer.diff_elements(before, after)):
             try:
-                await self._run(namespace, lambda: nftelements.commit_here(encoded))
+                await self._run_in_namespace(namespace, lambda: nftelements.commit_here(encoded))
             except Internal as error:
                 log.warning(
                     "failed to update the routing mesh, rewriting its table table=%s error=%s", self._name, error
@@ -72,7 +72,7 @@ class PortTable:
         """Compare the kernel's table with the last write. After a difference, the next `write` replaces the table."""
         if not self.written:
             return True
-        generation = await self._run(namespace, nftelements.read_generation)
+        generation = await self._run_in_namespace(namespace, nftelements.read_generation)
         if self._verified != generation:
             commands = self._whole(self._targets, self._slots)
 
@@ -80,12 +80,12 @@ class PortTable:
                 apply_here(commands)
                 return list_here(f"ip {self._name}")
 
-            listing = await self._run(namespace, lambda: list_here(f"ip {self._name}"))
+            listing = await self._run_in_namespace(namespace, lambda: list_here(f"ip {self._name}"))
             self.written = loadbalancer.tokenize(listing) == loadbalancer.tokenize(
                 await self._pool.run(netns.run_in_new_namespace, list_expected)
             )
             self._verified = generation
         return self.written
 
-    async def _run(self, namespace: Path | None, work: Callable[[], T]) -> T:
+    async def _run_in_namespace(self, namespace: Path | None, work: Callable[[], T]) -> T:
         return await (self._pool.run(work) if namespace is None else self._pool.run(netns.call, namespace, work))

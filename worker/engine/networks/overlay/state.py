@@ -95,10 +95,10 @@ class OverlayState:
             if self.networks.get(network.id) != network:
                 self.networks[network.id] = effect.networks[network.id] = network
         for key in remove_services:
-            self._assign(effect, key, None)
+            self._assign_service(effect, key, None)
         for service in change.update_services:
             if service.network_id in self.networks:
-                self._assign(effect, service.key, service)
+                self._assign_service(effect, service.key, service)
         self.index = change.index if change.complete else max(self.index, change.index)
         return effect
 
@@ -110,7 +110,7 @@ class OverlayState:
             self._update_routing(effect, key, service)
         return effect
 
-    def _assign(self, effect: Effect, key: str, service: OverlayService | None) -> None:
+    def _assign_service(self, effect: Effect, key: str, service: OverlayService | None) -> None:
         if self._assigned.get(key) == service:
             return
         effect.assigned[key] = service
@@ -126,14 +126,14 @@ class OverlayState:
         self._update_routing(effect, key, service)
 
     def _update_routing(self, effect: Effect, key: str, service: OverlayService | None) -> None:
-        self._replace(effect, key, service and choose_serving_tasks(service, self._nodes))
+        self._replace_service(effect, key, service and choose_serving_tasks(service, self._nodes))
         before = self._abandoned.pop(key, set())
         if service is not None and (tasks := find_abandoned_tasks(service, self._nodes)):
             self._abandoned[key] = {address for task in tasks for address in addresses_of(task)}
             if new := self._abandoned[key] - before:
                 effect.abandoned.setdefault(service.network_id, set()).update(new)
 
-    def _replace(self, effect: Effect, key: str, after: OverlayService | None) -> None:
+    def _replace_service(self, effect: Effect, key: str, after: OverlayService | None) -> None:
         before = self.services.get(key)
         if before is after or before == after:
             return

@@ -110,7 +110,7 @@ class VipTables:
             if network is None or network.ingress:
                 continue
             old, new = changed_backends(effect, [network_id])
-            before, after, *_ = self._move(network_id, {*old, *new}, new)
+            before, after, *_ = self._set_vips(network_id, {*old, *new}, new)
             ended = ended_tasks(effect, [network_id])
             left = {backend for vip, had in before.items() for backend in set(had).difference(after.get(vip, ()))}
             dead = addresses_on_silent_nodes(effect.changes_on(network_id)[1], left) if left else ()
@@ -124,12 +124,12 @@ class VipTables:
         for network in self._state.networks.values():
             if not network.ingress:
                 wanted = self._state.backends_of([network.id])
-                change = self._move(network.id, {*wanted, *self._backends.get(network.id, ())}, wanted)
+                change = self._set_vips(network.id, {*wanted, *self._backends.get(network.id, ())}, wanted)
                 if change.before != change.after:
                     changes[network.id] = change
         return self._plan_changes(changes)
 
-    def _move(self, network_id: str, vips: Collection[str], wanted: Backends) -> Change:
+    def _set_vips(self, network_id: str, vips: Collection[str], wanted: Backends) -> Change:
         backends = self._backends.pop(network_id, {})
         before = {vip: backends.pop(vip) for vip in vips if vip in backends}
         after = {vip: loadbalancer.keep_slot_order(before.get(vip, ()), targets) for vip, targets in wanted.items()}
@@ -162,7 +162,7 @@ class VipTables:
         for table, step in work:
             try:
                 if table.missed:
-                    await self._replace(table, table.sandbox)
+                    await self._replace_table(table, table.sandbox)
                     await self._pool.run(netns.call, Path(table.sandbox.netns), partial(_forget_flows, step))
             except (ShoalError, OSError) as error:
                 if self._is_here(table.sandbox):  # else the container has just ended
@@ -175,12 +175,12 @@ class VipTables:
     async def replace(self, sandbox: SandboxRecord) -> None:
         """Write a container's table, or remove it after the last overlay. Raises Internal, OSError."""
         if any(endpoint.overlay for endpoint in sandbox.endpoints):
-            await self._replace(self._tables.setdefault(sandbox.id, _Table(sandbox)), sandbox)
+            await self._replace_table(self._tables.setdefault(sandbox.id, _Table(sandbox)), sandbox)
         else:
             await self._pool.run(netns.call, Path(sandbox.netns), lambda: remove_here(loadbalancer.TABLE))
             self._tables.pop(sandbox.id, None)
 
-    async def _replace(self, table: _Table, sandbox: SandboxRecord) -> None:
+    async def _replace_table(self, table: _Table, sandbox: SandboxRecord) -> None:
         table.sandbox, table.networks = sandbox, tuple(self.networks_of(sandbox))
         table.ipv6 |= any(endpoint.overlay and endpoint.address6 for endpoint in sandbox.endpoints)
         table.missed, table.generation = 2, None
@@ -246,7 +246,7 @@ class VipTables:
             if not table.missed and loadbalancer.tokenize(listing) == right:
                 table.generation = generation
                 return ""
-            await self._replace(table, table.sandbox)
+            await self._replace_table(table, table.sandbox)
         except OSError:
             if self._is_here(sandbox):
                 raise
@@ -270,13 +270,13 @@ def _adjust_all(work: Sequence[tuple[_Table, _Step]]) -> None:
     for at in range(0, len(work), SOCKETS_MAX):
         with contextlib.ExitStack() as connections:
             netns.visit(
-                (Path(table.sandbox.netns), partial(_adjust, table, step, connections))
+                (Path(table.sandbox.netns), partial(_adjust_elements, table, step, connections))
                 for table, step in work[at : at + SOCKETS_MAX]
                 if table.missed == 1 and 0 < step.slots <= table.slots
             )
 
 
-def _adjust(table: _Table, step: _Step, connections: contextlib.ExitStack) -> None:
+def _adjust_elements(table: _Table, step: _Step, connections: contextlib.ExitStack) -> None:
     try:
         if step.encoded:
             nftelements.commit(connections.enter_context(nftelements.connect()), step.encoded)

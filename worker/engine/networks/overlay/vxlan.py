@@ -79,7 +79,7 @@ def repair_link(path: Path, overlay: Overlay) -> bool:
 
     def work() -> None:
         with RouteSocket() as route:
-            _connect(route, overlay)
+            _attach_vxlan_to_bridge(route, overlay)
         if overlay.pool6 is not None:
             links6.enable_without_address(VXLAN)
 
@@ -87,7 +87,7 @@ def repair_link(path: Path, overlay: Overlay) -> bool:
     return True
 
 
-def _connect(route: RouteSocket, overlay: Overlay) -> None:
+def _attach_vxlan_to_bridge(route: RouteSocket, overlay: Overlay) -> None:
     vxlan = socket.if_nametoindex(VXLAN)
     route.set_mtu(vxlan, overlay.mtu)
     route.set_master(vxlan, socket.if_nametoindex(BRIDGE))
@@ -124,7 +124,7 @@ def _create_links(overlay: Overlay) -> None:
             route.disable_snooping(bridge)
         for pool in overlay.pools:
             route.add_address(bridge, pool.gateway, int(pool.subnet.partition("/")[2]))
-        _connect(route, overlay)
+        _attach_vxlan_to_bridge(route, overlay)
         route.set_up(bridge)
         route.keep_hardware_address(bridge)
         if overlay.pool6 is not None:
@@ -176,7 +176,7 @@ def change(path: Path, missing: Mapping[str, str], surplus: frozenset[str]) -> N
 
 def find_differences(path: Path, wanted: Mapping[str, str]) -> Difference:
     """Compare the kernel's tables with the wanted nodes of all addresses."""
-    neighbours, forwarding = netns.call(path, _read)
+    neighbours, forwarding = netns.call(path, _read_neighbor_tables)
     missing = {
         address: node
         for address, node in wanted.items()
@@ -208,7 +208,7 @@ def answer_probes(path: Path, *, on: bool) -> None:
     netns.call(path, lambda: write_sysctl("ipv4/icmp_echo_ignore_all", "0" if on else "1"))
 
 
-def take_over(path: Path) -> None:
+def reset_after_restart(path: Path) -> None:
     """Reset what may have been changed while no daemon was running, or when the last daemon expected a shutdown."""
     netns.call(path, stop_learning)
     answer_probes(path, on=True)
@@ -242,7 +242,7 @@ def set_mtu(path: Path, mtu: int, containers: Mapping[str, tuple[Path, str]]) ->
     return netns.call(path, work)
 
 
-def _read() -> tuple[dict[str, str], dict[str, str]]:
+def _read_neighbor_tables() -> tuple[dict[str, str], dict[str, str]]:
     """(address to MAC address, MAC address to node) of the VXLAN link. A learnt entry has no node."""
     index = socket.if_nametoindex(VXLAN)
     with RouteSocket() as route:

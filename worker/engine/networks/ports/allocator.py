@@ -164,7 +164,7 @@ class HostPorts:
         self.release: Callable[[int], None] = lambda port: None
         """Frees a TCP port if the daemon itself uses it and can do without."""
 
-    def take(self, requested: PortRequest) -> int:
+    def reserve(self, requested: PortRequest) -> int:
         """Reserve a port for the request. Raises PortInUse with Docker's text; nothing is kept then."""
         if not requested.host_ports:
             return self._take_ephemeral(requested)
@@ -199,11 +199,11 @@ class HostPorts:
             try:
                 self._hold_port(requested.protocol, requested.twin, port)
             except BaseException:
-                self.give_back(requested.protocol, requested.host_ip, port)
+                self.release_port(requested.protocol, requested.host_ip, port)
                 raise
         return port
 
-    def hold_again(self, protocol: str, host_ip: str, port: int, *, absent: bool = False) -> bool:
+    def reserve_after_restart(self, protocol: str, host_ip: str, port: int, *, absent: bool = False) -> bool:
         """After a restart, reserve a port for a container that still runs. Returns False if another program has taken
         the port meanwhile. `absent`: the address may come to this host later."""
         try:
@@ -212,9 +212,9 @@ class HostPorts:
             return False
         return True
 
-    def take_up(self, protocol: str, host_ip: str, port: int, held: socket.socket) -> None:
+    def adopt_socket(self, protocol: str, host_ip: str, port: int, held: socket.socket) -> None:
         """After a restart, take over a socket that another process has kept open."""
-        self.give_back(protocol, host_ip, port)
+        self.release_port(protocol, host_ip, port)
         self._held.setdefault((protocol, port), {})[host_ip] = held
 
     def socket_of(self, protocol: str, host_ip: str, port: int) -> socket.socket | None:
@@ -286,7 +286,7 @@ class HostPorts:
             f"{requested.container_port}/{requested.protocol}: {text}"
         )
 
-    def give_back(self, protocol: str, host_ip: str, port: int) -> None:
+    def release_port(self, protocol: str, host_ip: str, port: int) -> None:
         """Idempotent."""
         sockets = self._held.get((protocol, port), {})
         held = sockets.pop(host_ip, None)

@@ -69,28 +69,28 @@ class PortProxy:
         self._ports = ports
         self._wanted: dict[int, Entry] = {}
         self._found: set[int] = set()
-        """Ports of a proxy that ran on without a daemon, until `begin`."""
+        """Ports of a proxy that ran on without a daemon, until `forward_only`."""
         self._talking = asyncio.Lock()
         self._owner = TaskOwner("carrier")
 
-    async def take_up(self) -> None:
-        """Take over the sockets of a proxy that ran on without a daemon. `begin` must follow."""
+    async def adopt_sockets(self) -> None:
+        """Take over the sockets of a proxy that ran on without a daemon. `forward_only` must follow."""
         try:
             for known, listener in (await self._proxy_client.find()).items():
-                self._ports.take_up(*decode_listener_number(known), listener)
+                self._ports.adopt_socket(*decode_listener_number(known), listener)
                 self._found.add(known)
         except ShoalError as error:
             log.error("failed to reconnect to the port proxy error=%s", error)
         self._owner.supervise(self._follow_changes, name="follow", on_failure=OnFailure.RESTART)
 
-    async def begin(self, published: Iterable[PublishedPort]) -> None:
+    async def forward_only(self, published: Iterable[PublishedPort]) -> None:
         """Carry for these ports alone: containers may have ended without a daemon."""
         self._wanted = build_entries(published)
         gone = self._found - self._wanted.keys()
         self._found.clear()
-        await self._drop(gone)
+        await self._stop_forwarding(gone)
         for known in gone:
-            self._ports.give_back(*decode_listener_number(known))
+            self._ports.release_port(*decode_listener_number(known))
 
     async def close(self) -> None:
         """A proxy with ports runs on."""
@@ -100,7 +100,7 @@ class PortProxy:
             await self._sync_proxy()
         await self._proxy_client.close()
 
-    def carry(self, published: Iterable[PublishedPort]) -> None:
+    def forward_ports(self, published: Iterable[PublishedPort]) -> None:
         """Accept connections on these ports soon."""
         if new := build_entries(published):
             self._wanted |= new
@@ -114,9 +114,9 @@ class PortProxy:
             self._wanted.pop(known, None)
         self._found -= gone
         if gone:
-            await self._drop(gone)
+            await self._stop_forwarding(gone)
 
-    async def _drop(self, gone: Collection[int]) -> None:
+    async def _stop_forwarding(self, gone: Collection[int]) -> None:
         async with self._talking:
             try:
                 await self._proxy_client.drop(gone)

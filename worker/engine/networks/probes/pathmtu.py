@@ -40,7 +40,7 @@ class PathMtu:
     def __init__(self) -> None:
         self._paths: dict[str, _Path] = {}
 
-    def keep(self, nodes: Collection[str]) -> None:
+    def set_nodes(self, nodes: Collection[str]) -> None:
         self._paths = {node: self._paths.get(node) or _Path() for node in nodes}
 
     def next_sizes(self, node: str, now_s: float) -> tuple[int, ...]:
@@ -49,7 +49,7 @@ class PathMtu:
         if path is None or now_s < path.due_s:
             return ()
         if path.tries == 2 * TRIES:
-            self._finish(path, now_s)
+            self._finish_measurement(path, now_s)
             return ()
         if not path.tries:
             path.first = path.mtu
@@ -66,7 +66,7 @@ class PathMtu:
         if path is not None and path.tries:
             path.largest = max(path.largest, size)
             if size >= path.first:
-                self._finish(path, now_s)
+                self._finish_measurement(path, now_s)
 
     def of(self, node: str) -> int:
         """0 while unknown."""
@@ -83,7 +83,7 @@ class PathMtu:
         mtus = {path.mtu for path in self._paths.values() if path.mtu}
         return sorted(node for node, path in self._paths.items() if len(mtus) > 1 and path.mtu == min(mtus))
 
-    def _finish(self, path: _Path, now_s: float) -> None:
+    def _finish_measurement(self, path: _Path, now_s: float) -> None:
         check_s = min(max(CHECK_S, len(self._paths) / CHECKS_PER_SECOND), CHECK_MAX_S)
         path.mtu = path.largest or path.mtu
         path.due_s, path.tries, path.largest = now_s + check_s, 0, 0

@@ -99,8 +99,8 @@ class Prober:
     def start(self) -> None:
         with suppress(OSError, ValueError):
             self.path_mtu = int(self._mtu_file.read_text())
-        self._owner.supervise(self._probe, name="probes", on_failure=OnFailure.RESTART)
-        self._owner.supervise(self._publish, name="verdicts", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._probe_periodically, name="probes", on_failure=OnFailure.RESTART)
+        self._owner.supervise(self._publish_verdicts, name="verdicts", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self._owner.close()
@@ -120,7 +120,7 @@ class Prober:
         """The nodes to which this node would send traffic, if they responded."""
         return sorted(node for node in self._paths.backends if self._verdicts.get(node) in LOST)
 
-    async def _probe(self) -> None:
+    async def _probe_periodically(self) -> None:
         changed = self._overlays.changed
         while True:
             if not self._detector.peers and not self._receivers:
@@ -132,11 +132,11 @@ class Prober:
             self._receive(now_s)
             self._send_due(now_s)
             self._send_notices(now_s)
-            self._measure(now_s)
-            self._conclude()
+            self._measure_path_mtus(now_s)
+            self._update_path_mtu()
             await asyncio.sleep(TICK_S)
 
-    async def _publish(self) -> None:
+    async def _publish_verdicts(self) -> None:
         """In a task of its own, because writing the tables may take longer than a tick."""
         while True:
             await self._verdicts_changed.wait()
@@ -180,7 +180,7 @@ class Prober:
         self._paths, self._paths_s = new_paths, time.monotonic()
         self._working = {node: known for node, known in self._working.items() if new_paths.has(node, known[0])}
         self._detector.watch(new_paths.backends, new_paths.networks, new_paths.local)
-        self._mtus.keep(plain)
+        self._mtus.set_nodes(plain)
         self._encrypted = new_paths.networks.keys() - plain
 
     def _receive(self, now_s: float) -> None:
@@ -217,9 +217,9 @@ class Prober:
             network = self._overlays.state.networks.get(path.network_id)
             if network is not None:
                 packet = packets.encode_notice(network.vni, path.source, network.pools[0].gateway, mac, notice)
-                self._transmit(packet, node, vxlan.udp_port(network))
+                self._send_packet(packet, node, vxlan.udp_port(network))
 
-    def _measure(self, now_s: float) -> None:
+    def _measure_path_mtus(self, now_s: float) -> None:
         measurements = 0
         for node, working in self._working.items():
             peer = self._detector.peers[node]
@@ -239,16 +239,16 @@ class Prober:
         token, ipv6 = secrets.randbits(64), ":" in probe.node
         packet = packets.request(network.vni, probe.path.source, network.pools[0].gateway, mac, token)
         self._sent[token] = probe
-        self._transmit(packets.pad_probe(packet, probe.size, ipv6=ipv6), probe.node, vxlan.udp_port(network))
+        self._send_packet(packets.pad_probe(packet, probe.size, ipv6=ipv6), probe.node, vxlan.udp_port(network))
 
-    def _transmit(self, packet: bytes, node: str, port: int) -> None:
+    def _send_packet(self, packet: bytes, node: str, port: int) -> None:
         ipv6 = ":" in node
         with suppress(OSError):  # no route, or too large for the host's link: the same as a lost probe
             if ipv6 not in self._senders:
                 self._senders[ipv6] = sockets.open_sender(ipv6=ipv6)
             self._senders[ipv6].sendto(packet, (node, port))
 
-    def _conclude(self) -> None:
+    def _update_path_mtu(self) -> None:
         verdicts = self._detector.verdicts()
         for node in self._encrypted:  # no test has shown that probes pass there
             if verdicts.get(node) is Reachability.NO_CONTACT:

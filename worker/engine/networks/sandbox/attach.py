@@ -63,7 +63,7 @@ class Attacher:
                 self._attachments.finish_start(request.container_id)
 
     async def _attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
-        record = await self._plan(request)
+        record = await self._allocate_or_wait(request)
         if has_host_only_servers(record, self._deps.config):
             record = replace(record, embedded_dns=True)
         record = await self._joiner.join(
@@ -73,21 +73,21 @@ class Attacher:
         self._emit_disconnects("connect", record)
         return views.to_view(record)
 
-    async def _plan(self, request: NetworkRequest) -> SandboxRecord:
+    async def _allocate_or_wait(self, request: NetworkRequest) -> SandboxRecord:
         """Allocate the addresses. Wait for an address if its last container is just leaving."""
         check = partial(validate.check, request, self._deps.catalog, self._deps.config, stored=True)
         networks = check()
         if await self._administration.make_gateway(networks):
             networks = check()  # with the new bridge
         try:
-            return self._allocate(request, networks)
+            return self._allocate_addresses(request, networks)
         except Conflict:
             if not self._leaving.has_pending:
                 raise
             await self._leaving.over()
-            return self._allocate(request, networks)
+            return self._allocate_addresses(request, networks)
 
-    def _allocate(self, request: NetworkRequest, networks: Sequence[NetworkRecord]) -> SandboxRecord:
+    def _allocate_addresses(self, request: NetworkRequest, networks: Sequence[NetworkRecord]) -> SandboxRecord:
         files_of = ""
         if request.mode.startswith("container:"):
             other = self._deps.sandboxes.find(request.mode.partition(":")[2])

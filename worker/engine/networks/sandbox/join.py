@@ -82,7 +82,7 @@ class Joiner:
                 led_away = sandbox_plan.subtract(before, record).published
                 await self._deps.kernel.unpublish(led_away, keeping=record.published)
             await self._deps.kernel.publish(new.published)
-            await self._overlays.settle(record)
+            await self._overlays.write_vip_table(record)
             if before is None:
                 await httpport.redirect(record)
             await self._set_up_name_resolution(record, before)
@@ -121,19 +121,19 @@ class Joiner:
                 await self._deps.kernel.tear_down(record)
             else:
                 if record.embedded_dns and not rest.embedded_dns:
-                    await self._resolver.withdraw(record)
+                    await self._resolver.stop_server(record)
                 await self._deps.kernel.unpublish(left.published, keeping=rest.published)
-                await self._deps.kernel.unlink(record, left.endpoints, self._plan_links(rest))
+                await self._deps.kernel.remove_endpoint_links(record, left.endpoints, self._plan_links(rest))
         finally:
             if wait:
                 await self._leaving.finish(left, rest)
             else:
-                self._leaving.begin(left)
+                self._leaving.finish_in_background(left)
             await self._overlays.leave(left)
         if rest is not None:
             await self._deps.kernel.publish(sandbox_plan.subtract(rest, record).published)
             if any(endpoint.overlay for endpoint in left.endpoints):
-                await self._overlays.settle(rest)
+                await self._overlays.write_vip_table(rest)
             files.follow_leaving(rest, left.endpoints, self._effective_config(), self._deps.sandboxes.names)
 
     def _effective_config(self) -> NetworkConfig:

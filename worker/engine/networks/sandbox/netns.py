@@ -81,7 +81,9 @@ class SandboxKernel:
         await asyncio.to_thread(self._pool.close)
         await self.rules.close()
 
-    async def _run(self, function: Callable[Concatenate[Links, P], R], *args: P.args, **kwargs: P.kwargs) -> R:
+    async def _run_in_netlink_thread(
+        self, function: Callable[Concatenate[Links, P], R], *args: P.args, **kwargs: P.kwargs
+    ) -> R:
         """Run in the netlink thread, the owner of the `Links`. Raises Internal with the kernel's words."""
 
         def work() -> R:
@@ -109,37 +111,37 @@ class SandboxKernel:
 
     async def has_made(self, link: str) -> bool:
         """Whether this engine made the link."""
-        return await self._run(Links.owner, link) == self.table
+        return await self._run_in_netlink_thread(Links.owner, link) == self.table
 
     async def is_anothers(self, link: str) -> bool:
         """Whether another engine made the link."""
-        return await self._run(Links.owner, link) not in ("", self.table)
+        return await self._run_in_netlink_thread(Links.owner, link) not in ("", self.table)
 
     async def ensure_network(self, record: NetworkRecord) -> None:
         """Make the host's link of a network, unless the link is the user's. Idempotent. Raises Conflict when a link of
         another kind has the name."""
         if record.parent:
             if record.parent_made:
-                await self._run(Links.ensure_parent, record.parent, macvlan.parse_vlan(record.parent))
+                await self._run_in_netlink_thread(Links.ensure_parent, record.parent, macvlan.parse_vlan(record.parent))
                 faultpoint.reach("parent.made")
             return
         address = record.bridge_address
         plan = BridgePlan(record.bridge, address, record.mtu, filtered=not record.icc, owner=self.table)
         if record.ipv6 and record.pool6 is not None and record.get_option(OPTION_MODE6, "") != ISOLATED:
             plan = replace(plan, address6=f"{record.pool6.gateway}/{record.pool6.subnet.partition('/')[2]}")
-        await self._run(Links.ensure_bridge, plan)
+        await self._run_in_netlink_thread(Links.ensure_bridge, plan)
         faultpoint.reach("bridge.made")
 
     async def remove_networks(self, records: Iterable[NetworkRecord]) -> None:
         """Remove the host's links of networks, except links of the user's. Idempotent."""
         ours = [record.parent if record.parent_made else record.bridge for record in records]
-        await self._run(Links.remove_all, list(filter(None, ours)))
+        await self._run_in_netlink_thread(Links.remove_all, list(filter(None, ours)))
 
     async def remove_addresses(self, name: str, *, but: IPv4Interface) -> None:
-        await self._run(Links.remove_addresses, name, but)
+        await self._run_in_netlink_thread(Links.remove_addresses, name, but)
 
     async def remove_link(self, name: str) -> None:
-        await self._run(Links.remove, name)
+        await self._run_in_netlink_thread(Links.remove, name)
 
     async def forget_networks(self, *records: NetworkRecord) -> None:
         """When networks begin or end: forget the flows on their addresses. Old flows would count as established in the
@@ -161,7 +163,7 @@ class SandboxKernel:
         taken: list[PublishedPort] = []
         try:
             for requested in requested_items:
-                port = self.ports.take(requested)
+                port = self.ports.reserve(requested)
                 taken.extend(
                     PublishedPort(
                         protocol=requested.protocol,
@@ -173,17 +175,17 @@ class SandboxKernel:
                     for host_ip in requested.host_ips
                 )
         except BaseException:
-            self.give_back(taken)
+            self.release_ports(taken)
             raise
         return tuple(taken)
 
-    def give_back(self, published: Iterable[PublishedPort]) -> None:
+    def release_ports(self, published: Iterable[PublishedPort]) -> None:
         for port in published:
-            self.ports.give_back(port.protocol, port.host_ip, port.host_port)
+            self.ports.release_port(port.protocol, port.host_ip, port.host_port)
 
     async def make_namespace(self, path: Path, userns: Path | None = None) -> int:
         """Make a network namespace with loopback up. Answers the inode. On failure nothing is left."""
-        return await self._pool.run(_make, path, userns, self.spares.take() if userns is None else None)
+        return await self._pool.run(_create_namespace, path, userns, self.spares.take() if userns is None else None)
 
     async def publish(self, published: Sequence[PublishedPort]) -> None:
         """Lead ports to containers. The ports must be among the `wanted` ports of `HostRules` already."""
@@ -191,7 +193,7 @@ class SandboxKernel:
         for port in published:
             if port.protocol == "tcp" and ":" not in port.host_ip:
                 self.ports.reset_connections(port.host_ip, port.host_port)
-        self.port_proxy.carry(published)
+        self.port_proxy.forward_ports(published)
         await self._forget_flows(published)
         faultpoint.reach("ports.published")
 
@@ -204,7 +206,9 @@ class SandboxKernel:
             await self._forget_flows(published)
         finally:
             in_use = {(port.protocol, port.host_ip, port.host_port) for port in keeping}
-            self.give_back(port for port in published if (port.protocol, port.host_ip, port.host_port) not in in_use)
+            self.release_ports(
+                port for port in published if (port.protocol, port.host_ip, port.host_port) not in in_use
+            )
 
     async def _forget_flows(self, published: Sequence[PublishedPort]) -> None:
         udp = [port for port in published if port.protocol == "udp" and not port.direct]
@@ -215,7 +219,7 @@ class SandboxKernel:
 
     async def join(self, record: SandboxRecord, plan: EndpointPlan) -> None:
         """Make a link in the existing namespace of a sandbox."""
-        await self._run(Links.add_endpoint, plan, Path(record.netns))
+        await self._run_in_netlink_thread(Links.add_endpoint, plan, Path(record.netns))
         faultpoint.reach("link.made")
 
     async def remove_endpoint(self, record: SandboxRecord, endpoint: EndpointRecord) -> None:
@@ -233,7 +237,9 @@ class SandboxKernel:
             return await self.link_exists(endpoint.link)
         return await self._pool.run(_has_link, Path(record.netns), endpoint.interface)
 
-    async def unlink(self, record: SandboxRecord, left: Sequence[EndpointRecord], rest: Sequence[EndpointPlan]) -> None:
+    async def remove_endpoint_links(
+        self, record: SandboxRecord, left: Sequence[EndpointRecord], rest: Sequence[EndpointPlan]
+    ) -> None:
         """Remove the links of some endpoints of a running sandbox. Default routes by removed links lead by `rest` links
         from then on."""
         for endpoint in left:
@@ -291,10 +297,10 @@ class SandboxKernel:
 
     async def sweep(self, directory: Path, known: set[str]) -> None:
         """Remove namespace files that no record names."""
-        await self._pool.run(_sweep, directory, known)
+        await self._pool.run(_remove_unknown_namespaces, directory, known)
 
 
-def _make(path: Path, userns: Path | None, spare: BinaryIO | None) -> int:
+def _create_namespace(path: Path, userns: Path | None, spare: BinaryIO | None) -> int:
     if spare is None:
         links.make_sandbox(path, userns)
     else:
@@ -328,7 +334,7 @@ def _find_again(path: Path, inode: int) -> bool:
     return True
 
 
-def _sweep(directory: Path, known: set[str]) -> None:
+def _remove_unknown_namespaces(directory: Path, known: set[str]) -> None:
     if not directory.is_dir():
         return
     for path in directory.iterdir():

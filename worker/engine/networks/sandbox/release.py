@@ -26,7 +26,7 @@ class Releaser:
         """Whether addresses will be free soon."""
         return bool(self._tasks)
 
-    def begin(self, record: SandboxRecord) -> None:
+    def finish_in_background(self, record: SandboxRecord) -> None:
         """`finish` a whole sandbox in the background."""
         key = record.container_id, record.id
         task = self._tasks[key] = self._owner.spawn(self.finish(record), name=f"leave {record.id[:12]}")

@@ -30,14 +30,14 @@ class SandboxRestorer:
         self._resolver = resolver
         self._joiner = joiner
 
-    async def take_up(self) -> None:
+    async def load_sandboxes(self) -> None:
         """Read the records of all sandboxes, and hold the addresses and ports again."""
         stored = await self._deps.records.all(model.SANDBOXES, SandboxRecord)
         for sandbox in await self._drop_conflicting_records(list(stored.values())):
-            self._deps.sandboxes.take_up(sandbox)
+            self._deps.sandboxes.add_restored(sandbox)
             for port in sandbox.on_host:
                 key, ports = (port.protocol, port.host_ip, port.host_port), self._deps.kernel.ports
-                if ports.socket_of(*key) is None and not ports.hold_again(*key):
+                if ports.socket_of(*key) is None and not ports.reserve_after_restart(*key):
                     log.warning("published port is also used by another program port=%s", port.host_port)
 
     async def _drop_conflicting_records(self, stored: Sequence[SandboxRecord]) -> list[SandboxRecord]:

@@ -81,7 +81,7 @@ class SandboxStore:
             self.names.remove(endpoint)
         self.on_change(record.container_id)
 
-    def take_up(self, sandbox: SandboxRecord) -> None:
+    def add_restored(self, sandbox: SandboxRecord) -> None:
         """Add a sandbox of the daemon's last run, and allocate its addresses."""
         self.remember(sandbox)
         for endpoint in sandbox.endpoints:

@@ -66,7 +66,7 @@ def render_rules(plan: WireGuardPlan, peer_port: int, *, subnet_in_use: bool = F
         outside.append(f"{_vxlan_match(plan)} drop")
     chains = {
         "input": [*_input_rules(plan, peer_port), *outside],
-        "forward": _forward(),
+        "forward": _forward_rules(),
         "output": [*_output_rules(), *outside],
     }
     lines = [REMOVE_RULES, f"table inet {TABLE} {{"]
@@ -89,7 +89,7 @@ def _input_rules(plan: WireGuardPlan, peer_port: int) -> Iterator[str]:
     yield 'iifname "lo" accept'
 
 
-def _forward() -> Iterator[str]:
+def _forward_rules() -> Iterator[str]:
     """A manager relays. Containers must not send with their host's address in the tunnel."""
     yield f'iifname "{LINK}" oifname != "{LINK}" drop'
     yield f'oifname "{LINK}" iifname != "{LINK}" drop'

@@ -80,7 +80,7 @@ class WireGuard:
                 self._awaits_managers = True
             elif self._plan.phase > Phase.PREPARED:  # a client that connects during a boot must not stop the overlays
                 self._taken_subnet = IPv4Interface(self._plan.address).network
-            await self._check(new=True)
+            await self._check_tunnel(new=True)
             await self._pool.run(self._restore_endpoints)
         self._owner.supervise(self._reconcile_periodically, name="reconciler", on_failure=OnFailure.RESTART)
 
@@ -129,7 +129,7 @@ class WireGuard:
             if plan.phase is not Phase.OFF:
                 await to_its_end(self._pool.run(write_durably, self._plan_file, msgspec.json.encode(plan)))
             self._plan, self._awaits_managers = plan, False
-        await to_its_end(self._check(new=True))
+        await to_its_end(self._check_tunnel(new=True))
 
     @property
     def plan(self) -> WireGuardPlan:
@@ -158,22 +158,22 @@ class WireGuard:
             self._wake.clear()
             if self.report is not None:
                 with mark_busy():
-                    await self._check(new=False)
+                    await self._check_tunnel(new=False)
                 await self._confirm_peers()
                 await self._check_peers()
                 await self._pool.run(self._save_endpoints)
 
-    async def _check(self, *, new: bool) -> None:
+    async def _check_tunnel(self, *, new: bool) -> None:
         async with self._lock:
             plan, report = self._plan, self.report or WireGuardReport()
             try:
                 if plan.phase is Phase.OFF:
                     await self._remove()
-                    self._set(None)
+                    self._set_report(None)
                     return
                 behind_nat = await self._write(plan, new=new)
             except (ShoalError, OSError) as error:
-                self._set(replace(report, applied="", error=str(error)))
+                self._set_report(replace(report, applied="", error=str(error)))
                 self._since_s = asyncio.get_running_loop().time()
                 if new:
                     self._wake.set()
@@ -185,7 +185,7 @@ class WireGuard:
             report = replace(report, public_key=self._keys[1], behind_nat=behind_nat, checking=checking)
             if not plan.check:
                 report = replace(report, applied=plan.version if self._in_force else report.applied, error="")
-            self._set(report)
+            self._set_report(report)
             if new:
                 self._wake.set()
 
@@ -289,10 +289,10 @@ class WireGuard:
         if plan is not self._plan or self.report is None:
             return
         if not silent:
-            self._set(replace(self.report, applied=plan.version, error=""))
+            self._set_report(replace(self.report, applied=plan.version, error=""))
         elif asyncio.get_running_loop().time() - self._since_s > PATIENCE_S:
             hint = firewall_hint(plan.port)
-            self._set(replace(self.report, error=f"no response from {', '.join(silent[:5])}: {hint}"))
+            self._set_report(replace(self.report, error=f"no response from {', '.join(silent[:5])}: {hint}"))
 
     async def _check_peers(self) -> None:
         """In every phase, so also for a node that joins later, and for a firewall that is closed later."""
@@ -301,9 +301,11 @@ class WireGuard:
         checks = self._peers
         await checks.run([address for peer in self._plan.peers for address in peer.addresses])
         if checks is self._peers and self.report is not None:
-            self._set(replace(self.report, silent=checks.silent, checking=self.report.checking and checks.undecided))
+            self._set_report(
+                replace(self.report, silent=checks.silent, checking=self.report.checking and checks.undecided)
+            )
 
-    def _set(self, report: WireGuardReport | None) -> None:
+    def _set_report(self, report: WireGuardReport | None) -> None:
         if report != self.report:
             if report is not None and report.error and (self.report is None or report.error != self.report.error):
                 log.error("WireGuard does not work error=%r", report.error)
