@@ -17,7 +17,7 @@ NODES_MAX: Final = 5
 """For each volume that a slot has left behind."""
 
 
-def is_unprotected(service: Service) -> bool:
+def may_start_without_its_volumes(service: Service) -> bool:
     return _may_miss_data(service) and not volume_policy(service.spec.labels)
 
 
@@ -26,7 +26,7 @@ def reports_left_volumes(service: Service, slot: SlotStatus) -> bool:
     may have missed a volume that no label protected."""
     if stays_with_data(service.spec.labels):
         return slot.always_stays and _may_miss_data(service)
-    return is_unprotected(service)
+    return may_start_without_its_volumes(service)
 
 
 def _may_miss_data(service: Service) -> bool:
@@ -50,7 +50,7 @@ def written_volumes(service: Service, number: int, *, with_shared_names: bool = 
 
 def with_left_volumes(service: Service, number: int, slot: SlotStatus, new_home: str) -> SlotStatus:
     """The slot once its task has started on another node than its home."""
-    if not is_unprotected(service):
+    if not may_start_without_its_volumes(service):
         return slot
     is_alone = sum(not other.removed_at for other in service.slots.values()) <= 1
     left = dict(slot.left_volumes)

@@ -50,7 +50,7 @@ def dependencies_of(view: View, service: Service) -> list[Service]:
 
 
 def has_finished(view: View, service: Service) -> bool:
-    return TaskState.COMPLETE in final_task_states(view, service)
+    return TaskState.COMPLETE in slot_outcomes_if_finished(view, service)
 
 
 def has_failed(view: View, service: Service) -> bool:
@@ -60,10 +60,10 @@ def has_failed(view: View, service: Service) -> bool:
     mounts = spec.task_template.container_spec.mounts
     has_data = BACKUP in spec.labels or any(mount.type == "volume" and mount.source for mount in mounts)
     runs_once = policy is not None and policy.condition == "none" and not has_data
-    return (spec.mode.is_job or runs_once) and TaskState.FAILED in final_task_states(view, service)
+    return (spec.mode.is_job or runs_once) and TaskState.FAILED in slot_outcomes_if_finished(view, service)
 
 
-def final_task_states(view: View, service: Service) -> set[TaskState]:
+def slot_outcomes_if_finished(view: View, service: Service) -> set[TaskState]:
     """The state of each slot's last task, once no further task will start; otherwise empty."""
     if not cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
         return set()

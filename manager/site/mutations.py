@@ -144,7 +144,7 @@ def _release_restored_service(operation: ops.ReleaseRestoredService, batch: Batc
     successors = restore.successors | operation.nodes
     moved = homes.with_successors(service, successors)
     if is_replicated(service.spec.labels):
-        moved = _with_empty_members(view, moved, batch.now)
+        moved = _unpin_unrestored_members(view, moved, batch.now)
     if moved != service:
         batch.put_state(moved)
     location = location_of(view, service.spec.labels)
@@ -152,7 +152,7 @@ def _release_restored_service(operation: ops.ReleaseRestoredService, batch: Batc
         batch.put(replace(location, node_id=successors[location.node_id]))
 
 
-def _with_empty_members(view: View, service: Service, now: int) -> Service:
+def _unpin_unrestored_members(view: View, service: Service, now: int) -> Service:
     """The members that have no volumes here may take any free node, once one that has the data has started."""
     restored = {
         number

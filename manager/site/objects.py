@@ -166,7 +166,7 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             outcome = "failed" if contents.has_failed(old, service) else "finished"
             yield f"{name} had {outcome}, and is not restored. The next deployment runs it again"
             continue
-        if TaskState.FAILED in contents.final_task_states(old, service):
+        if TaskState.FAILED in contents.slot_outcomes_if_finished(old, service):
             yield f"{name} had failed, and runs again"
         elif contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"

@@ -19,7 +19,7 @@ DOCUMENT: dict[str, Any] = {
 }
 
 
-def test_stats_at_the_current_api_version() -> None:
+def test_stats_are_unchanged_from_api_1_25() -> None:
     assert adapt_to_version(DOCUMENT, (1, 25)) is DOCUMENT
 
 

@@ -26,7 +26,7 @@ def test_a_dockerfile_means_the_same_in_any_encoding(tmp_path: Path, encoding: s
     assert parse(text) == parse(TEXT)
 
 
-def test_carriage_return_line_endings() -> None:
+def test_cr_ends_lines_only_in_files_without_lf() -> None:
     """A carriage return alone ends lines where nothing else does; elsewhere it is a blank."""
     plain = "FROM busybox\nCMD ls\n"
     assert parse(plain.replace("\n", "\r")) == parse(plain)

@@ -389,7 +389,7 @@ async def test_refused_fields_are_named(bench: Bench) -> None:
         await bench.create(host={"binds": ["aa:/x", "bb:/x"]})
 
 
-async def test_joining_a_container_that_does_not_run(bench: Bench) -> None:
+async def test_joining_a_containers_network_fails_until_it_runs(bench: Bench) -> None:
     other = await bench.create("other")
     joined = await bench.create("joined", host={"network_mode": "container:other"})
     with pytest.raises(Conflict, match="a non running container: container other is created") as raised:

@@ -110,7 +110,7 @@ async def test_a_token_that_runs_out_during_an_upload(
     assert ("app", "v1") in registry.manifests
 
 
-async def test_push_of_an_unknown_image(registries: Registries, registry: RegistryServer) -> None:
+async def test_push_of_an_unknown_image_raises_not_found(registries: Registries, registry: RegistryServer) -> None:
     with pytest.raises(NotFound, match=f"An image does not exist locally with the tag: {registry.host}/none"):
         await registries.push(f"{registry.host}/none", "v1", None, lambda _message: None)
 

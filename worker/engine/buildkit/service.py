@@ -124,7 +124,7 @@ class Service:
             if request.frontend:
                 built = await self._build(build, owner, _parse_solve_request(request, owner), request)
             else:
-                built = _images_chosen_by_client(build, await build.wait_for_return())
+                built = _result_images_from_client(build, await build.wait_for_return())
             response = await self._export(build, owner, built, caches)
             self.history.record_response(request.ref, response)
             return ControlSolved(response=response)
@@ -331,7 +331,7 @@ def _refuse_graph(definition: Definition | None) -> None:
         raise NotSupported("graphs of steps (LLB) are not offered: only Dockerfiles are built")
 
 
-def _images_chosen_by_client(build: Build, returned: ReturnRequest) -> Built | None:
+def _result_images_from_client(build: Build, returned: ReturnRequest) -> Built | None:
     """The images that the client chose; None for none. Raises Failed with the client's error."""
     if returned.error is not None and (returned.error.code or returned.error.message):
         raise Failed(returned.error)
