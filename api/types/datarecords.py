@@ -52,3 +52,5 @@ class DataRecord(Record, frozen=True, kw_only=True):
     """A node was down when the service's data was found to be new, so that node may have older data."""
     hostname: str = ""
     """The host name under which the first replica has written the data (`manager.data.hostnames`)."""
+    awaited_restore: bool = False
+    """At its last removal, the service was still waiting for `shoal site restore` to bring back its data."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -44,12 +43,14 @@ def mounts_of(spec: ServiceSpec, recorded: Iterable[RecordedMount] = ()) -> list
     ]
 
 
-def select_lasting_mounts(mounts: Iterable[RecordedMount], spec: ServiceSpec) -> list[RecordedMount]:
-    """Return those that stay recorded if the spec drops them: for the places that they have left, or because a tmpfs
-    has their path, so that the next volume there is compared with their data."""
-    container = spec.task_template.container_spec
-    in_memory = {posixpath.normpath(mount.target) for mount in container.mounts if mount.type == "tmpfs"}
-    return [mount for mount in mounts if mount.left or mount.target in in_memory]
+def select_lasting_mounts(record: DataRecord) -> list[RecordedMount]:
+    """Return the mounts that a deployment drops without a successor. They stay recorded, so that the next volume at
+    such a path is compared with their data."""
+    accepted = record.accepted or []
+    targets = {mount.target for mount in accepted}
+    continuing = {name_for_slot(place, 1) for mount in accepted for place in (mount.place, *mount.left)}
+    dropped = [mount for mount in record.mounts if mount.target not in targets]
+    return [mount for mount in dropped if name_for_slot(mount.place, 1) not in continuing][-KEPT_MAX:]
 
 
 def image_of(spec: ServiceSpec) -> str:
@@ -252,10 +253,7 @@ def settle_after_update(view: View, service: Service, *, has_run: bool) -> Servi
         return replace(service, data=_without_consent(record, tried))
     if not has_run or not all(have_them):
         return service
-    targets = {mount.target for mount in record.accepted}
-    continuing = {place for mount in record.accepted for place in (mount.place, *mount.left)}
-    dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in continuing]
-    mounts = [*select_lasting_mounts(dropped, service.spec)[-KEPT_MAX:], *record.accepted]
+    mounts = [*select_lasting_mounts(record), *record.accepted]
     return replace(service, data=replace(record, mounts=mounts, accepted=None))
 
 
@@ -295,7 +293,13 @@ def record_after_removal(view: View, service: Service) -> DataLocation | None:
     stack, name, first = stack_of(service.spec), service.spec.name, service.slots.get(1)
     identifier = location_id(stack, f"service {name}")  # no volume has a space in its name
     row = view.get(DataLocation, identifier) or DataLocation(id=identifier, stack=stack, name=name, node_id="")
-    return replace(row, node_id=first.home if first is not None else "", removed=replace(record, command=""))
+    record = replace(record, command="", awaited_restore=awaits_restore(view, service))
+    return replace(row, node_id=first.home if first is not None else "", removed=record)
+
+
+def awaits_restore(view: View, service: Service) -> bool:
+    restore = view.site_restore()
+    return restore is not None and service.id in restore.held
 
 
 def removed_records(view: View, stack: str) -> dict[str, DataLocation]:

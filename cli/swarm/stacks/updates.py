@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, OutOfSequence
 from api.types.dataplan import DataRequest, RefusalCode
@@ -26,6 +28,7 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import service_named, services_named, tasks_of
+from cli.swarm.deploy.apply.handover import nodes_that_report
 from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, is_same_template, judge
 from cli.swarm.deploy.apply.rollout import UNSCHEDULABLE_S
 from cli.swarm.deploy.model import ONE_OFF
@@ -262,9 +265,13 @@ def _assess_progress(client: Client, update: _Sent, report: ServiceReport) -> Pr
         is_superseded = stored["Mode"] != update.spec["Mode"]
     if is_superseded and state.phase is not Phase.FAILED:
         return Progress(Phase.FAILED, "another command has changed it since")
-    leaving = [task for task in tasks if task.desired_state == "remove" and task.status.state == "running"]
-    if state.phase is Phase.DONE and (leaving or report.running_tasks > report.desired_tasks):
+    if state.phase is not Phase.DONE:
+        return state
+    leaving = {task.node_id for task in tasks if task.desired_state == "remove" and task.status.state == "running"}
+    if report.running_tasks > report.desired_tasks or (leaving and leaving & nodes_that_report(client)):
         return Progress(Phase.WORKING, f"{state.text}, stopping the others")
+    if leaving:
+        return replace(state, text=f"{state.text}; tasks on a node that is down stop when it returns")
     return state
 
 

@@ -108,7 +108,7 @@ def _declared_record(service: Planned, count: int | None) -> DataRecord:
     if count:  # a file that only stops the service says nothing about its replicas
         record = replace(record, replicas=count)
     accepted = {mount.target: mount for mount in record.accepted or ()}
-    lasting = {mount.target for mount in records.select_lasting_mounts(record.mounts, service.spec)} - accepted.keys()
+    lasting = {mount.target for mount in records.select_lasting_mounts(record)}
     remaining = {mount.target: mount for mount in record.mounts if mount.target not in lasting}
     return replace(record, accepted=None) if remaining == accepted else record
 

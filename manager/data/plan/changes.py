@@ -18,7 +18,7 @@ from api.types.volumesets import VolumeSet
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import describe_place, is_path, name_for_slot, replicas_of, slots_of
-from manager.data.plan import copies, paths, subpaths
+from manager.data.plan import copies, lost, paths, subpaths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import stays_with_data
@@ -39,6 +39,7 @@ def check(plan: Plan) -> None:
         _check_mounts(plan, service, predecessors)
         _check_new_volumes(plan, service)
         _check_node(plan, service)
+        lost.check(plan, service)
     if plan.request.is_restore:
         _note_undone_changes(plan)
 
@@ -122,8 +123,8 @@ def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: Pr
             return earlier._replace(mount=replace(earlier.mount, place=place))
         later += names
     # Only volumes that were seen count as empty. A lost one that was created again does not.
-    lost = {name for volume_set in plan.view.all(VolumeSet) for name in volume_set.missing}
-    if lost.isdisjoint(later) and all(map(plan.copies_of, later)):
+    missing = {name for volume_set in plan.view.all(VolumeSet) for name in volume_set.missing}
+    if missing.isdisjoint(later) and all(map(plan.copies_of, later)):
         plan.result.harmless.append(name_for_slot(mount.place, 1))
     return earlier
 
@@ -206,7 +207,7 @@ class _Judge:
         plan = self._plan
         old = name_for_slot(earlier.place, slot)
         new = name_for_slot(mount.place, slot)
-        remedy = _describe_remedy(plan, earlier, new)
+        remedy = _describe_remedy(plan, earlier, mount)
         if not plan.copies_of(new):
             return _Objection(copies.describe_emptiness(plan, old), remedy)
         if plan.request.is_rollback and is_path(old) and is_path(new):
@@ -237,10 +238,10 @@ class _Judge:
         return None
 
 
-def _describe_remedy(plan: Plan, earlier: RecordedMount, new: str) -> str:
-    if plan.request.is_rollback or earlier.is_anonymous:
+def _describe_remedy(plan: Plan, earlier: RecordedMount, mount: RecordedMount) -> str:
+    if plan.request.is_rollback or earlier.is_anonymous or mount.is_anonymous:
         return copies.advise_keeping_mount(plan, earlier)
-    if is_path(earlier.place) or is_path(new):
+    if is_path(earlier.place) or is_path(mount.place):
         return f"{copies.advise_keeping_mount(plan, earlier)}, or stop the service and move the files"
     return f"To keep the data, give the volume name: {copies.quote_for_yaml(earlier.place)} in the file"
 

@@ -10,6 +10,7 @@ from api.types.datarecords import SLOT, RecordedMount
 from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node
+from api.types.swarm import ServiceSpec
 from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
 from manager.data.locations import location_of
@@ -23,7 +24,11 @@ def as_location(stored: DataLocation) -> Location:
 
 def find_allowed_nodes(plan: Plan, group: Iterable[Planned]) -> set[str]:
     """The nodes that meet the constraints of all these services."""
-    wanted = constraints.parse(text for service in group for text in constraints_of(service.spec))
+    return nodes_for_specs(plan, (service.spec for service in group))
+
+
+def nodes_for_specs(plan: Plan, specs: Iterable[ServiceSpec]) -> set[str]:
+    wanted = constraints.parse(text for spec in specs for text in constraints_of(spec))
     return {node.id for node in plan.view.all(Node) if constraints.are_satisfied(wanted, node)}
 
 

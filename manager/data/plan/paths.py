@@ -52,7 +52,7 @@ def _earlier_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
         present = {(mount.target, mount.place) for mount in mounted}
         return [mount for mount in service.record.mounts if (mount.target, mount.place) in present]
     name = _earlier_name(plan, service)
-    return service.record.mounts if name == service.name else plan.records[name].mounts
+    return plan.last_mounts_of(name) if name in plan.records else []
 
 
 def _earlier_name(plan: Plan, service: Planned) -> str:
@@ -76,7 +76,7 @@ def _replaced_services(plan: Plan, service: Planned) -> list[str]:
 
 def _find_unclaimed_mounts(plan: Plan, name: str) -> list[RecordedMount]:
     """Return the mounts of a leaving service that no successor takes over."""
-    return [mount for mount in plan.records[name].mounts if not plan.is_taken_over(name, mount)]
+    return [mount for mount in plan.last_mounts_of(name) if not plan.is_taken_over(name, mount)]
 
 
 def _is_unrelated(plan: Plan, name: str, service: Planned) -> bool:
@@ -172,14 +172,16 @@ def check(
     gained = [mount for mount in service.mounts if name_for_slot(mount.place, 1) not in had]
     new_targets = {mount.target for mount in new}
     if not plan.request.is_restore:
-        _check_hidden_files(plan, service, new_targets)
+        # The record of a path that was dropped earlier does not cover what the mount around it has got since.
+        recorded = {mount.target for mount in plan.records.get(name, service.record).mounts}
+        _check_hidden_files(plan, service, new_targets | recorded)
         _check_dropped(plan, service, dropped, gained)
         _check_moved(plan, service)
     # Data to which another service goes on writing does not become outdated.
     dropped = [mount for mount in dropped if plan.is_given_up(mount)]
     successor = next((mount for mount in gained if mount.target in new_targets), None)
     # The transaction that stores this cannot ask the nodes, so it must not depend on what they have.
-    is_only_data = len(service.record.mounts) == len(service.mounts) == 1
+    is_only_data = name == service.name and len(_earlier_mounts(plan, service)) == len(service.mounts) == 1
     is_named = plan.is_named([name_for_slot(mount.place, 1) for mount in (*gained, *dropped)])
     if successor is None or not dropped or not (is_only_data or is_named):
         return None

@@ -32,6 +32,9 @@ class _Indexes:
             for mount in reversed(record.mounts)
             for identity in plan.identities_of(mount.place, record.replicas)
         }
+        last = {mount.place for mount in plan.last_mounts_of(name)}
+        self.dropped_places = {mount.place for mount in record.mounts} - last
+        """Those that an earlier deployment has dropped."""
         present = plan.view.service_named(name)
         spec = plan.spec_after(present) if present is not None else None
         self.kept_places = {place.name for place in places_of(spec)} if spec is not None else set()
@@ -99,7 +102,7 @@ class Predecessors:
 
     def _find_recorded(self, service: Planned, mount: RecordedMount, dropped: MountIndex) -> Predecessor | None:
         """Return the service's own data at that path, or else the same data, or data that has left this place."""
-        names = list(self._indexes)
+        names = sorted(self._indexes, key=lambda name: mount.place in self._indexes[name].dropped_places)
         if service.before is not None and service.name in self._indexes:
             # The path decides, wherever the mount's volume was before, and wherever the earlier one goes.
             if (at_path := self._indexes[service.name].mounts.at(mount.target)) is not None:

@@ -203,6 +203,14 @@ class Plan:
                 owners.setdefault(place, []).append(name)
         return owners
 
+    def last_mounts_of(self, name: str) -> list[RecordedMount]:
+        """Return the recorded mounts of a service, without those at paths that it has dropped earlier."""
+        mounts, spec = self.records[name].mounts, self.earlier_spec(name)
+        if spec is None:
+            return mounts
+        targets = {place.target for place in places_of(spec)}
+        return [mount for mount in mounts if mount.target in targets]
+
     def owners_of(self, place: str) -> list[str]:
         """Return the stack's services, present or removed, whose records have this place."""
         return self._owners.get(name_for_slot(place, 1), [])

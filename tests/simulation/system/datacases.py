@@ -259,6 +259,37 @@ async def a_move_supersedes_a_failover_whose_target_has_died(user):
     await _supersede(user, "move", "w7")
 
 
+async def _lose_node_of_database(user):
+    world, database = user.world, replace(DB, moves=False)
+    await world.add_host("w9")
+    await _deploy(user, replace(database, node="w9"))
+    await _deploy(user, database)
+    await world.sleep(20)
+    world.hosts["w9"].power_off()
+    user.lose_disk(world.hosts["w9"])
+    user.disturb()
+    await world.sleep(40)
+    return database
+
+
+@case
+async def a_service_with_a_lost_node_can_stop_but_does_not_return_empty(user):
+    world = user.world
+    database = await _lose_node_of_database(user)
+    user.scaled = True  # a service that was stopped on purpose needs no alert
+    command = await world.shoal("scale", "shop_db=0", "--timeout=30")
+    assert command.status == 0, command.output
+    assert "a node that is down" in command.output
+    await world.docker("node", "rm", "--force", "w9")
+    await world.sleep(20)
+    await world.docker("service", "rm", DB.full_name)
+    await world.add_host("w9")
+    await world.sleep(70)
+    assert "shop_data was on a node that has left the swarm" in await _deploy(user, database, status=1)
+    await _deploy(user, database, options=["--allow-empty-volumes=shop_data"])
+    assert _volumes(world) == ["shop_data"]
+
+
 WITH_OLD_CLIENT = {a_rename_by_another_client_never_gets_two_writers}
 """These cases leave out the steps of the client of 0.4.0 in a checkout without that release."""
 

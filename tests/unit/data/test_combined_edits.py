@@ -190,3 +190,21 @@ def test_a_new_service_may_take_the_former_name_of_a_renamed_one():
 def test_a_renamed_service_keeps_its_path_whichever_service_has_recorded_a_shared_volume_first(first):
     assert find_refused_places(first, {"pg": make_service("data:/db", "new:/db/data")} | BACKUP_TOOL) == ["new"]
     assert find_refused_places(first, {"pg": make_service("data:/db/data", "new:/logs")} | BACKUP_TOOL) == []
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+def test_a_path_keeps_its_record_while_it_has_no_mount(name):
+    files = DATABASE, {"db": make_service()}, {"db": make_service()}
+    kept, changed = {name: DATABASE["db"]}, {name: make_service("new:/db/data")}
+    assert find_refused_places(*files, changed) == ["new"]
+    assert find_refused_places(*files, changed, kept, filled=["data", "new"]) == ["data"]
+    assert find_refused_places(*files, changed, filled=[]) == []
+    assert find_refused_places(*files, kept) == []
+    assert find_refused_places(*files, {name: make_service("new:/logs")}) == []
+
+
+def test_a_renamed_service_does_not_continue_one_that_has_stopped_sharing_its_volume():
+    swarm, tool = Swarm(), {"tool": make_service(image="tool")}
+    swarm.deploy(BACKUP_TOOL | DATABASE)
+    swarm.deploy(tool | DATABASE)
+    assert swarm.deploy(tool | {"web": DATABASE["db"]}, copy("data", "w1")).replaces == {"s_web": "s_db"}

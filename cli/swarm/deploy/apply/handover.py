@@ -64,7 +64,7 @@ def _writing_task(client: Client, service: Deployed, sources: Collection[str]) -
     """Its ID; empty if there is none."""
     tasks = call_with_retries(partial(tasks_of, client, service.id))
     writers = [task for task in tasks if task.status.state in _ACTIVE and _writes_to_sources(task, sources)]
-    nodes = call_with_retries(partial(_nodes_that_report, client)) if writers else set()
+    nodes = call_with_retries(partial(nodes_that_report, client)) if writers else set()
     return next((task.id for task in writers if task.node_id in nodes), "")
 
 
@@ -78,7 +78,7 @@ def _mounts_any(service: Deployed, sources: Collection[str]) -> bool:
     return writes and replicas_of(service.spec, None) > 0
 
 
-def _nodes_that_report(client: Client) -> set[str]:
+def nodes_that_report(client: Client) -> set[str]:
     """A node that is down reports no end. Its data may have been restored elsewhere."""
     return {node.id for node in client.get("/nodes", list[NodeView]) if node.status.state != "down"}
 
@@ -100,7 +100,7 @@ def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     if not writers:
         return []
     services = {service.id: service for service in client.get("/services", list[ServiceView])}
-    nodes = _nodes_that_report(client)
+    nodes = nodes_that_report(client)
     writing = []
     for task in writers:
         if task.node_id not in nodes:

@@ -32,7 +32,7 @@ from api.types.volumelocations import (
 from manager.data.places import replicas_of
 from manager.data.plan import replicas
 from manager.data.plan.copies import find_allowed_nodes, host_directories_of
-from manager.data.plan.placement import constraints, groups, services
+from manager.data.plan.placement import constraints, globalmode, groups, services
 from manager.data.plan.placement.choices import Choices, mounts_in
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, has_shared_node
@@ -56,6 +56,7 @@ def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
     for service in plan.services:
         for path in host_directories_of(service, read_only=True):
             services.assign_reader(choices, service, path)
+        globalmode.check(plan, service)
         services.locate_replicas(choices, service)
         services.locate_bind_mounts(choices, service)
         replicas.check(plan, service, choices.locations.get(service.name))

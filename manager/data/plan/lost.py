@@ -1,0 +1,39 @@
+"""A service waits for data that is lost. Removing it and deploying it again is no consent to start empty. Pure."""
+
+from __future__ import annotations
+
+from api.types.objects import Node
+from manager.data import records
+from manager.data.places import describe_place, is_path, name_for_slot, slots_of
+from manager.data.plan.state import Plan, Planned
+from manager.labels import disposable
+from manager.labels.definitions import PREFER, is_replicated, volume_policy
+
+
+def check(plan: Plan, service: Planned) -> None:
+    labels = service.spec.labels
+    if plan.request.is_restore or volume_policy(labels) == PREFER:
+        return
+    # Any member of a replicated service can fill the others.
+    slots = slots_of(service.replicas if is_replicated(labels) else 1)
+    for mount in service.mounts:
+        name = name_for_slot(mount.place, 1)
+        if name in service.earlier_places or disposable.covers_path(labels, mount.target):
+            continue
+        exists = any(plan.has_data(name_for_slot(mount.place, slot)) for slot in slots)
+        if not exists and (reason := _describe_loss(plan, name)):
+            remedy = "To keep the data, bring it back first, for example with shoal volume restore"
+            plan.refuse_unless_allowed([service], f"{describe_place(name)} {reason}", remedy, places=[name])
+
+
+def _describe_loss(plan: Plan, place: str) -> str:
+    """Return why no node has the data of the last service with this place; empty if a user may have deleted it."""
+    owner = next(iter(plan.owners_of(place)), "")
+    present, row = plan.view.service_named(owner), plan.removed.get(owner)
+    is_awaited = present is not None and records.awaits_restore(plan.view, present)
+    if is_awaited or (row is not None and plan.records[owner].awaited_restore):
+        return "has not been brought back by shoal site restore"
+    # `placement` refuses a directory of such a node.
+    if row is not None and row.node_id and plan.view.get(Node, row.node_id) is None and not is_path(place):
+        return "was on a node that has left the swarm"
+    return ""
