@@ -115,9 +115,10 @@ def may_have_data(plan: Plan, place: str) -> bool:
 
 
 def is_job(plan: Plan, name: str) -> bool:
-    """A job fills a volume for the user. Any other service has its own data there, even if it now leaves the file."""
+    """A job fills a volume for the user. Any other service has its own data there, even if it now leaves the file.
+    So has a scheduled job, such as one that makes dumps."""
     spec = plan.earlier_spec(name)
-    return spec is not None and (spec.mode.is_job or SCHEDULE in spec.labels)
+    return spec is not None and spec.mode.is_job and SCHEDULE not in spec.labels
 
 
 def describe_emptiness(plan: Plan, old: str) -> str:

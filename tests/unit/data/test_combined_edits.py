@@ -135,6 +135,8 @@ def test_only_a_job_fills_a_volume_for_another_service(owner, target):
     job = owner | {"deploy": {"mode": "replicated-job"}}
     assert find_refused_places(DATABASE | {"other": owner}, second, filled=["data", "new"]) == ["new"]
     assert find_refused_places(DATABASE | {"other": job}, second, filled=["data", "new"]) == []
+    scheduled = owner | {"deploy": {"mode": "replicated-job", "labels": {"shoal.schedule": "@daily"}}}
+    assert find_refused_places(DATABASE | {"other": scheduled}, second, filled=["data", "new"]) == ["new"]
 
 
 @pytest.mark.parametrize(
