@@ -161,6 +161,21 @@ async def an_update_waits_while_a_host_is_down(user):
 
 
 @case
+async def a_waiting_update_does_not_hold_back_a_fix_of_another_service(user):
+    world = user.world
+    await start_with_a_member_on_the_worker(user)
+    await lose_worker(user)
+    web = replace(WEB, depends_on=("db",))
+    updated = replace(MEMBERS, setting=2)
+    for _ in range(2):
+        await deploy(user, WEB, updated, options=["--timeout=30"], status=1)
+    output = await deploy(user, replace(web, setting=2), updated, options=["--timeout=60"])
+    assert "its update is not finished" in output, output
+    assert [container.env["SETTING"] for container in world.containers(web.full_name)] == ["2"]
+    assert [container.env["SETTING"] for container in members(world).values()] == ["1", "1"]
+
+
+@case
 async def a_flag_updates_a_broken_cluster(user):
     world = user.world
     await start_with_a_member_on_the_worker(user)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from api.rules.taskerrors import NO_SUITABLE_NODE
+from api.rules.taskerrors import NO_SUITABLE_NODE, WAITING_FOR_MEMBERS
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import TaskView
 from cli.swarm.deploy.apply.progress import find_given_up
@@ -25,12 +25,24 @@ class Baseline(msgspec.Struct, frozen=True):
     """Those without a running task."""
 
 
-def take_baseline(report: ServiceReport, *, replaces_tasks: bool) -> Baseline:
+def take_baseline(report: ServiceReport, *, replaces_tasks: bool, awaits_members: bool) -> Baseline:
     """An update that is not over, or a version that has never served, belongs to an earlier deployment that has not
-    succeeded. To deploy again is the way to complete that one, so its result still counts."""
+    succeeded. To deploy again is the way to complete that one, so its result still counts.
+
+    Args:
+        awaits_members: whether that includes an update which is held back for a majority's sake. Such a service
+            serves, and may wait for a host for days, so it must not keep a fix of another one from being deployed.
+    """
     is_unfinished = report.rollout is not None and report.rollout.state in ("updating", "paused")
-    keeps_tasks = not replaces_tasks and report.has_served and not is_unfinished
+    is_settled = report.has_served and not is_unfinished
+    is_excused = bool(_describe_held_update(report)) and not awaits_members
+    keeps_tasks = not replaces_tasks and (is_settled or is_excused)
     return Baseline(True, keeps_tasks, frozenset(waiting.slot for waiting in report.waiting if waiting.slot))
+
+
+def _describe_held_update(report: ServiceReport) -> str:
+    message = report.rollout.message if report.rollout is not None else ""
+    return message if message.startswith(WAITING_FOR_MEMBERS) else ""
 
 
 def find_excused_slots(baseline: Baseline, report: ServiceReport, tasks: Sequence[TaskView]) -> dict[int, str]:
@@ -78,6 +90,8 @@ def has_unplaced_replica(report: ServiceReport, tasks: Sequence[TaskView]) -> bo
 
 def describe_missing(name: str, report: ServiceReport, excused: dict[int, str]) -> str:
     """Returns the warning about a service that the deployment has not waited for; empty if it lacks nothing."""
+    if held := _describe_held_update(report):
+        return f"{name}: its update is not finished, which does not fail the deployment: {held}"
     reasons = {waiting.slot: waiting.reason for waiting in report.waiting} | excused
     if not reasons:
         return ""

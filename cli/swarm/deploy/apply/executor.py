@@ -45,7 +45,12 @@ class Executor:
         changes.prepare()
         with Progress(sys.stdout) as display:
             rollout = Rollout(
-                self._client, changes, display, self._lock.confirm, send_logins=self._args.with_registry_auth
+                self._client,
+                changes,
+                display,
+                self._lock.confirm,
+                send_logins=self._args.with_registry_auth,
+                ignore_majority=self._args.ignore_majority,
             )
             rollout.run(self._args.timeout, detach=self._args.detach, atomic=atomic)
         output.warn(*rollout.warnings)

@@ -123,11 +123,19 @@ class _ChangedSincePlan(InvalidArgument):
 
 class Rollout:
     def __init__(
-        self, client: Client, changes: Changes, display: Display, confirm: Callable[[], None], *, send_logins: bool
+        self,
+        client: Client,
+        changes: Changes,
+        display: Display,
+        confirm: Callable[[], None],
+        *,
+        send_logins: bool,
+        ignore_majority: bool = False,
     ) -> None:
         """`confirm` is called before each change, and raises an error to prevent it."""
         self._client, self._changes, self._display, self._send_logins = client, changes, display, send_logins
         self._confirm = confirm
+        self._ignore_majority = ignore_majority
         self._waiting = list(changes.stack.services)
         self._watches: dict[str, _Watch] = {}
         self._width = max((len(service.spec.name) for service in self._waiting), default=0)
@@ -290,7 +298,10 @@ class Rollout:
             report, tasks = call_with_retries(partial(self._read, identifier))
             old = frozenset(task.id for task in tasks)
             before = call_with_retries(partial(self._fetch_service, identifier))
-            baseline = take_baseline(report, replaces_tasks=spec.name in self._changes.replaced)
+            awaits_members = self._ignore_majority or not self._changes.changed
+            baseline = take_baseline(
+                report, replaces_tasks=spec.name in self._changes.replaced, awaits_members=awaits_members
+            )
             if baseline.keeps_tasks:
                 stuck = needs_restart(report, tasks, changes_others=bool(self._changes.changed))
             else:
