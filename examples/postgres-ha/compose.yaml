@@ -6,7 +6,7 @@ services:
     init: true
     hostname: "db-{{.Task.Slot}}"
     networks: [default, cluster]
-    secrets: [admin_password, app_password]
+    secrets: [admin_password]
     volumes: ["data:/data"]
     shm_size: 256m
     stop_grace_period: 1m
@@ -21,6 +21,15 @@ services:
       labels:
         shoal.volumes: replicated
         shoal.backup: "0 3 * * *"
+
+  # Only this job has the app's password, so a new one restarts no member.
+  setup:
+    build: .
+    command: set-up-app
+    secrets: [admin_password, app_password]
+    depends_on: [db]
+    deploy:
+      mode: replicated-job
 
   # Patroni elects the primary in etcd.
   etcd:

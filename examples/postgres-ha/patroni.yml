@@ -10,7 +10,6 @@ restapi:
 # Only a new cluster reads this section. Later, change the settings under `dcs` with `patronictl edit-config`.
 bootstrap:
   initdb: [data-checksums, {encoding: UTF8}]
-  post_bootstrap: create-app-database
   dcs:
     # A primary that has been silent for `ttl` seconds is replaced. Keep ttl >= loop_wait + 2 * retry_timeout.
     ttl: 30
@@ -39,6 +38,7 @@ postgresql:
   use_unix_socket_repl: true
   parameters:
     unix_socket_directories: /var/run/postgresql
+  callbacks: {on_start: set-admin-password, on_role_change: set-admin-password}
   bin_name: {pg_rewind: rewind-member, pg_basebackup: copy-member} # see bin/leave-before-repair
   basebackup:
     checkpoint: fast # otherwise a new member waits for minutes before it starts to copy

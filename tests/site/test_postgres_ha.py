@@ -64,6 +64,7 @@ def update_while_a_member_is_down(cluster, primary):
     assert list_containers() == before
 
     owner.power_on(lost)
+    cluster.wait_for_all_members()
     owner.run("shoal deploy pg")
     for host in HOSTS:
         for service in ("db", "etcd"):
@@ -145,10 +146,13 @@ def test_restores_give_all_members_the_rows_of_the_backup(cluster):
         assert first == second == third
 
     assert cluster.query(cluster.wait_for_all_members(), "DELETE FROM entries") is not None
+    # The snapshot now has outdated passwords.
+    _, change_admin_password = read_commands(GUIDE, "Change settings and passwords")
+    owner.run(f"openssl rand -hex 20 >app_password.txt\n{change_admin_password}")
     owner.run(restore)
     assert_restored()
 
-    owner.run("shoal site backup")
+    owner.run("shoal volume backup pg_db; shoal site backup")
     owner.restore_on_new_hosts()
     assert_restored()
     cluster.start_writers()
