@@ -56,12 +56,13 @@ class Subscription:
         self._ended: errors.ShoalError | None = None
 
     def select_nodes(self, view: View) -> None:
-        """Find the nodes with the wanted logs. Without `follow`, tasks that never ran are left out."""
+        """Find the nodes with the wanted logs. Without `follow`, tasks that never started are left out. The logs of one
+        that is still starting say why it is not healthy."""
         wanted = self.wanted
         one = view.get(Task, wanted.task_id) if wanted.task_id else None
         tasks = view.tasks_of_service(wanted.service_id) if not wanted.task_id else [one] if one is not None else []
         for task in tasks:
-            if not (wanted.follow or wanted.task_id or task.status.state >= TaskState.RUNNING):
+            if not (wanted.follow or wanted.task_id or task.status.state >= TaskState.STARTING):
                 continue
             if task.node_id:
                 self.add(view, task.node_id)

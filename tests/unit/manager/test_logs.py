@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api import errors
 from api.types.logs import SEEN_MAX, LogCursor, LogEntry, LogPiece, LogsMessage, LogsWanted, advance
-from api.types.objects import NodeState, Task
+from api.types.objects import NodeState, Task, TaskState
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 from worker.exec.logs import LONG_BYTES, Pieces, Unseen
 
@@ -108,6 +108,23 @@ async def test_every_tasks_lines_come_once_through_any_manager(tmp_path: Path) -
         one = Reader(follower, replace(WANTED, task_id=tasks[0].id))
         await one.run()
         assert list(one.lines) == [tasks[0].id]
+
+
+async def test_the_logs_of_a_service_include_a_task_that_is_not_healthy_yet(tmp_path: Path) -> None:
+    async with Swarm(tmp_path) as swarm:
+        swarm.first.engine.health = "starting"
+        control = swarm.first.control()
+        await control.create_service(service_spec())
+
+        async def list_starting() -> list[Task]:
+            tasks = await control.list_tasks({})
+            return [task for task in tasks if task.status.state is TaskState.STARTING]
+
+        await swarm.until(list_starting)
+        write(swarm, await list_starting(), "cannot join")
+        reader = Reader(swarm.first, await of_service(swarm.first))
+        await reader.run()
+        assert reader.all() == ["cannot join"]
 
 
 async def test_a_log_follower_gets_new_tasks_and_leaves_nothing_behind(tmp_path: Path) -> None:
