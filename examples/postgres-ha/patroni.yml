@@ -47,6 +47,6 @@ postgresql:
     replication: {username: replicator}
   pg_hba:
     - local all postgres peer
-    - local replication replicator scram-sha-256
+    - local replication replicator trust # only Patroni has this socket, and a standby may have an earlier password
     - host all all all scram-sha-256
     - host replication replicator all scram-sha-256
