@@ -49,18 +49,22 @@ class Restore(NamedTuple):
     removed_sets: list[VolumeSet]
 
 
+def _brings_other_data(request: TransferRequest) -> bool:
+    """The adoption of a member's own volume only repairs that member. That of a copy is a restore."""
+    return request.kind is TransferKind.RESTORE and (not request.adopts or bool(request.restored))
+
+
 def restores_all_members(view: View, service: Service, request: TransferRequest) -> bool:
-    """An adoption repairs one member. The restore of a site has no other members' data to replace."""
+    """The restore of a site has no other members' data to replace."""
     site_restore = view.site_restore()
     is_held = site_restore is not None and service.id in site_restore.held
-    is_restore = request.kind is TransferKind.RESTORE and not request.adopts
-    return is_restore and is_replicated(service.spec.labels) and not is_held
+    return _brings_other_data(request) and is_replicated(service.spec.labels) and not is_held
 
 
 def check_no_other_members(view: View, request: TransferRequest, volume_set: VolumeSet) -> None:
     """For a removed service: raises Conflict if a restore would leave other members' data beside the restored one.
     The next deployment would start them all, with data from different moments."""
-    if request.kind is not TransferKind.RESTORE or request.adopts:
+    if not _brings_other_data(request):
         return
     name = request.service
     for other in view.all(VolumeSet):

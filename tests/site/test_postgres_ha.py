@@ -149,7 +149,7 @@ def test_restores_give_all_members_the_rows_of_the_backup(cluster):
     owner.run(restore)
     assert_restored()
 
-    owner.run("shoal volume backup pg_db; shoal site backup")
+    owner.run("shoal site backup")
     owner.restore_on_new_hosts()
     assert_restored()
     cluster.start_writers()

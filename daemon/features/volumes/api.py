@@ -339,6 +339,8 @@ class VolumeApi:
         names = _restored_names(snapshot, body)
         slot = snapshotchoice.slot_of(snapshot, body, snapshotchoice.backup_names(view, body.name))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
+        if view is not None and service is not None and is_replicated(service.spec.labels) and slot:
+            slot = snapshotchoice.find_member_on(view, body.name, node_id, replaced) or slot
         by_leader = bool(replaced) and view is not None and bool(slot)
         if body.replace and view is not None and not by_leader:
             _require_unmanaged(view, node_id, names)

@@ -66,6 +66,15 @@ def choose_member(view: View, snapshots: Sequence[Snapshot], body: BackupBody) -
     return 0 if newest is None else slot_of(newest, body, backup_names(view, body.name)) or 0
 
 
+def find_member_on(view: View, service: str, node_id: str, volumes: Collection[str]) -> int:
+    """For a replicated service: returns the slot that has these volumes on the node; 0 if there is none. Members are
+    copies of each other, so that one can take another's snapshot, as it must while the other's node is down."""
+    for volume_set, slot in sets_of(view, service):
+        if volume_set.node_id == node_id and not set(volume_set.volumes).isdisjoint(volumes):
+            return slot
+    return 0
+
+
 def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, node: str) -> Snapshot:
     """Return the snapshot that the user has named, or else the newest one of the service's present data.
 

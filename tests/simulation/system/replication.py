@@ -342,6 +342,42 @@ async def a_restore_fills_one_member_and_sets_the_others_aside(user):
     assert kept >= {f"late rows of {slot}" for slot in (1, 2, 3)}, kept
 
 
+async def back_up_the_member_on_the_worker(user):
+    """Returns its slot."""
+    world = user.world
+    slot = await start_with_a_member_on_the_worker(user, BACKED_UP)
+    await world.docker("service", "update", "--detach", "--label-add", "shoal.backup=@yearly", NAME)
+    await world.sleep(20)
+    await shoal(world, "volume", "backup", NAME, f"--slot={slot}")
+    write_rows(world, "late rows")
+    return slot
+
+
+@case
+async def another_member_takes_the_snapshot_of_one_whose_host_is_down(user):
+    world = user.world
+    slot = await back_up_the_member_on_the_worker(user)
+    await lose_worker(user)
+    await shoal(world, "scale", f"{NAME}=0")
+    await shoal(world, "volume", "restore", NAME, "--replace", "--node=m2")
+    await shoal(world, "scale", f"{NAME}=3")
+    assert sorted(read_rows(world).values()) == ["", "", f"rows of {slot}"]
+
+
+@case
+async def the_adoption_of_a_copy_replaces_the_data_of_all_members(user):
+    world = user.world
+    slot = await back_up_the_member_on_the_worker(user)
+    await shoal(world, "volume", "restore", NAME)
+    (copy,) = (name for name in world.hosts["w1"].volume_names() if ".restored-" in name)
+    adopt = ("volume", "adopt", NAME, "w1", f"--slot={slot}", f"--copy={copy}")
+    assert "must be stopped" in await shoal(world, *adopt, status=1)
+    await shoal(world, "scale", f"{NAME}=0")
+    await shoal(world, *adopt)
+    await shoal(world, "scale", f"{NAME}=3")
+    assert sorted(read_rows(world).values()) == ["", "", f"rows of {slot}"]
+
+
 async def back_up_and_remove(user, *options):
     world = user.world
     await start_with(user, WEB, BACKED_UP)
