@@ -76,5 +76,5 @@ class MemberBudget:
         reason = f"fewer than {self._minimum} members would serve after a further stop"
         for number, task in self._serving.items():
             if task.id in members.list_reserved_tasks(self._context.nodes[task.node_id]):
-                return f"{reason}, because shoal node reboot is about to stop member {number}"
+                return f"{reason}: shoal node reboot is about to stop member {number}"
         return reason
