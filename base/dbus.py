@@ -53,15 +53,15 @@ class Connection:
 
         target = jeepney.DBusAddress(address.path, address.service, address.interface)
         request = jeepney.new_method_call(target, method, signature or None, arguments)
-        request.header_for.flags |= jeepney.MessageFlag.no_auto_start
+        request.header.flags |= jeepney.MessageFlag.no_auto_start
         self._serial += 1
         self._writer.write(request.serialise(self._serial))
         while True:
             while (message := self._parser.get_next_message()) is not None:
-                fields = message.header_for.fields
+                fields = message.header.fields
                 if fields.get(jeepney.HeaderFields.reply_serial) != self._serial:
                     continue
-                if message.header_for.message_type == jeepney.MessageType.error:
+                if message.header.message_type == jeepney.MessageType.error:
                     raise CallError(fields[jeepney.HeaderFields.error_name], " ".join(map(str, message.body)))
                 return tuple(message.body)
             data = await self._reader.read(_READ_BYTES)

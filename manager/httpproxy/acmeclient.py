@@ -90,7 +90,7 @@ class AcmeClient:
             try:
                 self._client.new_account(new)
             except errors.ConflictError as existing:
-                self._network.account_of = messages.RegistrationResource(
+                self._network.account = messages.RegistrationResource(
                     uri=existing.location, body=messages.Registration()
                 )
                 if new.contact:

@@ -143,7 +143,7 @@ class RecordedStep:
     def mark_cached(self) -> None:
         self._ended("cached")
 
-    def done(self) -> None:
+    def mark_done(self) -> None:
         self._ended("done")
 
     def mark_failed(self, error: str) -> None:
