@@ -89,8 +89,9 @@ def test_deleted_firewall_rules_are_restored_within_a_second(tmp_path: Path, dis
             await networks.attach(request(tmp_path, "web", "six", ports={"80/tcp": [PortBinding(host_port="8080")]}))
             before = await asyncio.to_thread(listed)
             table = next(line.split()[2] for line in before.splitlines() if line.startswith("table ip shoal_"))
-            await asyncio.to_thread(nft, disturbance.format(f"ip {table}", table))
-            assert await asyncio.to_thread(listed) != before
+            # These calls block the event loop on purpose. Otherwise the repair can come before the listing.
+            nft(disturbance.format(f"ip {table}", table))
+            assert listed() != before
             await right_again(networks, before)
 
     alone(body)
