@@ -154,6 +154,8 @@ class RaftNode:
             self._machine.restore(stored.snapshot.index, stored.snapshot.data)
         self._applied = stored.snapshot.index
         self._core = Raft(raft_id=self.raft_id, limits=self._config.limits, rng=self._rng, stored=stored)
+        if self._found_at and set(self._core.membership.voters) == {self.raft_id}:
+            self._core.tick()  # the only voter elects itself at its first tick, and `swarm init` waits for that
         self._running = True
         self._flush_core_output()
 

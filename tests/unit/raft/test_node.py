@@ -31,6 +31,14 @@ async def group(tmp_path: Path) -> AsyncIterator[Group]:
     await group.close()
 
 
+async def test_a_founder_leads_without_waiting_for_a_tick(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.unit.raft.group.CONFIG", RaftConfig(tick_s=10 * DEADLINE_S))
+    await group.grow(1)
+    (founder,) = group.hosts
+    await founder.node.propose(b"a=1")
+    assert founder.machine.values == {"a": "1"}
+
+
 async def test_a_founder_leads_alone_and_survives_a_restart(group: Group) -> None:
     await group.grow(1)
     (founder,) = group.hosts
