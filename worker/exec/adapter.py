@@ -128,6 +128,10 @@ class NetworkApi(Protocol):
 
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
 
+    def expect_dns(self) -> None:
+        """A container will need the embedded DNS soon: start its process in the background."""
+        ...
+
     async def make_for_swarm(self, network_id: str, spec: NetworkSpec) -> None:
         """Make a network that is the node's own; idempotent."""
         ...
@@ -279,7 +283,10 @@ class EngineAdapter:
             of_interface=lambda name: interfaces.get(name, ()),
         )
         await _require_bind_sources(task)
-        await self._networks.require_encryption(build_endpoints(task))
+        endpoints = build_endpoints(task)
+        await self._networks.require_encryption(endpoints)
+        if endpoints:  # a node's first such container waits for the DNS process, which can start during the pull
+            self._networks.expect_dns()
         image_id = await self._images.ensure_for_task(task)
         # Whole or not at all, also when the task is told to end meanwhile.
         await to_its_end(self._create(task, body, image_id))

@@ -126,6 +126,9 @@ class Networks:
     async def require_encryption(self, network_ids):
         """The workload has no encrypted network."""
 
+    def expect_dns(self):
+        """No DNS process is simulated."""
+
     async def made_for_swarm(self):
         return []
 

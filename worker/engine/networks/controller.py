@@ -138,6 +138,7 @@ class NetworkController:
         self.check_encryption = self._esp.require
         self.replace_encryption_key = self._esp.replace_key
         self.require_encryption = self._overlays.require_encryption
+        self.expect_dns = self._resolver.expect
 
         self.precheck = self._catalog.precheck
         self.create = self._administration.create_requested
