@@ -32,6 +32,8 @@ class PassRequest(Record, frozen=True, kw_only=True):
     """Also read the files that seem unchanged."""
     reflinks: list[str] = []
     """Volumes whose files a local target shares with the source, so changed large files need no checksum."""
+    initial: bool = False
+    """The copy is empty, so rsync need not wait for an index. Only for a live pass."""
 
 
 class VolumeInfo(Record, frozen=True, kw_only=True):
@@ -59,6 +61,8 @@ class Manifest(Record, frozen=True, kw_only=True):
     """By the source's clock. Every later write changes a file's ctime to a later time."""
     indexed: bool = False
     """False from release 0.2.0, which sends no indexes."""
+    initial: bool = False
+    """As requested, each volume has a run of rsync and then heartbeats, but no index. False before release 0.6.0."""
 
 
 class PassResult(Record, frozen=True, kw_only=True):

@@ -82,6 +82,18 @@ MUTATIONS = (
         fails_with="starts on empty volume",
     ),
     Mutation(
+        name="prescan-trusts-files-written-since-the-flush",
+        file="worker/volumes/source.py",
+        old="prescan_source(stream, settled_before=settled_before)",
+        new="prescan_source(stream, settled_before=time.time_ns())",
+        loses="writes through a mapping during the initial pass",
+        test=(
+            "tests/integration/volumes/test_initial_pass.py::"
+            "test_a_write_to_a_page_that_was_dirty_during_the_prescan_is_copied"
+        ),
+        fails_with="the copy lacks a change",
+    ),
+    Mutation(
         name="pass-skips-changed-attributes",
         file="worker/volumes/checksums/changes.py",
         old="wanted.record() != existing.record()",

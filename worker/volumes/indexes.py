@@ -96,6 +96,31 @@ class Index:
         self._own: _File | None = None
         self._source: _File | None = None
 
+    @asynccontextmanager
+    async def prescan_source(self, stream: PeerStream, *, settled_before: int) -> AsyncIterator[None]:
+        """Read the small files while the block uses the stream. Then send heartbeats until all are read."""
+        async with self._prescan(settled_before) as heartbeats:
+            yield
+            while data := await heartbeats.read(1 << 16):
+                await stream.write(data)
+        await stream.end()
+
+    async def prescan_copy(self, progress: relay.Counted) -> None:
+        """Read the files that rsync has written so far. Only `check` brings the index up to date."""
+        async with self._prescan(await _settle()) as heartbeats:
+            while await heartbeats.read(1 << 16):
+                progress(0)
+
+    @asynccontextmanager
+    async def _prescan(self, settled_before: int) -> AsyncIterator[asyncio.StreamReader]:
+        new, trees = _File(self._scratch), {VOLUME: self._tree}
+        files, options = {"index": self._own, "new_index": new}, {"settled_before": settled_before, "live": True}
+        async with _run_helper("prescan", files, options, readable=trees, stdout=subprocess.PIPE) as child:
+            assert child.process.stdout is not None
+            yield child.process.stdout
+            await _require_success(child, "read")
+        self._own = new
+
     async def serve(self, stream: PeerStream, *, settled_before: int, live: bool, reread: bool, reflinks: bool) -> None:
         """The source's side of `prepare`."""
         new, report = _File(self._scratch), _File(None)
@@ -129,8 +154,7 @@ class Index:
         new, report = _File(self._scratch), _File(None)
         files = {"index": self._own, "new_index": new, "report": report}
         files["source_index"] = self._source if compare else None
-        options = {"settled_before": time.time_ns(), "reread": reread}
-        await asyncio.sleep(2 * TICK_NS / 1e9)  # a later write then gets a later ctime
+        options = {"settled_before": await _settle(), "reread": reread}
         async with _run_helper("check", files, options, readable={VOLUME: self._tree}, stdout=subprocess.PIPE) as child:
             assert child.process.stdout is not None
             while await child.process.stdout.read(1 << 16):
@@ -139,6 +163,13 @@ class Index:
         self._own, self._source = new, None
         count, size, digest = (report.values(name)[0] for name in ("files", "size", "digest"))
         return Summary(int(count), int(size), digest, *map(report.values, ("different", "altered", "binary_links")))
+
+
+async def _settle() -> int:
+    """Return the time of the call, once every further write gets a later ctime."""
+    now = time.time_ns()
+    await asyncio.sleep(2 * TICK_NS / 1e9)
+    return now
 
 
 async def _run_exchange(

@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 
 from api.errors import Conflict, Internal
@@ -34,6 +35,9 @@ SHORT_PASS_S = 1.0
 SMALL_PASS_BYTES = 1 << 20
 """A pass that finds less spends its time on the walk of the tree, which a further pass does not shorten."""
 PASSES_MAX = 4
+INITIAL_PASS_BYTES = 32 << 20
+"""Smaller volumes have too few files for an initial pass to save more time than it takes."""
+PRESCAN_PAUSE_S = 1.0
 FSYNCS_MAX = 200
 REREAD_S = 24 * 3600.0
 """This often both sides read all files, also those that seem unchanged."""
@@ -93,6 +97,11 @@ class Replica:
 
     async def converge(self, *, durable: bool = True) -> None:
         """Live passes, until one is short or small, or they no longer get shorter."""
+        if self._total >= INITIAL_PASS_BYTES and not self.originals and not any(self.directory.glob("*")):
+            # It leaves out the large files, so it is never the last live pass.
+            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            watch = watchdog.Watchdog(self.directory)
+            await watch.run(self._run_pass(Mode.LIVE, watch, flush=durable, initial=True))
         loop, last_s = asyncio.get_running_loop(), float("inf")
         for _ in range(PASSES_MAX):
             began = loop.time()
@@ -127,13 +136,17 @@ class Replica:
     def _first_path(self, paths: Callable[[Summary], list[str]]) -> str:
         return next((repr(f"{name}/{path}") for name, summary in self.summaries.items() for path in paths(summary)), "")
 
-    async def _run_pass(self, mode: Mode, watch: watchdog.Watchdog, *, flush: bool) -> PassResult:
+    async def _run_pass(
+        self, mode: Mode, watch: watchdog.Watchdog, *, flush: bool, initial: bool = False
+    ) -> PassResult:
         live = mode is Mode.LIVE
-        reread = live and time.monotonic() > self._read_at + REREAD_S
+        reread = live and not initial and time.monotonic() > self._read_at + REREAD_S
         if reread or not self._indexed:  # before the source freezes anything
             await self._verify_checksums(watch, reread=reread)
         self._indexed = False
-        request = PassRequest(id=self._order_id, mode=mode, indexed=True, reread=reread, reflinks=[*self.originals])
+        request = PassRequest(
+            id=self._order_id, mode=mode, indexed=True, reread=reread, reflinks=[*self.originals], initial=initial
+        )
         watch.set_timeout(watchdog.PREPARATION_S)
         async with self._connect() as stream:
             await stream.send(request)
@@ -145,7 +158,8 @@ class Replica:
             }:
                 self._indexes.pop(stale, None)
                 await to_its_end(asyncio.to_thread(remove_tree, self.directory / stale))
-            changes = [await self._receive(stream, volume.name, watch, live=live) for volume in manifest.volumes]
+            receive = self._receive_initial if initial and manifest.initial else partial(self._receive, live=live)
+            changes = [await receive(stream, volume.name, watch) for volume in manifest.volumes]
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
         few_changes = all(change.file_list and change.size < SMALL_PASS_BYTES for change in changes)
@@ -163,19 +177,44 @@ class Replica:
         return result
 
     async def _receive(self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool) -> Changes:
-        def on_received(size: int) -> None:
-            self._copied += size
-            watch.report_progress()
-
-        (directory := self.directory / name).mkdir(mode=0o700, exist_ok=True)
+        (self.directory / name).mkdir(mode=0o700, exist_ok=True)
         watch.set_timeout(watchdog.STALL_S)
-        changes = await self._index_for(name).prepare(stream, on_received, self.originals.get(name))
-        # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
-        options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
+        changes = await self._index_for(name).prepare(stream, partial(self._count, watch), self.originals.get(name))
         is_repair = name in self.summaries and self.summaries[name].different
         file_list = b"" if is_repair else changes.file_list  # a repair does not rely on the method that has failed
-        await rsync.receive(stream, directory, options, live=live, counted=on_received, file_list=file_list)
+        await self._run_rsync(stream, name, watch, live=live, file_list=file_list)
         return changes
+
+    async def _receive_initial(self, stream: PeerStream, name: str, watch: watchdog.Watchdog) -> Changes:
+        """rsync copies all small files, while both sides compute the checksums that the next pass compares."""
+
+        def on_heartbeat(size: int) -> None:
+            if copying.done():  # a scan must not hide that rsync has stalled
+                watch.report_progress()
+
+        (self.directory / name).mkdir(mode=0o700, exist_ok=True)
+        watch.set_timeout(watchdog.STALL_S)
+        began, pause_s = time.monotonic(), PRESCAN_PAUSE_S
+        async with run_alongside(self._run_rsync(stream, name, watch, live=True, file_list=b"")) as copying:
+            while not (await asyncio.wait([copying], timeout=pause_s))[0]:
+                await self._index_for(name).prescan_copy(on_heartbeat)
+                pause_s = max(pause_s, (time.monotonic() - began) / 4)  # each scan walks all files so far
+            await copying
+        while await stream.read():  # the source is still reading
+            watch.report_progress()
+        return Changes(file_list=b"", size=0)
+
+    async def _run_rsync(
+        self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool, file_list: bytes
+    ) -> None:
+        # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
+        options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
+        counted = partial(self._count, watch)
+        await rsync.receive(stream, self.directory / name, options, live=live, counted=counted, file_list=file_list)
+
+    def _count(self, watch: watchdog.Watchdog, size: int) -> None:
+        self._copied += size
+        watch.report_progress()
 
     def _index_for(self, name: str) -> Index:
         return self._indexes.setdefault(name, Index(self.directory / name, self.directory.parent))

@@ -119,12 +119,18 @@ class Source:
         for (_, kind), tree in {tree_kind: tree for tree, tree_kind in kinds.items()}.items():
             if live or kind not in filesystems.TIMES_AT_WRITE:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
-        owner = self._local.store.owner
-        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=True))
+        owner, initial = self._local.store.owner, request.initial and live
+        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=True, initial=initial))
         for volume, tree in zip(volumes, trees, strict=True):
-            await self._indexes.setdefault(tree, Index(tree, self._local.store.root)).serve(
+            index = self._indexes.setdefault(tree, Index(tree, self._local.store.root))
+            settled_before = 0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at
+            if initial:
+                async with index.prescan_source(stream, settled_before=settled_before):
+                    await rsync.send(stream, tree)
+                continue
+            await index.serve(
                 stream,
-                settled_before=0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at,
+                settled_before=settled_before,
                 live=live,
                 reread=request.reread and live,
                 reflinks=volume.name in request.reflinks,

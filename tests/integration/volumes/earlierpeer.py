@@ -1,4 +1,4 @@
-"""Both sides of a copy in a process that runs the code of release 0.4.0, whose rsync always walks the whole tree."""
+"""Both sides of a copy in a process that runs the code of release 0.4.0 or 0.5.0."""
 
 import asyncio
 import socket

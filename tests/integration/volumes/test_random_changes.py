@@ -1,6 +1,7 @@
 """Seeded random file operations between passes of the real rsync. The trees are compared by reading them."""
 
 import asyncio
+import itertools
 import mmap
 import os
 import random
@@ -14,6 +15,7 @@ from api.types.volumepeers import Mode, PassRequest
 from tests.integration.volumes.copies import ACL, describe_tree, replica_of, volume
 from tests.integration.volumes.earlierpeer import earlier_peer
 from tests.releases import V0_4_0, unpack
+from worker.peers.stream import PeerStream
 from worker.volumes.replica import Replica
 from worker.volumes.source import CLOCK_SLACK_NS, Source
 
@@ -183,6 +185,29 @@ async def test_a_copy_equals_its_source(node, caplog, rsync, seed):
             program.run(25)
             await replica.run_pass(Mode.FINAL)
             assert differences(replica.directory / "data", source) == []
+    assert not caplog.records, "a pass needed a repair"
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_changes_during_an_initial_pass_are_copied(node, caplog, monkeypatch, rsync, seed):
+    monkeypatch.setattr("worker.volumes.replica.INITIAL_PASS_BYTES", 0)
+    monkeypatch.setattr("worker.volumes.replica.PRESCAN_PAUSE_S", 0)
+    source, replica = await volume(node), replica_of(node, final=True)
+    program, write, writes = Program(source, f"{rsync} {seed}"), PeerStream.write, itertools.count()
+
+    async def change_and_write(stream, data):
+        if next(writes) < 15:
+            program.run(3)
+        await write(stream, data)
+
+    with program.open:
+        program.run(200)
+        await asyncio.sleep(1.1 * CLOCK_SLACK_NS / 1e9)
+        with monkeypatch.context() as patch:
+            patch.setattr(PeerStream, "write", change_and_write)
+            await replica.converge()
+        await replica.run_pass(Mode.FINAL)
+        assert differences(replica.directory / "data", source) == []
     assert not caplog.records, "a pass needed a repair"
 
 

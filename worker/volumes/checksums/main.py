@@ -1,4 +1,4 @@
-"""The helper's three commands: `COMMAND NAME=NUMBER…`. Files are passed as descriptors."""
+"""The helper's commands: `COMMAND NAME=NUMBER…`. Files are passed as descriptors."""
 
 from __future__ import annotations
 
@@ -40,6 +40,14 @@ def _scan_tree(options: Mapping[str, int], output: BufferedIOBase) -> Scan:
     scan = Scan(earlier, beat, settled_before=options["settled_before"], live=bool(options.get("live")))
     scan.reread, scan.skip_large = bool(options.get("reread")), bool(options.get("skip_large"))
     return scan
+
+
+def prescan(options: Mapping[str, int]) -> None:
+    """On both sides, beside rsync: make an index whose only use is that the next scan need not read the small files."""
+    scan = _scan_tree(options, _open_file(1, "wb"))
+    scan.skip_large = scan.skip_recent = True  # a large file that is in use would be read twice
+    for _ in stored.tee(scan.rows(), _open_file(options["new_index"], "wb")):
+        pass
 
 
 def serve(options: Mapping[str, int]) -> None:
@@ -136,7 +144,7 @@ def _write_report(options: Mapping[str, int], values: Mapping[str, list[bytes]])
 
 
 def main() -> None:
-    command = {"serve": serve, "prepare": prepare, "check": check}[sys.argv[1]]
+    command = {"prescan": prescan, "serve": serve, "prepare": prepare, "check": check}[sys.argv[1]]
     options = {name: int(value) for name, _, value in (word.partition("=") for word in sys.argv[2:])}
     if os.path.isdir(ORIGINAL):
         options["original"] = os.open(ORIGINAL, os.O_RDONLY | os.O_DIRECTORY)

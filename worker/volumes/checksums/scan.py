@@ -38,6 +38,8 @@ class Scan:
         """Also read the files that seem unchanged."""
         self.skip_large = False
         """Leave the digest of changed large files empty."""
+        self.skip_recent = False
+        """Leave the digest empty if a file is too recent to get a stamp."""
         self.altered: list[bytes] = []
         """With `reread`: the first files whose content has changed without a write."""
 
@@ -77,7 +79,7 @@ class Scan:
         mode = info.st_mode
         size = info.st_size if stat.S_ISREG(mode) else 0
         entry = Entry(path, mode, info.st_uid, info.st_gid, size, info.st_mtime_ns)
-        if self.skip_large and entry.is_large:
+        if (self.skip_large and entry.is_large) or (self.skip_recent and info.st_ctime_ns >= self._settled_before):
             return path, entry.record(), (), b""
         if stat.S_ISREG(mode):
             stamp = self._add_checksums(entry, info)

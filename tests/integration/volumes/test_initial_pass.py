@@ -1,0 +1,191 @@
+"""The pass into an empty copy, in which rsync runs beside the checksums of both sides."""
+
+import asyncio
+import mmap
+import os
+import subprocess
+from contextlib import asynccontextmanager
+
+import pytest
+
+from api.errors import Internal, Unavailable
+from api.types.volumeorders import ServeOrder
+from api.types.volumepeers import Mode, PassRequest
+from tests.integration.volumes.copies import describe_tree, fill, mounted, replica_of, volume
+from tests.integration.volumes.earlierpeer import earlier_peer
+from tests.releases import V0_5_0, unpack
+from worker.volumes import filesystems, indexes, rsync, sandbox, watchdog
+from worker.volumes import replica as replicas
+from worker.volumes.checksums.main import VOLUME
+from worker.volumes.replica import Replica
+from worker.volumes.source import CLOCK_SLACK_NS, Source
+
+pytestmark = pytest.mark.root
+
+
+@pytest.fixture(autouse=True)
+def for_small_volumes(monkeypatch):
+    monkeypatch.setattr(replicas, "INITIAL_PASS_BYTES", 0)
+    monkeypatch.setattr(replicas, "PRESCAN_PAUSE_S", 0)
+    monkeypatch.setattr(replicas, "PASSES_MAX", 1)
+
+
+def before_helpers(monkeypatch, code_for):
+    """Each checksum helper first runs `code_for(command, tree)`. Returns a list that gets all sandboxed processes."""
+    processes, run_child = [], sandbox.run_child
+
+    @asynccontextmanager
+    async def run(argv, *arguments, **options):
+        if indexes._START in argv:
+            at = argv.index(indexes._START)
+            argv[at] = f"import os, time\n{code_for(argv[at + 1], options['readable'].get(VOLUME))}\n{argv[at]}"
+        async with run_child(argv, *arguments, **options) as child:
+            processes.append(child.process)
+            yield child
+
+    monkeypatch.setattr(sandbox, "run_child", run)
+    return processes
+
+
+def after_prescan_of_all_files(monkeypatch, action):
+    """The first run of rsync ends only after a scan of all that it has written, and `action(copy)`."""
+    receive, prescan, written, scanned = rsync.receive, indexes.Index.prescan_copy, asyncio.Event(), asyncio.Event()
+
+    async def receive_and_wait(stream, directory, *arguments, **options):
+        await receive(stream, directory, *arguments, **options)
+        if not written.is_set():
+            written.set()
+            await asyncio.wait_for(scanned.wait(), 30)
+            action(directory)
+
+    async def prescan_all(index, progress):
+        await written.wait()
+        await prescan(index, progress)
+        scanned.set()
+
+    monkeypatch.setattr(rsync, "receive", receive_and_wait)
+    monkeypatch.setattr(indexes.Index, "prescan_copy", prescan_all)
+
+
+async def finish(replica, source):
+    await replica.run_pass(Mode.FINAL)
+    assert describe_tree(replica.directory / "data") == describe_tree(source), "the copy lacks a change"
+    assert not replica.repaired
+
+
+async def test_both_sides_read_small_files_only_beside_rsync(node, monkeypatch):
+    source, replica = await volume(node), replica_of(node, final=True)
+    (source / "file").write_text("content")
+    await asyncio.sleep(1.1 * CLOCK_SLACK_NS / 1e9)  # until a pass relies on the file's ctime
+    before_helpers(monkeypatch, lambda command, tree: "" if command == "prescan" else "del os.pread")
+    after_prescan_of_all_files(monkeypatch, lambda copy: None)
+    await replica.converge()
+    await finish(replica, source)
+
+
+async def test_large_files_and_changes_on_either_side_are_copied_before_the_tasks_stop(node, monkeypatch, rsync):
+    source, replica = await volume(node), replica_of(node, final=True)
+    fill(source)
+
+    def change(copy):
+        assert not (copy / "sparse").exists()
+        for path in (source / "dir/file", copy / "acl"):
+            before = path.stat()
+            path.write_bytes(b"x" * before.st_size)
+            os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+    after_prescan_of_all_files(monkeypatch, change)
+    await replica.converge()
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
+
+
+@pytest.fixture
+async def own_disk(node, tmp_path):
+    """The volume, on a file system that other tests do not flush."""
+    subprocess.run(["mkfs.ext4", "-q", "-I", "256", tmp_path / "disk", "32M"], check=True, capture_output=True)
+    with mounted(await volume(node), "-o", "loop", tmp_path / "disk") as source:
+        yield source
+
+
+async def test_a_write_to_a_page_that_was_dirty_during_the_prescan_is_copied(node, own_disk, monkeypatch):
+    source, replica, flush = own_disk, replica_of(node, final=True), filesystems.flush
+    (source / "file").write_bytes(b"old")
+    with open(source / "file", "r+b") as file, mmap.mmap(file.fileno(), 3) as mapped:
+
+        async def write_between_two_flushes(tree):
+            if mapped[:] == b"one":
+                mapped[:] = b"two"  # leaves the ctime as it is
+            await flush(tree)
+            if mapped[:] == b"old":
+                mapped[:] = b"one"
+
+        monkeypatch.setattr(filesystems, "flush", write_between_two_flushes)
+        await replica.converge(durable=False)
+        assert mapped[:] == b"two"
+    await finish(replica, source)
+
+
+@pytest.mark.parametrize("side", ["source", "target"])
+async def test_a_failed_prescan_fails_the_pass_and_the_next_one_goes_on(node, monkeypatch, side):
+    source, replica = await volume(node), replica_of(node, final=True)
+    fill(source)
+    failing = ("prescan", source if side == "source" else replica.directory / "data")
+    processes = before_helpers(monkeypatch, lambda *helper: "raise SystemExit('bad disk')" if helper == failing else "")
+    with pytest.raises(Internal, match="bad disk"):
+        await replica.converge()
+    assert all(process.returncode is not None for process in processes)
+    await replica.converge()
+    await finish(replica, source)
+
+
+async def test_a_failure_of_rsync_fails_the_pass_and_ends_the_prescan(node, monkeypatch):
+    source, replica = await volume(node), replica_of(node)
+    processes = before_helpers(monkeypatch, lambda command, tree: "time.sleep(600)" if tree == source else "")
+    monkeypatch.setattr(rsync, "PREPARED_LIVE", ["--no-such-option"])
+    with pytest.raises(Internal, match="rsync failed"):
+        await replica.converge()
+    assert all(process.returncode is not None for process in processes)
+
+
+async def test_a_stalled_rsync_cancels_the_pass_although_the_prescans_make_progress(node, monkeypatch):
+    source, replica = await volume(node), replica_of(node, final=True)
+    fill(source)
+    with monkeypatch.context() as patch:
+        processes = before_helpers(patch, lambda *helper: "while True: os.write(1, b'.'); time.sleep(0.05)")
+        patch.setattr(rsync, "receive", lambda *arguments, **options: asyncio.Event().wait())
+        patch.setattr(watchdog, "STALL_S", 1.0)
+        with pytest.raises(Unavailable, match="no progress"):
+            await asyncio.wait_for(replica.converge(), 30)
+    assert all(process.returncode is not None for process in processes)
+    await finish(replica, source)
+
+
+async def test_a_source_that_reads_for_longer_than_rsync_runs_has_not_stalled(node, monkeypatch):
+    source, replica = await volume(node), replica_of(node, final=True)
+    fill(source)
+    slow = "for _ in range(60): os.write(1, b'.'); time.sleep(0.1)"
+    before_helpers(monkeypatch, lambda *helper: slow if helper == ("prescan", source) else "")
+    monkeypatch.setattr(watchdog, "STALL_S", 4.0)
+    await replica.converge()
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
+
+
+async def test_copies_to_and_from_release_0_5_0_use_ordinary_passes(node, tmp_path):
+    (release := tmp_path / "release").mkdir()
+    unpack(V0_5_0, release)
+    source, served = await volume(node), Source(node.local)
+    order = ServeOrder(id="copy", peer="", volumes=["data"], final=True)
+    fill(source)
+    async with earlier_peer(release, tmp_path / "old", source) as (process, stream):
+
+        @asynccontextmanager
+        async def take_turns():
+            yield stream
+            await served.serve_pass(stream, await stream.receive(PassRequest), order)
+            assert await process.stdout.readline()
+
+        process.stdin.write(b"live\nlive\nfinal\n")
+        from_old = Replica(tmp_path / "from-old", "copy", take_turns, (0, 0))
+        await from_old.converge()
+        await finish(from_old, source)
+    assert describe_tree(tmp_path / "old/copy/data") == describe_tree(source)
