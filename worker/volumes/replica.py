@@ -172,7 +172,9 @@ class Replica:
                 await flushing
         else:
             await self._verify_checksums(watch, compare=self.checked)
-        self.volumes, self._copied = manifest.volumes, self._total
+        self.volumes = manifest.volumes
+        if not manifest.initial:  # that pass leaves out the large files
+            self._copied = self._total
         self._read_at = time.monotonic() if reread else self._read_at
         return result
 

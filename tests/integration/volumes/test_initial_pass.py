@@ -11,9 +11,10 @@ import pytest
 from api.errors import Internal, Unavailable
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Mode, PassRequest
-from tests.integration.volumes.copies import describe_tree, fill, mounted, replica_of, volume
+from tests.integration.volumes.copies import ACL, describe_tree, fill, mounted, replica_of, volume
 from tests.integration.volumes.earlierpeer import earlier_peer
 from tests.releases import V0_5_0, unpack
+from tests.support.waiting import DEADLINE_S
 from worker.volumes import filesystems, indexes, rsync, sandbox, watchdog
 from worker.volumes import replica as replicas
 from worker.volumes.checksums.main import VOLUME
@@ -55,7 +56,7 @@ def after_prescan_of_all_files(monkeypatch, action):
         await receive(stream, directory, *arguments, **options)
         if not written.is_set():
             written.set()
-            await asyncio.wait_for(scanned.wait(), 30)
+            await asyncio.wait_for(scanned.wait(), DEADLINE_S)
             action(directory)
 
     async def prescan_all(index, progress):
@@ -97,6 +98,26 @@ async def test_large_files_and_changes_on_either_side_are_copied_before_the_task
     after_prescan_of_all_files(monkeypatch, change)
     await replica.converge()
     assert describe_tree(replica.directory / "data") == describe_tree(source)
+
+
+async def test_progress_counts_no_large_file_before_it_is_copied(node, monkeypatch):
+    source, replica = await volume(node), replica_of(node)
+    (source / "large").write_bytes(os.urandom(2 << 20))
+    await replica.describe()
+    monkeypatch.setattr(replicas, "PASSES_MAX", 0)
+    await replica.converge()
+    assert replica.progress.copied_bytes < 1 << 20 < replica.progress.total_bytes
+    await replica.run_pass(Mode.LIVE)
+    assert replica.progress.copied_bytes == replica.progress.total_bytes
+
+
+async def test_a_large_file_inherits_no_acl_that_the_final_pass_would_have_to_remove(node):
+    source, replica = await volume(node), replica_of(node, final=True)
+    (source / "large").write_bytes(os.urandom(2 << 20))
+    os.setxattr(source, "system.posix_acl_default", ACL)
+    await replica.converge()
+    assert "system.posix_acl_access" not in os.listxattr(replica.directory / "data/large")
+    await finish(replica, source)
 
 
 @pytest.fixture
@@ -155,19 +176,32 @@ async def test_a_stalled_rsync_cancels_the_pass_although_the_prescans_make_progr
         patch.setattr(rsync, "receive", lambda *arguments, **options: asyncio.Event().wait())
         patch.setattr(watchdog, "STALL_S", 1.0)
         with pytest.raises(Unavailable, match="no progress"):
-            await asyncio.wait_for(replica.converge(), 30)
+            await asyncio.wait_for(replica.converge(), DEADLINE_S)
     assert all(process.returncode is not None for process in processes)
     await finish(replica, source)
 
 
 async def test_a_source_that_reads_for_longer_than_rsync_runs_has_not_stalled(node, monkeypatch):
+    """The source's prescan waits until the watchdog has counted its heartbeats."""
     source, replica = await volume(node), replica_of(node, final=True)
-    fill(source)
-    slow = "for _ in range(60): os.write(1, b'.'); time.sleep(0.1)"
-    before_helpers(monkeypatch, lambda *helper: slow if helper == ("prescan", source) else "")
-    monkeypatch.setattr(watchdog, "STALL_S", 4.0)
+    (source / "wait").touch()
+    waiting = f"while os.path.exists('{VOLUME}/wait'): os.write(1, b'.'); time.sleep(0.05)"
+    before_helpers(monkeypatch, lambda *helper: waiting if helper == ("prescan", source) else "")
+    monkeypatch.setattr(replicas, "PRESCAN_PAUSE_S", DEADLINE_S)  # the target has no heartbeats of its own
+    receive, report_progress = rsync.receive, watchdog.Watchdog.report_progress
+
+    def end_prescan(watch, size=0):
+        report_progress(watch, size)
+        (source / "wait").unlink(missing_ok=True)
+
+    async def receive_and_watch(*arguments, **options):
+        await receive(*arguments, **options)
+        monkeypatch.setattr(watchdog.Watchdog, "report_progress", end_prescan)
+
+    monkeypatch.setattr(rsync, "receive", receive_and_watch)
     await replica.converge()
-    assert describe_tree(replica.directory / "data") == describe_tree(source)
+    assert not (source / "wait").exists()
+    await finish(replica, source)
 
 
 async def test_copies_to_and_from_release_0_5_0_use_ordinary_passes(node, tmp_path):

@@ -16,7 +16,7 @@ OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
 REPLACED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO, errno.EACCES, errno.EINVAL, errno.EAGAIN)
 """A path was removed, has become a file of another type, or has a lease."""
 _ZEROS = bytes(BLOCK_BYTES)
-_NO_XATTRS = b"-"
+NO_XATTRS = b"-"
 _stamp: Callable[[os.stat_result], Stamp] = attrgetter(
     "st_ino", "st_ctime_ns", "st_size", "st_mtime_ns", "st_mode", "st_uid", "st_gid", "st_nlink"
 )
@@ -132,9 +132,9 @@ def _digest_xattrs(file: int | bytes) -> bytes:
     try:
         names = os.listxattr(file, follow_symlinks=follow)
     except OSError as error:
-        return _NO_XATTRS if error.errno == errno.ENOTSUP else os.urandom(16)
+        return NO_XATTRS if error.errno == errno.ENOTSUP else os.urandom(16)
     if not names:
-        return _NO_XATTRS
+        return NO_XATTRS
     checksum = sha256()
     for name in sorted(map(os.fsencode, names)):
         try:

@@ -16,6 +16,7 @@ from io import BufferedIOBase
 from worker.volumes.checksums import blocks
 from worker.volumes.checksums.changes import Pair
 from worker.volumes.checksums.index import Entry
+from worker.volumes.checksums.scan import NO_XATTRS
 
 FICLONE = 0x40049409
 
@@ -79,6 +80,9 @@ def _open_for_writing(wanted: Entry) -> Iterator[int]:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
     try:
         yield descriptor
+        if wanted.xattrs == NO_XATTRS:  # a new file inherits its directory's default ACL
+            with contextlib.suppress(OSError):  # it has none, or else rsync removes it
+                os.removexattr(descriptor, "system.posix_acl_access")
         os.fchown(descriptor, wanted.uid, wanted.gid)
         os.fchmod(descriptor, stat.S_IMODE(wanted.mode))
         os.utime(descriptor, ns=(wanted.mtime_ns, wanted.mtime_ns))
