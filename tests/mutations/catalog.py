@@ -69,7 +69,7 @@ MUTATIONS = (
         new="return False",
         loses="the entries that a member has acknowledged and then forgotten",
         test="tests/unit/raft/test_storage.py::test_a_log_that_was_put_back_to_an_older_state_is_detected",
-        fails_with=">.went_back",
+        fails_with=">.was_rolled_back",
     ),
     # Moves
     Mutation(
