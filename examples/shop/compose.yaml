@@ -71,7 +71,7 @@ services:
     secrets: [db_password]
     volumes: ["data:/var/lib/postgresql/data"]
     healthcheck: # over TCP, because the image's first start runs a temporary server on its socket
-      test: [CMD, pg_isready, -h, 127.0.0.1]
+      test: [CMD, pg_isready, -h, 127.0.0.1, -U, postgres]
       interval: 2s
       start_period: 10m
     deploy:

@@ -27,3 +27,9 @@ def test_the_snippets_of_a_guide_are_parts_of_their_example(guide):
         example = re.sub(r"\$\{\w+:-(.*?)\}", r"\1", (ROOT / path).read_text())
         snippet = yaml.safe_load(text)
         assert select_keys(yaml.safe_load(example), snippet) == snippet
+
+
+def test_the_health_check_of_the_shops_database_names_an_existing_role():
+    """The check runs as root. It also passes with that role, but PostgreSQL then logs an error each time."""
+    services = yaml.safe_load((ROOT / "examples/shop/compose.yaml").read_text())["services"]
+    assert "-U postgres" in " ".join(services["db"]["healthcheck"]["test"])
