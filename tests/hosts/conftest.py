@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,6 @@ from lab.paths import ROOT
 
 @pytest.fixture(scope="session")
 def package() -> Path:
-    subprocess.run([ROOT / "script/package"], check=True)
+    subprocess.run([ROOT / "script/package", "--venv", sys.prefix], check=True)
     (built,) = (ROOT / "dist").glob("shoal_*.deb")
     return built
