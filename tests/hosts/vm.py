@@ -15,6 +15,8 @@ from tests.integration.shoald import NEWEST, Api
 QEMU = "qemu-system-x86_64"
 ACCELERATOR = "tcg,thread=single"
 """With a thread for each CPU, QEMU 7.2 and 10.0 sometimes run code that the kernel has patched since (`Oops: int3`)."""
+WITHOUT_HARDENING = "mitigations=off init_on_alloc=0 norandmaps"
+"""For speed. With random addresses, QEMU translates the same libraries again for each process."""
 BOOT_S = 900.0
 COMMAND_S = 600.0
 
@@ -22,12 +24,15 @@ COMMAND_S = 600.0
 class VirtualMachine:
     """`directory` holds the disk, the console's output and the sockets."""
 
-    def __init__(self, directory: Path, memory_mb: int = 2048) -> None:
+    def __init__(self, directory: Path, memory_mb: int = 2048, cpus: int = 2) -> None:
+        self._cpus = cpus
         self._memory_mb = memory_mb
         self._directory = directory
         self._qemu: subprocess.Popen[bytes] | None = None
         self.api = Api(directory / "api.sock", version=NEWEST)
         """Forwarded by SSH."""
+        self.https_socket = directory / "https.sock"
+        """Forwarded by SSH to the machine's port 443."""
 
     def install(self, package: Path) -> None:
         """Make the disk. The package is installed in a chroot, as image builders do."""
@@ -54,30 +59,10 @@ class VirtualMachine:
         )
         self._qemu = subprocess.Popen(
             [
-                *(
-                    QEMU,
-                    "-accel",
-                    ACCELERATOR,
-                    "-cpu",
-                    "Nehalem",
-                    "-smp",
-                    "2",
-                    "-m",
-                    str(self._memory_mb),
-                    "-nodefaults",
-                ),
-                *(
-                    "-display",
-                    "none",
-                    "-serial",
-                    "file:console",
-                    "-no-reboot",
-                    "-kernel",
-                    "kernel",
-                    "-initrd",
-                    "initrd",
-                ),
-                *("-append", "root=/dev/vda rw console=ttyS0 quiet panic=1 mitigations=off"),
+                *(QEMU, "-accel", ACCELERATOR, "-cpu", "Nehalem", "-smp", str(self._cpus), "-m", str(self._memory_mb)),
+                *("-nodefaults", "-display", "none", "-serial", "file:console", "-no-reboot"),
+                *("-kernel", "kernel", "-initrd", "initrd"),
+                *("-append", f"root=/dev/vda rw console=ttyS0 quiet panic=1 {WITHOUT_HARDENING}"),
                 *("-drive", "file=disk,format=raw,if=virtio,cache=unsafe", "-device", "virtio-rng-pci"),
                 *("-nic", f"user,model=virtio-net-pci,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:22"),
             ],
@@ -85,7 +70,8 @@ class VirtualMachine:
             stdin=subprocess.DEVNULL,
         )
         # The master connection stays in the background, and ends with the machine.
-        master = [*self._ssh(), "-M", "-f", "-N", "-L", f"{self.api.path}:/run/shoal/shoal.sock", "vm"]
+        forwards = ("-L", f"{self.api.path}:/run/shoal/shoal.sock", "-L", f"{self.https_socket}:127.0.0.1:443")
+        master = [*self._ssh(), "-M", "-f", "-N", *forwards, "vm"]
         deadline = time.monotonic() + BOOT_S
         while subprocess.run(master, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False).returncode:
             assert self._qemu.poll() is None, self.console()
@@ -100,6 +86,7 @@ class VirtualMachine:
         self.power_on()
 
     def power_off(self) -> None:
+        """A power loss: the machine's page cache is lost, but every write that has reached its disk stays."""
         if self._qemu is not None:
             self._qemu.kill()
             self._qemu.wait()
