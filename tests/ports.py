@@ -10,7 +10,7 @@ import random
 import socket
 
 _CHOICE = range(20_000, 32_000)
-_recent = collections.deque(maxlen=1000)
+_recent: collections.deque[int] = collections.deque(maxlen=1000)
 """The kernel takes a port for free until its server listens, and servers on the simulated network never tell it."""
 
 
