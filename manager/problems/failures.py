@@ -41,8 +41,20 @@ def is_periodic(view: View, task: Task) -> bool:
     """Whether the user repeats a successful task with a long restart delay."""
     if (policy_of(task).delay or 0) <= RESTART_DELAY_NS or task.crashes:
         return False
-    last = find_predecessor(view, task)
-    return last is None or last.status.state is TaskState.COMPLETE
+    slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
+    ended = [other for other in slot if other.status.state.terminal]
+    if not ended:
+        return True
+    # A drain or a reboot during the pause replaces the waiting task, which says nothing about the program.
+    tried = [other for other in ended if not _was_replaced_before_start(other)]
+    last = max(tried, key=lambda other: other.status.timestamp, default=None)
+    return last is not None and last.status.state is TaskState.COMPLETE
+
+
+def _was_replaced_before_start(task: Task) -> bool:
+    if task.status.ran_at or task.status.state is TaskState.COMPLETE:
+        return False
+    return task.status.state not in FAILURES or was_lost_with_node(task)
 
 
 # --- crash loops ------------------------------------------------------------------------------------------------------

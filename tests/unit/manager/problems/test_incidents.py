@@ -90,6 +90,22 @@ def test_a_successful_task_with_a_long_restart_delay_is_periodic() -> None:
 
 
 @pytest.mark.parametrize(
+    ("last_run", "successor", "is_reported"),
+    [
+        (TaskState.COMPLETE, TaskState.SHUTDOWN, False),
+        (TaskState.COMPLETE, TaskState.REJECTED, True),
+        (TaskState.FAILED, TaskState.SHUTDOWN, True),
+    ],
+)
+def test_a_drain_during_the_pause_of_a_periodic_task_is_no_outage(last_run, successor, is_reported) -> None:
+    web = make.service(task=make.template(restart=RestartPolicy(delay=3600 * NS)))
+    done = changed(ended(web, "", at=NOW_S - 1800, code=0), state=last_run, ran_at=(NOW_S - 1802) * NS)
+    never_started = changed(ended(web, "", at=NOW_S - 100, code=0), state=successor, ran_at=0)
+    held = make.task(web, state=TaskState.READY, desired=TaskState.READY, created=NOW_S - 100)
+    assert bool(faults(web, done, never_started, held)) == is_reported
+
+
+@pytest.mark.parametrize(
     ("err", "advice"),
     [
         ("No such image: app (pull access denied for app)", "docker login, then docker service update --with-registry"),
