@@ -32,17 +32,20 @@ def runs_to_end(service: Service) -> bool:
 
 def find_predecessor(view: View, task: Task) -> Task | None:
     """The task of its slot that ended last, which may be the task itself."""
-    slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
-    ended = [other for other in slot if other.status.state.terminal]
+    ended = _list_ended_in_slot(view, task)
     return max(ended, key=lambda other: other.status.timestamp, default=None)
+
+
+def _list_ended_in_slot(view: View, task: Task) -> list[Task]:
+    slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
+    return [other for other in slot if other.status.state.terminal]
 
 
 def is_periodic(view: View, task: Task) -> bool:
     """Whether the user repeats a successful task with a long restart delay."""
     if (policy_of(task).delay or 0) <= RESTART_DELAY_NS or task.crashes:
         return False
-    slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
-    ended = [other for other in slot if other.status.state.terminal]
+    ended = _list_ended_in_slot(view, task)
     if not ended:
         return True
     # A drain or a reboot during the pause replaces the waiting task, which says nothing about the program.
