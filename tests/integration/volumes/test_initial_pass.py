@@ -171,10 +171,24 @@ async def test_a_failure_of_rsync_fails_the_pass_and_ends_the_prescan(node, monk
 async def test_a_stalled_rsync_cancels_the_pass_although_the_prescans_make_progress(node, monkeypatch):
     source, replica = await volume(node), replica_of(node, final=True)
     fill(source)
+    prescan, has_heartbeat = indexes.Index.prescan_copy, asyncio.Event()
+
+    async def prescan_and_notify(index, progress):
+        def on_heartbeat(size):
+            has_heartbeat.set()
+            progress(size)
+
+        await prescan(index, on_heartbeat)
+
+    async def stall(replica, stream, name, watch, **options):
+        await has_heartbeat.wait()  # otherwise a slow start of the prescan would end the pass
+        watch.set_timeout(1.0)
+        await asyncio.Event().wait()
+
     with monkeypatch.context() as patch:
         processes = before_helpers(patch, lambda *helper: "while True: os.write(1, b'.'); time.sleep(0.05)")
-        patch.setattr(rsync, "receive", lambda *arguments, **options: asyncio.Event().wait())
-        patch.setattr(watchdog, "STALL_S", 1.0)
+        patch.setattr(indexes.Index, "prescan_copy", prescan_and_notify)
+        patch.setattr(Replica, "_run_rsync", stall)
         with pytest.raises(Unavailable, match="no progress"):
             await asyncio.wait_for(replica.converge(), DEADLINE_S)
     assert all(process.returncode is not None for process in processes)
