@@ -20,6 +20,8 @@ _UNITS = r"(?:second|minute|hour|day|week|month|year)s?"
 _TEXT: tuple[tuple[re.Pattern[str], str], ...] = (
     # With --rm the CLI at this API version removes the container itself, and may lose the race with its own end.
     (re.compile(r'time="\S+" level=error msg="error (?:removing container|getting events).*context canceled"\n'), ""),
+    # When docker cp refuses a destination, its archive writer logs this only if it runs before the CLI exits.
+    (re.compile(r'time="\S+" level=error msg="Can.t (?:add file|close tar writer).* on closed pipe"\n'), ""),
     (re.compile(_TIME), "<time>"),
     # An image's identity is its content: it must be the same on both sides.
     (re.compile(r"(?<![0-9a-f])(?<!sha256:)[0-9a-f]{64}(?![0-9a-f])"), "<id>"),
