@@ -87,8 +87,12 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
         assert "upgraded 0 of 3" in site.node("upgrade", "--package", str(package))
         assert "is older than" in laptop.shoal("node", "upgrade", "--package", str(old_package), "--yes", status=1)
 
+        assert not site.is_readable()
         with site.without_failed_requests(*ADDRESSES):
+            laptop.shoal("wireguard", "off")
+            assert site.is_readable()
             assert "WireGuard is on" in laptop.shoal("wireguard", "on")
+        assert not site.is_readable()
 
         laptop.run("docker", "service", "scale", "shop_web=1")  # its node needs a drain
         assert "rebooted 0 of 3" in site.node("reboot", "--if-required")
