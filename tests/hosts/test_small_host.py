@@ -18,6 +18,8 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which(QEMU), reason="needs QEMU: apt-get install qemu-system-x86"),
 ]
 MIB = 1 << 20
+HELD_MB = 350
+"""Unlike a lab host, this machine also has a kernel and system services. They leave tasks only about 530 MB."""
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +38,7 @@ def drill(vm):
     vm.write("/root/receiver.py", Path(alertreceiver.__file__).read_text())
     vm.run("touch /run/alerts.jsonl; systemd-run -q python3 /root/receiver.py 8099 /run/alerts.jsonl")
     vm.run("docker swarm init --advertise-addr 127.0.0.1")
-    return Drill(vm.run, "http://127.0.0.1:8099/", lambda: vm.run("cat /run/alerts.jsonl"))
+    return Drill(vm.run, "http://127.0.0.1:8099/", lambda: vm.run("cat /run/alerts.jsonl"), HELD_MB)
 
 
 def test_the_reserve_and_the_weights_are_in_force_also_after_a_reload(vm):

@@ -18,13 +18,16 @@ ROUTE = "-l shoal.http.host=shop.test -l shoal.http.port=80 -l shoal.http.tls=of
 
 
 class Drill:
-    def __init__(self, run, hook, read_alerts):
+    def __init__(self, run, hook, read_alerts, held_mb):
         """
         Args:
             run: runs shell commands on a manager, with optional `stdin` bytes, and returns their output.
             hook: the URL of a receiver.
             read_alerts: returns what it has got, one message a line.
+            held_mb: the memory that a task holds during the backup. It should leave about 150 MB for the database
+                and restic.
         """
+        self._held_mb = held_mb
         self.run, self._read_alerts, self.rows = run, read_alerts, 0
         self.here = f"--constraint=node.hostname=={run('hostname')}"
         run(f"echo {hook} | shoal alerts add hook -")
@@ -121,7 +124,8 @@ class Drill:
         self.run("mkdir -p /var/lib/backups; echo RESTIC_PASSWORD=secret >/run/backup.env")
         command = "shoal volume backup db --volume data --repository /var/lib/backups --credentials /run/backup.env"
         watch = "for pid in $(pidof restic); do cat /proc/$pid/oom_score_adj /proc/$pid/cgroup || true; done; sleep 0.2"
-        with self.culprit("holder", hold_memory(62, processes=10), f"{self.here} --mount=source=held,target=/held"):
+        hold = hold_memory(self._held_mb // 10, processes=10)
+        with self.culprit("holder", hold, f"{self.here} --mount=source=held,target=/held"):
             task = until(lambda: self.run("docker ps -q -f name=holder") or None, what="holder", interval_s=1)
             printed = self.run(f"{command} & while kill -0 $!; do {watch}; done; wait $!")
             assert "made snapshot" in printed
