@@ -15,6 +15,14 @@ from tests.support.waiting import until
 DEADLINE_S = 600
 SERVE = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
 ROUTE = "-l shoal.http.host=shop.test -l shoal.http.port=80 -l shoal.http.tls=off"
+WATCH_RESTIC = """
+: >/run/restic.seen
+while kill -0 $! && ! grep -A20 -x 1000 /run/restic.seen | grep -Eq '^[0-9]+:(memory)?:/shoal'; do
+    for pid in $(pidof restic); do cat /proc/$pid/oom_score_adj /proc/$pid/cgroup >>/run/restic.seen || true; done
+    sleep 0.2
+done
+cat /run/restic.seen"""
+"""Prints restic's OOM scores and cgroups. It ends early, because under emulation it takes the CPU from the backup."""
 
 
 class Drill:
@@ -123,11 +131,10 @@ class Drill:
         self.sql("CREATE TABLE filler AS SELECT sha512(n::text::bytea) FROM generate_series(1, 1000000) AS n")
         self.run("mkdir -p /var/lib/backups; echo RESTIC_PASSWORD=secret >/run/backup.env")
         command = "shoal volume backup db --volume data --repository /var/lib/backups --credentials /run/backup.env"
-        watch = "for pid in $(pidof restic); do cat /proc/$pid/oom_score_adj /proc/$pid/cgroup || true; done; sleep 0.2"
         hold = hold_memory(self._held_mb // 10, processes=10)
         with self.culprit("holder", hold, f"{self.here} --mount=source=held,target=/held"):
             task = until(lambda: self.run("docker ps -q -f name=holder") or None, what="holder", interval_s=1)
-            printed = self.run(f"{command} & while kill -0 $!; do {watch}; done; wait $!")
+            printed = self.run(f"{command} & {WATCH_RESTIC}; wait $!")
             assert "made snapshot" in printed
             assert re.search(r"^1000$.*^\d+:(memory)?:/shoal", printed, re.MULTILINE | re.DOTALL), printed
             assert self.run(f"docker inspect -f '{{{{.State.OOMKilled}}}}' {task}") == "false"
