@@ -13,14 +13,12 @@ import msgspec
 
 from api.types.base import Levels, fields_of
 
-LEVEL = 7
+LEVEL = 8
 """The level of this release. Releases without a reported level have level 0."""
-OLDEST_RELEASE, OLDEST_LEVEL = "0.5.0", 6
+OLDEST_RELEASE, OLDEST_LEVEL = "0.6.0", 7
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
-REPLICATED_LEVEL = 7
-"""`shoal.volumes=replicated`. An earlier manager would start its members on any node, and stop any number."""
 
 
 class Need(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from api.rules import httplabels, publishing, runoptions, secretenv
 from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
-from api.types.levels import REPLICATED_LEVEL, Need
+from api.types.levels import Need
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from manager.autoscaler import decide as autoscaling
@@ -23,7 +23,6 @@ from manager.labels.definitions import (
     check_mesh,
     check_port_check,
     check_volumes,
-    is_replicated,
     moves_a_minute,
 )
 
@@ -76,8 +75,6 @@ def required_level(labels: Mapping[str, str]) -> Need:
     needs = [
         Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
     ]
-    if is_replicated(labels):
-        needs.append(Need(REPLICATED_LEVEL, f"label {VOLUMES}={labels[VOLUMES]}"))
     return max(needs, default=Need())
 
 

@@ -5,17 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotSupported
+from api.errors import InvalidArgument
 from api.types.labelstate import BackupStatus, SlotStatus
-from api.types.levels import OLDEST_LEVEL
-from api.types.objects import ManagerStatus, NodeState, TaskState
+from api.types.objects import NodeState, TaskState
 from api.types.swarm import GlobalService, ServiceMode, UpdateConfig
 from base.clock import NS
 from manager.controlapi.validate import service_spec
 from manager.orchestrator.plan import plan_service
 from manager.replication import backups, members
-from tests.support.controlapi import api
-from tests.support.feature_levels import Leader, at
 from tests.unit.manager import make
 
 REPLICATED = {"shoal.volumes": "replicated"}
@@ -118,11 +115,3 @@ def test_a_setting_that_contradicts_the_label_is_refused(service, error):
     with pytest.raises(InvalidArgument, match=error):
         service_spec(service.spec)
     assert service_spec(make_service().spec).labels == REPLICATED
-
-
-async def test_the_label_is_refused_while_a_manager_has_the_last_release():
-    status = ManagerStatus(raft_id=1)
-    old = at(OLDEST_LEVEL, make.node("m2", manager_status=status))
-    store, _, _ = await api(make.node("m1", manager_status=status), old)
-    with pytest.raises(NotSupported, match="replicated: manager host-m2"):
-        await make.control_of(store, Leader()).create_service(make_service().spec)
