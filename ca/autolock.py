@@ -17,6 +17,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from api.errors import Internal, Unauthorized
+from base import decoding
 from base.mirroredfile import MirroredFile
 
 FILE = "swarm-lock.json"
@@ -61,7 +62,7 @@ class KeySealer:
         """Raises Unauthorized for a wrong key, Internal for a damaged file."""
         for stored in self._file.contents():
             try:
-                content = msgspec.json.decode(stored, type=_File)
+                content = decoding.from_json(stored, _File)
             except msgspec.MsgspecError:
                 continue  # the mirror copy serves
             if content.format != 1:

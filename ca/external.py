@@ -22,6 +22,7 @@ from cryptography.x509.oid import NameOID
 from api.errors import Unavailable
 from api.rules.logins import origin_of
 from api.types.swarm import ExternalCA
+from base import decoding
 from base.tlsclient import system_context
 from ca.certificates import ROLE_PREFIX
 
@@ -82,7 +83,7 @@ async def _request_signature(url: str, request: dict[str, Any]) -> bytes:
         session.post(url, json=request, ssl=await asyncio.to_thread(system_context)) as response,
     ):
         body = await response.content.read(RESPONSE_BYTES_MAX)
-    reply = msgspec.json.decode(body, type=_Response)
+    reply = decoding.from_json(body, _Response)
     if not reply.success or reply.result is None:
         raise ValueError(f"refused with status {response.status}: {reply.errors}")
     return reply.result.certificate.encode()

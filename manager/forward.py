@@ -20,6 +20,7 @@ from api.rpc.client import Exchanges
 from api.rpc.server import Peer
 from api.rpc.swarm_methods import CONTROL_CALL
 from api.types.dispatch import ForwardRequest, ForwardResponse
+from base import decoding
 from base.supervise import TaskOwner
 from manager import operations as ops
 from raft.errors import HandingOver, NotLeader
@@ -57,7 +58,7 @@ async def execute_in_scope(execute: ops.Execute, operation: ops.Operation) -> An
     scoper = _scoper.get()
     if scoper is None or isinstance(operation, _UNSCOPED):
         return await execute(operation)
-    return msgspec.msgpack.decode(await execute(await scoper(operation)), type=ops.OPERATIONS[type(operation)])
+    return decoding.from_msgpack(await execute(await scoper(operation)), ops.OPERATIONS[type(operation)])
 
 
 class LeaderView(Protocol):
@@ -182,7 +183,7 @@ class LeaderLink:
         kind = ops.BY_NAME.get(request.method)
         if kind is None:
             raise errors.NotSupported(f"this manager does not know the operation {request.method}")
-        operation = msgspec.msgpack.decode(request.arguments, type=kind)
+        operation = decoding.from_msgpack(request.arguments, kind)
         status = self._raft.status()
         if not status.is_leader:
             if isinstance(operation, ops.MoveMember) and operation.node_id == peer.node_id:
@@ -205,7 +206,7 @@ class LeaderLink:
     async def _forward(self, addr: str, operation: ops.Operation) -> Any:
         request = _encode_request(operation)
         response = await self._exchanges_with(addr).call(request, timeout=FORWARD_TIMEOUT_S)
-        return msgspec.msgpack.decode(response.result, type=ops.OPERATIONS[type(operation)])
+        return decoding.from_msgpack(response.result, ops.OPERATIONS[type(operation)])
 
     def _exchanges_with(self, addr: str) -> Exchanges[ForwardRequest, ForwardResponse]:
         if self._way is None or self._way[0] != addr:

@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 import msgspec
 
 from api import errors
+from base import decoding
 
 T = TypeVar("T")
 
@@ -28,7 +29,7 @@ _BY_STATUS: Final[dict[int, type[errors.ShoalError]]] = {
 def error_of(status: int, kind: str | None, content: bytes) -> errors.ShoalError:
     """`kind`: the value of `errors.KIND_HEADER`."""
     try:
-        message = str(msgspec.json.decode(content, type=dict).get("message", ""))
+        message = str(decoding.from_json(content, dict).get("message", ""))
     except msgspec.DecodeError:
         message = content.decode(errors="replace").strip()
     if message == "page not found" or (status == 400 and message.startswith("client version ")):
@@ -39,6 +40,6 @@ def error_of(status: int, kind: str | None, content: bytes) -> errors.ShoalError
 def decode(content: bytes, kind: type[T]) -> T:
     """Raises Upstream."""
     try:
-        return msgspec.json.decode(content.strip() or b"null", type=kind)
+        return decoding.from_json(content.strip() or b"null", kind)
     except msgspec.DecodeError as error:
         raise errors.Upstream(f"cannot read the daemon's response: {error}") from None

@@ -13,6 +13,7 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from api.wire.hosts import DEFAULT_HOST
+from base import decoding
 
 DEFAULT_CONTEXT: Final = "default"
 
@@ -89,7 +90,7 @@ def docker_config(environment: Mapping[str, str] = os.environ) -> dict[str, Any]
     name another swarm."""
     path = config_directory(environment) / "config.json"
     try:
-        return msgspec.json.decode(path.read_bytes().strip() or b"{}", type=dict[str, Any])
+        return decoding.from_json(path.read_bytes().strip() or b"{}", dict[str, Any])
     except OSError:
         return {}
     except msgspec.DecodeError as error:

@@ -7,6 +7,8 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from base import decoding
+
 Req = TypeVar("Req")
 Resp = TypeVar("Resp")
 
@@ -30,8 +32,8 @@ class Method(Generic[Req, Resp]):
         self.path = path
         self.shape = shape
         self._encoder = msgspec.msgpack.Encoder()
-        self._request = msgspec.msgpack.Decoder(request)
-        self._response = msgspec.msgpack.Decoder(response)
+        self._request = decoding.msgpack_decoder(request)
+        self._response = decoding.msgpack_decoder(response)
 
     def encode(self, message: Any) -> bytes:
         return self._encoder.encode(message)

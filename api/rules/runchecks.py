@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.container import DeviceMapping
 from api.types.swarm import TaskSpec
+from base import decoding
 from base.text import parse_whole_number
 
 ID_MAX = (1 << 31) - 1
@@ -35,7 +36,7 @@ def security_option(option: str) -> None:
 
 def _is_profile(text: str) -> bool:
     try:
-        return "defaultAction" in msgspec.json.decode(text, type=dict[str, Any])
+        return "defaultAction" in decoding.from_json(text, dict[str, Any])
     except (msgspec.MsgspecError, RecursionError):
         return False
 

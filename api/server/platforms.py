@@ -10,6 +10,7 @@ from aiohttp import web
 from api.errors import InvalidArgument
 from api.server.http import version_of
 from api.types.since import Version
+from base import decoding
 
 
 class ImagePlatform(msgspec.Struct, frozen=True):
@@ -38,7 +39,7 @@ def requested_platform(request: web.Request, since: Version) -> str:
 
 def _parse_platform(text: str) -> ImagePlatform:
     try:
-        platform = msgspec.json.decode(text, type=ImagePlatform)
+        platform = decoding.from_json(text, ImagePlatform)
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidArgument(f"failed to parse platform: {error}") from None
     if not platform.os or not platform.architecture:

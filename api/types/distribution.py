@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from api.types.swarm import HealthCheck
+from base import decoding
 
 
 class ContentDescriptor(msgspec.Struct, kw_only=True, rename="camel"):
@@ -41,7 +42,7 @@ class ImageVolumes(msgspec.Struct, rename="pascal"):
         # Some builders write null for what is not set.
         check = {key: value for key, value in (config.get("Healthcheck") or {}).items() if value is not None}
         try:
-            healthcheck = msgspec.convert(check, HealthCheck) if check else None
+            healthcheck = decoding.convert(check, HealthCheck) if check else None
         except msgspec.ValidationError:
             healthcheck = None  # the engine reports that when it creates a container
         return cls(volumes=sorted(config.get("Volumes") or ()), healthcheck=healthcheck)

@@ -18,6 +18,7 @@ import msgspec
 from msgspec import inspect
 
 from api.types.since import Version, life_of
+from base import decoding
 
 T = TypeVar("T")
 
@@ -49,9 +50,9 @@ def decode(data: bytes, kind: type[T], unknown: list[UnknownKey] | None = None, 
     plain, shape = msgspec.json.decode(data), _type_info(cast(Hashable, kind))
     named = _fix_field_case(plain, shape, "", _Reader(version, [] if unknown is None else unknown))
     try:
-        return msgspec.json.decode(data, type=kind) if named == plain else msgspec.convert(named, type=kind)
+        return decoding.from_json(data, kind) if named == plain else decoding.convert(named, kind)
     except msgspec.ValidationError:
-        return msgspec.convert(_without_nulls(named, shape), type=kind)
+        return decoding.convert(_without_nulls(named, shape), kind)
 
 
 @cache

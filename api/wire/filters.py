@@ -8,11 +8,11 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
-from base import regex
+from base import decoding, regex
 
 Filters = dict[str, list[str]]
 
-_decode = msgspec.json.Decoder(dict[str, list[str] | dict[str, bool] | None] | None).decode
+_decode = decoding.json_decoder(dict[str, list[str] | dict[str, bool] | None] | None).decode
 
 
 def parse(text: str, allowed: Collection[str] | None = None) -> Filters:

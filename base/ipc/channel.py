@@ -9,6 +9,8 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
+from base import decoding
+
 T = TypeVar("T")
 
 MESSAGE_BYTES_MAX = 20 * 1024 * 1024
@@ -41,7 +43,7 @@ class Channel:
             (length,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
             if length > MESSAGE_BYTES_MAX:
                 raise ConnectionResetError("a message is too long")
-            return msgspec.msgpack.decode(await self._reader.readexactly(length), type=kind)
+            return decoding.from_msgpack(await self._reader.readexactly(length), kind)
         except asyncio.IncompleteReadError:
             raise ConnectionResetError("the other side hung up") from None
         except msgspec.MsgspecError as error:

@@ -30,6 +30,7 @@ from api.client.client import Client, Unreachable
 from api.client.target import local_target
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unauthorized, Unavailable
 from api.wire.hosts import DEFAULT_HOST
+from base import decoding
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import join_host_port, split
 from base.mirroredfile import aside_name
@@ -364,6 +365,6 @@ def read(path: Path, secret: bytes) -> Backup:
     if not sealed.startswith(MAGIC):
         raise InvalidArgument(f"{path} is not a shoald backup")
     try:
-        return msgspec.msgpack.decode(sealing.unseal(MAGIC, sealed, secret), type=Backup)
+        return decoding.from_msgpack(sealing.unseal(MAGIC, sealed, secret), Backup)
     except ValueError:
         raise InvalidArgument(f"{path}: the key is wrong, or the file is damaged") from None

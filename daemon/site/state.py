@@ -13,6 +13,7 @@ import msgspec
 from api.errors import InvalidArgument, NotSupported
 from api.types.base import Record
 from api.types.levels import LEVEL, OLDEST_LEVEL
+from base import decoding
 from base.clock import Clock
 from ca import sealing
 from manager.controlapi.featurelevel import highest_need
@@ -53,7 +54,7 @@ def encrypt_state(state: SiteState, key: bytes) -> bytes:
 def decrypt_state(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
     """Blocks. Raises InvalidArgument for a wrong key or damage, and NotSupported for data of a later release."""
     try:
-        state = msgspec.msgpack.decode(sealing.unseal(MAGIC, content, key), type=SiteState)
+        state = decoding.from_msgpack(sealing.unseal(MAGIC, content, key), SiteState)
     except ValueError:
         raise InvalidArgument(
             "the key does not open the backup's state: it is wrong, or the state is damaged"

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from base import decoding
 from base.atomicfile import sync_directory, write_durably
 from base.mirroredfile import MirroredFile, set_aside
 
@@ -75,7 +76,7 @@ def repair_state(directory: Path) -> None:
 def _iter_readable_states(directory: Path) -> Iterator[tuple[bytes, NodeState]]:
     for content in _state_file(directory).contents():
         with suppress(msgspec.MsgspecError):
-            yield content, msgspec.json.decode(content, type=NodeState)
+            yield content, decoding.from_json(content, NodeState)
 
 
 def is_member(directory: Path) -> bool:

@@ -12,6 +12,7 @@ import msgspec
 
 from api.server import tls
 from api.server.process import serve
+from base import decoding
 from base.ipc.socketpairs import dial
 from daemon.ui.server import UiServer, read_files
 
@@ -30,7 +31,7 @@ class Options(msgspec.Struct):
 
 def prepare(startup: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.socket]], Coroutine[Any, Any, None]]:
     """See `base/unprivileged_main.py`."""
-    options = msgspec.convert(startup, Options)
+    options = decoding.convert(startup, Options)
     files, security = read_files(), None
     if options.certificate:
         authorities = Path(options.authorities) if options.authorities else None

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from api.errors import Unavailable
 from api.types.alerts import AlertReceiver, Mailbox, Message
+from base import decoding
 from base.atomicfile import write_durably
 from base.backoff import backoff_delay
 from base.clock import NS, parse_time
@@ -64,7 +65,7 @@ class QuorumMailboxes:
         self._writing = asyncio.Lock()
         self._mailboxes: dict[str, Mailbox] = {}
         with suppress(OSError, msgspec.DecodeError):  # at worst, one message is repeated or one resolution is missing
-            self._mailboxes = msgspec.json.decode(path.read_bytes(), type=dict[str, Mailbox])
+            self._mailboxes = decoding.from_json(path.read_bytes(), dict[str, Mailbox])
 
     def get(self, receiver: AlertReceiver) -> Mailbox:
         return self._mailboxes.get(receiver.id, Mailbox())

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import Internal, Unauthorized, Unavailable
-from base import mirroredfile
+from base import decoding, mirroredfile
 from base.atomicfile import write_durably
 from base.clock import NS, Clock
 from base.mirroredfile import MirroredFile
@@ -105,12 +105,12 @@ class RaftKeys:
         return sorted(keys.values(), key=lambda key: key.number)
 
     def _unwrap_keys(self, stored: bytes) -> list[_Key]:
-        content = msgspec.json.decode(stored, type=_File)
+        content = decoding.from_json(stored, _File)
         if content.wrapped not in (PLAIN, LOCKED) or content.format != 1:
             raise Internal(f"{self._file.first}: keys wrapped by {content.wrapped!r} are not known to this version")
         keys = content.keys
         if content.wrapped == LOCKED:
-            keys = msgspec.json.decode(self._sealer.unseal(content.sealed), type=list[_Key])
+            keys = decoding.from_json(self._sealer.unseal(content.sealed), list[_Key])
         return keys
 
     def _write(self, keys: list[_Key]) -> None:
@@ -126,7 +126,7 @@ class RaftKeys:
 def reseal_keys(stored: bytes, sealer: KeySealer) -> bytes | None:
     """The content of a file of keys, sealed by an unlocked sealer; None if it is damaged or sealed by another key."""
     try:
-        content = msgspec.json.decode(stored, type=_File)
+        content = decoding.from_json(stored, _File)
         keys = sealer.unseal(content.sealed) if content.wrapped == LOCKED else msgspec.json.encode(content.keys)
     except (msgspec.MsgspecError, Unauthorized):
         return None

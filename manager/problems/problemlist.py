@@ -20,6 +20,7 @@ import msgspec
 from api.types.objects import Node, NodeState, Service, Task
 from api.types.overview import Problem, ProblemEntry
 from api.types.usage import NodeUsage
+from base import decoding
 from base.atomicfile import write_durably
 from base.clock import NS
 from manager import operations as ops
@@ -222,7 +223,7 @@ class ProblemList:
 
 def _load_start_times(path: Path | None) -> dict[str, int]:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=dict[str, int]) if path is not None else {}
+        return decoding.from_json(path.read_bytes(), dict[str, int]) if path is not None else {}
     except FileNotFoundError:
         return {}
     except (OSError, msgspec.DecodeError) as error:

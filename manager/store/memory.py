@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.base import Record
 from api.types.objects import Meta, Service, Task
+from base import decoding
 from manager.store import futuretimes
 from manager.store.addresses import AddressHistory, AddressUse
 from manager.store.tables import DECODERS, TABLES, StoreObject, Table, encode
@@ -118,8 +119,8 @@ class Rows:
                     del self._indexes[name][key]
 
 
-_transaction = msgspec.msgpack.Decoder(Transaction)
-_snapshot = msgspec.msgpack.Decoder(Snapshot)
+_transaction = decoding.msgpack_decoder(Transaction)
+_snapshot = decoding.msgpack_decoder(Snapshot)
 
 
 Decoded = list[tuple[Action, StoreObject | None]]

@@ -17,6 +17,7 @@ from api.types.site import SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
+from base import decoding
 
 StoreObject: TypeAlias = (
     Cluster
@@ -138,4 +139,4 @@ TABLES: Final = {
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}
 
 encode: Final = msgspec.msgpack.Encoder().encode
-DECODERS: Final = {table.name: msgspec.msgpack.Decoder(table.kind) for table in TABLES.values()}
+DECODERS: Final = {table.name: decoding.msgpack_decoder(table.kind) for table in TABLES.values()}

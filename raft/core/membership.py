@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from base import decoding
 
 
 class Membership(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -92,7 +93,7 @@ def apply_change(now: Membership, change: Change) -> Membership:
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Membership)
+_decoder = decoding.msgpack_decoder(Membership)
 
 
 def encode(membership: Membership) -> bytes:

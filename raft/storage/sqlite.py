@@ -19,6 +19,7 @@ from typing import TypeVar
 
 import msgspec
 
+from base import decoding
 from base.preallocation import Preallocation, release_on_full_disk
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored
 from raft.errors import StorageCorrupt
@@ -290,7 +291,7 @@ class SqliteStorage:
             raise StorageCorrupt(f"{self.path}: the raft {name} record fails its checksum")
         if sealer is not None:
             data = sealer.open(data, name.encode())
-        return msgspec.msgpack.decode(data, type=kind)
+        return decoding.from_msgpack(data, kind)
 
     def _load_entries(self, state: _State) -> Iterator[Entry]:
         expected = state.base_index

@@ -17,6 +17,7 @@ from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.rpc.errors import from_details, to_status
 from api.rpc.server import Subject
 from api.types.peers import PeerFailure
+from base import decoding
 
 T = TypeVar("T")
 
@@ -99,7 +100,7 @@ class PeerStream:
 
     def _decode(self, payload: bytes, kind: type[T]) -> T:
         try:
-            return msgspec.msgpack.decode(payload, type=kind)
+            return decoding.from_msgpack(payload, kind)
         except msgspec.DecodeError as error:
             raise InvalidArgument(f"node {self.peer.node_id} sent an invalid message: {error}") from None
 

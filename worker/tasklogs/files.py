@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from api.types.logsearch import LoggedTask
+from base import decoding
 from base.atomicfile import sync_directory
 from worker.tasklogs.retention import KeptLog
 
@@ -105,7 +106,7 @@ def _last_chunks(parts: list[Path], most_bytes: int) -> Iterator[bytes]:
 def task_of(directory: Path) -> LoggedTask | None:
     """None if the directory is gone, incomplete or damaged."""
     with suppress(FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
-        task = msgspec.json.decode((directory / ABOUT).read_bytes(), type=LoggedTask)
+        task = decoding.from_json((directory / ABOUT).read_bytes(), LoggedTask)
         return task if task.container_id == directory.name else None
     return None
 

@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 
 from api.types.logsearch import LoggedTask, LogMatches, LogSearch, MatchedLine
+from base import decoding
 from worker.engine.logs.entries import LogLine, Selection, parse_all
 from worker.engine.logs.reader import MAX_LINE, LogReader
 from worker.tasklogs import files
@@ -147,7 +148,7 @@ def main() -> None:
     os.nice(10)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     resource.setrlimit(resource.RLIMIT_CPU, (CPU_S, CPU_S + 1))
-    for matches in scan(msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Job)):
+    for matches in scan(decoding.from_msgpack(sys.stdin.buffer.read(), Job)):
         data = msgspec.msgpack.encode(matches)
         sys.stdout.buffer.write(LENGTH.pack(len(data)) + data)
         sys.stdout.buffer.flush()

@@ -15,6 +15,7 @@ import msgspec
 
 from api.errors import Internal, Unavailable
 from api.types.logsearch import LogMatches, LogSearch
+from base import decoding
 from base.supervise import run_alongside
 from worker.engine.containers.model import ContainerRecord
 from worker.tasklogs.archive import logged_task
@@ -79,7 +80,7 @@ async def _receive_result(process: asyncio.subprocess.Process) -> LogMatches | N
     assert process.stderr is not None
     with suppress(asyncio.IncompleteReadError):
         (length,) = LENGTH.unpack(await process.stdout.readexactly(LENGTH.size))
-        return msgspec.msgpack.decode(await process.stdout.readexactly(length), type=LogMatches)
+        return decoding.from_msgpack(await process.stdout.readexactly(length), LogMatches)
     reason = (await process.stderr.read()).decode(errors="replace").strip().rpartition("\n")[2]
     status = await process.wait()
     if status == -signal.SIGXCPU:

@@ -21,7 +21,7 @@ from api.rules.volumenames import old_copy_name
 from api.types.base import Record
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumepeers import VolumeInfo
-from base import faultpoint
+from base import decoding, faultpoint
 from base.atomicfile import sync_directory, write_durably
 from base.locks import KeyedLocks
 from base.supervise import to_its_end
@@ -82,7 +82,7 @@ class Copies:
 
     def complete(self, copy_id: str) -> Complete | None:
         try:
-            return msgspec.json.decode(self._marker_path(copy_id).read_bytes(), type=Complete)
+            return decoding.from_json(self._marker_path(copy_id).read_bytes(), Complete)
         except FileNotFoundError:
             return None
         except msgspec.DecodeError as error:

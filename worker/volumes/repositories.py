@@ -10,6 +10,7 @@ import msgspec
 
 from api.errors import Conflict
 from api.types.volumeorders import BackupOrder
+from base import decoding
 from base.atomicfile import write_durably
 from base.supervise import to_its_end
 
@@ -27,7 +28,7 @@ class KnownRepositories:
 
     def _read(self) -> dict[str, str]:
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, str])
+            return decoding.from_json(self._path.read_bytes(), dict[str, str])
         except FileNotFoundError:
             return {}
         except msgspec.DecodeError as error:

@@ -19,6 +19,7 @@ from api.errors import Forbidden, Internal, InvalidArgument, Upstream
 from api.rules import backups
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
+from base import decoding
 from base.clock import NS, parse_time
 from base.supervise import run_alongside
 from base.text import parse_whole_number
@@ -395,6 +396,6 @@ def _lock_in(errors: str) -> str:
 
 def decoded_output(data: bytes, kind: type[T]) -> T:
     try:
-        return msgspec.json.decode(b"[]" if data.strip() == b"null" else data, type=kind)
+        return decoding.from_json(b"[]" if data.strip() == b"null" else data, kind)
     except msgspec.DecodeError as error:
         raise Internal(f"unexpected output of restic: {error}") from None

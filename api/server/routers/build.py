@@ -40,6 +40,7 @@ from api.types.build import (
     CommitResponse,
 )
 from api.types.container import ContainerConfig, Ulimit
+from base import decoding
 
 if TYPE_CHECKING:
     from worker.engine.builder.builder import Builder
@@ -243,7 +244,7 @@ def _parse_json(request: web.Request, name: str, what: str, kind: type[T]) -> T 
     if not value or value == "null":
         return None
     try:
-        return msgspec.json.decode(value, type=kind)
+        return decoding.from_json(value, kind)
     except (msgspec.DecodeError, UnicodeEncodeError, RecursionError) as error:
         raise InvalidArgument(f"error reading {what}: {error}") from None
 

@@ -19,6 +19,7 @@ from typing import Protocol
 import msgspec
 
 from api.errors import InvalidArgument
+from base import decoding
 from cli.host.dockerimport.source import Image
 from worker.engine.files import limits
 from worker.engine.files.openat2 import open_in_root
@@ -86,7 +87,7 @@ class Overlay2Layer:
             os.close(root)
 
     def _read_parts(self) -> Iterator[_Part]:
-        decoder = msgspec.json.Decoder(_Part)
+        decoder = decoding.json_decoder(_Part)
         try:
             with gzip.open(self._around) as lines:
                 while line := lines.readline(_LINE_MAX):

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from api.rules.iptables import read_input
+from base import decoding
 
 OLDEST: Final = {"debian": (12,), "ubuntu": (24, 4)}
 OLDEST_KERNEL: Final = (5, 15)
@@ -80,7 +81,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
 def parse(output: str) -> Facts:
     pairs = (line.partition("=") for line in output.splitlines())
-    return msgspec.convert({key: value for key, _, value in pairs if value}, Facts, strict=False)
+    return decoding.convert({key: value for key, _, value in pairs if value}, Facts, strict=False)
 
 
 def find_obstacles(facts: Facts) -> Iterator[str]:

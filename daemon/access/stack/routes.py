@@ -25,6 +25,7 @@ from api.types.objects import Service
 from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
 from api.types.volumeviews import RemovalBody, SwarmVolume
+from base import decoding
 from daemon.access.stack.beforebuild import find_needs
 from daemon.access.stack.images import ScopedImages
 from manager.access.stack import specs
@@ -146,7 +147,7 @@ async def _own_container(call: Call) -> web.StreamResponse:
     assert isinstance(response.body, bytes)
     if response.status != 200:
         return response
-    return reply(call.request, msgspec.json.decode(response.body, type=ContainerBrief))
+    return reply(call.request, decoding.from_json(response.body, ContainerBrief))
 
 
 async def _own_logs(call: Call) -> web.StreamResponse:

@@ -12,10 +12,11 @@ from typing import Final
 import msgspec
 
 from api.types.audit import AuditEntry
+from base import decoding
 
 FILE_BYTES: Final = 8 << 20
 _encode_lines = msgspec.json.Encoder().encode_lines
-_decode = msgspec.json.Decoder(AuditEntry).decode
+_decode = decoding.json_decoder(AuditEntry).decode
 
 
 class RotatedLog:

@@ -17,6 +17,7 @@ from api.server.http import Route, query_flag
 from api.types.exec import ExecResponse
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE, LOOKUP_SERVICE, ContainerLookup
+from base import decoding
 from daemon.features.containers.endpoints import EXEC_CREATE, FORWARDED, LIST, OF_EXECS, OF_TASKS_ONLY
 from daemon.features.containers.forward import forward
 from daemon.features.containers.listing import list_all
@@ -103,7 +104,7 @@ class SwarmWideApi:
     def _remember_exec(self, response: web.StreamResponse, node: Node) -> None:
         if isinstance(response, web.Response) and isinstance(response.body, bytes):
             try:
-                created = msgspec.json.decode(response.body, type=ExecResponse)
+                created = decoding.from_json(response.body, ExecResponse)
             except msgspec.DecodeError:
                 return
             self._execs.setdefault(created.id, node.id)

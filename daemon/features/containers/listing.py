@@ -12,6 +12,7 @@ from api.errors import InvalidArgument, Unavailable
 from api.server.http import Handler, query_filters, query_flag, query_integer, query_text
 from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
+from base import decoding
 from base.clock import NS
 from daemon.features.containers.forward import role_headers
 from daemon.features.containers.nodes import ContainerSearch
@@ -68,8 +69,8 @@ async def list_all(request: web.Request, local: Handler, search: ContainerSearch
 
 def _parse_rows(body: bytes, node: str) -> list[Row]:
     try:
-        msgspec.json.decode(body, type=list[_Required])
-        rows = msgspec.json.decode(body, type=list[Row])
+        decoding.from_json(body, list[_Required])
+        rows = decoding.from_json(body, list[Row])
     except (msgspec.DecodeError, RecursionError):
         raise Unavailable("its response is malformed") from None
     return [row | {"Labels": row["Labels"] | {NODE_LABEL: node}} for row in rows]

@@ -26,6 +26,7 @@ from api.types.history import (
     TimelineQuery,
     Usage,
 )
+from base import decoding
 from base.clock import NS
 from daemon.features.history.usage import NODE, RESOLUTIONS
 from worker.engine.events.bus import HISTORY_MESSAGES
@@ -202,7 +203,7 @@ class Database:
         events = []
         for (data,) in reversed(rows):
             with suppress(msgspec.DecodeError):
-                events.append(msgspec.json.decode(data, type=EventMessage))
+                events.append(decoding.from_json(data, EventMessage))
         return events
 
     def usages(self, query: RatesQuery) -> dict[int, Usage]:
@@ -222,5 +223,5 @@ class Database:
         entries = []
         for (data,) in self._db.execute(statement, values).fetchall():
             with suppress(msgspec.DecodeError):
-                entries.append(msgspec.msgpack.decode(data, type=TimelineEntry))
+                entries.append(decoding.from_msgpack(data, TimelineEntry))
         return entries

@@ -11,6 +11,7 @@ from api.types.objects import Service, SwarmNetwork
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
+from base import decoding
 from manager import canary
 from manager import operations as ops
 from manager.access.stack import sizes, specs
@@ -27,7 +28,7 @@ def with_scoped(store: Store, handlers: ops.Handlers) -> ops.Handlers:
     """`handlers`, and the one that runs them for such a client."""
 
     async def run(scoped: ops.Scoped) -> bytes:
-        operation = msgspec.msgpack.decode(scoped.arguments, type=ops.BY_NAME[scoped.method])
+        operation = decoding.from_msgpack(scoped.arguments, ops.BY_NAME[scoped.method])
         images = {ImageUse(*image) for image in scoped.images}
 
         def check(batch: Batch) -> None:

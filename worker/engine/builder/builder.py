@@ -16,6 +16,7 @@ from api.types.build import BuildPruneReport, BuildRequest, Built, CacheLimits, 
 from api.types.container import ContainerConfig, CreateBody
 from api.types.disk import CacheRecord
 from api.wire.pruning import Pruning
+from base import decoding
 from base.clock import Clock, parse_time
 from base.histogram import LONG_S, DurationHistogram
 from worker.engine.builder.cache import build_key, list_steps, matches_filters, select_over_limit
@@ -242,7 +243,7 @@ def _image_config(config: ContainerConfig) -> dict[str, Any]:
 
 def _merge_config(config: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     """Complete the request's configuration from the container, as a container's is completed from the image."""
-    body = msgspec.convert({**config, "Image": config.get("Image") or ""}, CreateBody)
+    body = decoding.convert({**config, "Image": config.get("Image") or ""}, CreateBody)
     merged = merge_config(body, own)
     check_command(merged)
     return {**_image_config(merged), "Hostname": config.get("Hostname", "")}

@@ -16,6 +16,7 @@ import msgspec
 from api.errors import InvalidArgument, NotFound, ShoalError
 from api.types.build import Attestation
 from api.types.mount import Mount
+from base import decoding
 from worker.engine.builder.client import Client, Step
 from worker.engine.builder.job import Job
 from worker.engine.builder.steps.runner import Command, CommandFailed
@@ -115,7 +116,7 @@ def _read_statements(directory: Path, scanner: str) -> list[Attestation]:
             if len(raw) > _BYTES_MAX:
                 raise InvalidArgument(f"scanner {scanner}: {name} is longer than {_BYTES_MAX >> 20} MiB")
             try:
-                statement = msgspec.json.decode(raw, type=_Statement)
+                statement = decoding.from_json(raw, _Statement)
             except (msgspec.DecodeError, RecursionError) as error:
                 raise InvalidArgument(f"scanner {scanner}: {name} is not an in-toto statement: {error}") from None
             if statement.kind != _DOCUMENT:

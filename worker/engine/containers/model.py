@@ -11,6 +11,7 @@ import msgspec
 from api.types.base import Record
 from api.types.container import TASK_ID_LABEL, ContainerConfig, HostConfig
 from api.types.endpoint import EndpointSettings
+from base import decoding
 from worker.engine.containers.states import Status
 from worker.engine.database.records import Damaged
 
@@ -149,6 +150,6 @@ _EVENT_KEYS: tuple[tuple[str, Any], ...] = (("name", str), ("image_id", str), ("
 def _convert_or_none(value: Any, kind: Any) -> Any:
     """The value, or None for a value of another type."""
     try:
-        return msgspec.convert(value, kind)
+        return decoding.convert(value, kind)
     except msgspec.ValidationError:
         return None

@@ -23,6 +23,8 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from base import decoding
+
 T = TypeVar("T")
 
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,199}")
@@ -193,7 +195,7 @@ class MirrorFile(msgspec.Struct, frozen=True):
         """None for a missing, torn or damaged file."""
         line = _checked_line(self.path)
         with suppress(msgspec.MsgspecError):
-            return msgspec.json.decode(line, type=kind) if line is not None else None
+            return decoding.from_json(line, kind) if line is not None else None
         return None
 
     def write(self, line: bytes) -> None:
@@ -208,7 +210,7 @@ def read(path: Path) -> Copy | None:
     if line is None:
         return None
     try:
-        file = msgspec.json.decode(line, type=_File)
+        file = decoding.from_json(line, _File)
         if file.packed:
             return Copy(file.table, file.key, b64decode(file.packed))
         return Copy(file.table, file.key, msgspec.msgpack.encode(file.value))
@@ -247,7 +249,7 @@ def _encode_document(table: str, key: str, value: bytes) -> bytes:
     plain = msgspec.msgpack.decode(value)
     file = _File(table=table, key=key, value=plain)
     line = msgspec.json.encode(file)
-    if msgspec.json.decode(line, type=_File).value != plain:  # the record has bytes, or keys of another type
+    if decoding.from_json(line, _File).value != plain:  # the record has bytes, or keys of another type
         line = msgspec.json.encode(_File(table=table, key=key, packed=b64encode(value).decode()))
     return _append_checksum(line)
 

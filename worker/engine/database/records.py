@@ -15,13 +15,13 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Collection, Mapping, Sequence
-from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
 from api.errors import Internal
+from base import decoding
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner
 from worker.engine.database.mirror import Mirror, TableFiles
@@ -36,11 +36,6 @@ FILED_AFTER_S = 0.25
 """Delay between a change and its mirror copy. A container of a shorter life never gets a file."""
 TRIED_AGAIN_AFTER_S = 1.0
 _UNREADABLE = (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError)
-
-
-@cache
-def _decoder_for(kind: type[T]) -> msgspec.msgpack.Decoder[T]:
-    return msgspec.msgpack.Decoder(kind)
 
 
 class Put(msgspec.Struct, frozen=True):
@@ -153,7 +148,7 @@ class Records:
     async def partition_readable(self, table: str, kind: type[T]) -> tuple[dict[str, T], dict[str, Damaged]]:
         """The readable records of a table, and the unreadable ones, by key. A record is unreadable only together with
         its mirror copy. Unreadable records stay in the file until their key is written or removed."""
-        decode = _decoder_for(kind).decode
+        decode = decoding.msgpack_decoder(kind).decode
         good: dict[str, T] = {}
         bad: dict[str, Damaged] = {}
         for key, value in await self._pool.run(self._writer.rows, table):
@@ -187,7 +182,7 @@ class Records:
         strays: dict[str, T] = {}
         for copy in await self._pool.run(self._writer.strays, table):
             with contextlib.suppress(*_UNREADABLE):
-                strays[copy.key] = _decoder_for(kind).decode(copy.value)
+                strays[copy.key] = decoding.msgpack_decoder(kind).decode(copy.value)
         return strays
 
     async def close(self) -> None:
@@ -203,7 +198,7 @@ def _encode_and_verify(change: Put) -> bytes:
     start."""
     try:
         encoded = _encode(change.value)
-        _decoder_for(type(change.value)).decode(encoded)
+        decoding.msgpack_decoder(type(change.value)).decode(encoded)
     except _UNREADABLE as error:
         raise Internal(f"{change.table} {change.key!r} can't be written down: {error}") from error
     return encoded

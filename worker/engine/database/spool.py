@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from base import decoding
 from worker.engine.database.file import Change
 
 log = logging.getLogger(__name__)
@@ -47,7 +48,7 @@ class Spool:
         if self._path is None or not self._path.exists():
             return
         try:
-            file = msgspec.msgpack.decode(self._path.read_bytes(), type=_File)
+            file = decoding.from_msgpack(self._path.read_bytes(), _File)
         except (OSError, msgspec.MsgspecError) as error:
             log.error("late changes of records can't be read path=%s reason=%s", self._path, error)
             return

@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.build import Attestation
 from api.types.image import AttestationStatement
+from base import decoding
 from worker.engine.images.manifest import OCI_CONFIG, OCI_MANIFEST, Descriptor
 from worker.engine.images.platforms import Platform
 from worker.engine.images.reference import Reference, digest_of
@@ -107,7 +108,7 @@ def list_statements(attached: Attached) -> list[AttestationStatement]:
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
         raw = attached.blobs[layer["digest"]]
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
-            kind = msgspec.json.decode(raw, type=_Statement).kind
+            kind = decoding.from_json(raw, _Statement).kind
             statements.append(AttestationStatement(descriptor=layer, predicate_type=kind, statement=msgspec.Raw(raw)))
     return statements
 
@@ -117,7 +118,7 @@ def statements_in(attached: Attached) -> list[Attestation]:
     statements = []
     for layer in msgspec.json.decode(attached.manifest)["layers"]:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError, RecursionError):
-            attestations = msgspec.json.decode(attached.blobs[layer["digest"]], type=_Statement)
+            attestations = decoding.from_json(attached.blobs[layer["digest"]], _Statement)
             statements.append(Attestation(attestations.kind, bytes(attestations.predicate), ""))
     return statements
 

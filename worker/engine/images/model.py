@@ -14,6 +14,7 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from api.types.base import Record
+from base import decoding
 from base.ids import with_prefix
 from worker.engine.files import limits
 from worker.engine.images import config as image_config
@@ -182,7 +183,7 @@ def stored_config(raw: bytes) -> tuple[ImageConfig, list[str]]:
     except InvalidArgument:
         pass
     try:
-        config = msgspec.json.decode(raw, type=ImageConfig)
+        config = decoding.from_json(raw, ImageConfig)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"invalid image configuration: {error}") from error
     _check_layers(config)

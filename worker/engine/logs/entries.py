@@ -7,6 +7,7 @@ import itertools
 
 import msgspec
 
+from base import decoding
 from base.clock import parse_time
 
 
@@ -32,7 +33,7 @@ class LogLine(msgspec.Struct, gc=False):
             return 0
 
 
-_decoder = msgspec.json.Decoder(LogLine)
+_decoder = decoding.json_decoder(LogLine)
 
 
 def _time_ns(text: str) -> int:

@@ -22,6 +22,7 @@ import msgspec
 
 from api.errors import InvalidArgument, NotFound
 from api.types.base import Api
+from base import decoding
 from worker.engine.pluginclient.protocol import (
     VOLUME,
     Address,
@@ -163,7 +164,7 @@ class Finder:
 def _read_spec(path: Path) -> Address:
     try:
         raw = path.read_bytes()
-        spec = msgspec.json.decode(raw, type=Spec) if path.suffix == ".json" else Spec(addr=raw.decode().strip())
+        spec = decoding.from_json(raw, Spec) if path.suffix == ".json" else Spec(addr=raw.decode().strip())
     except (OSError, UnicodeDecodeError, msgspec.MsgspecError) as error:
         raise InvalidArgument(f"plugin file {path}: {error}") from None
     scheme, separator, rest = spec.addr.partition("://")

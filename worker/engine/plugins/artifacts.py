@@ -16,6 +16,7 @@ import msgspec
 from api.errors import InvalidArgument, NotFound
 from api.types.auth import AuthConfig
 from api.types.plugin import PluginPrivilege
+from base import decoding
 from base.clock import Clock
 from base.ids import hex_id
 from worker.engine.database.records import Records
@@ -161,5 +162,5 @@ def _read_config(unpacked: Root) -> dict[str, object]:
     if len(raw) > limits.CONFIG_MAX:
         raise InvalidArgument(f"the plugin's {CONFIG_FILE} is too large")
     parse(raw)
-    document = msgspec.json.decode(raw, type=dict[str, object])
+    document = decoding.from_json(raw, dict[str, object])
     return {key: value for key, value in document.items() if key.lower() != "rootfs"}

@@ -14,6 +14,7 @@ from typing import Annotated, Any
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
+from base import decoding
 from worker.engine.pluginclient.protocol import KINDS
 
 SUPPORTED = tuple(kind.interface for kind in KINDS)
@@ -126,7 +127,7 @@ class PluginConfig(_Part, kw_only=True, frozen=True):
 def parse(raw: bytes) -> PluginConfig:
     """A plugin's configuration. Raises InvalidArgument naming the wrong field."""
     try:
-        config = msgspec.convert(_normalize_keys(msgspec.json.decode(raw)), PluginConfig)
+        config = decoding.convert(_normalize_keys(msgspec.json.decode(raw)), PluginConfig)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"invalid plugin config: {error}") from None
     _validate_config(config)

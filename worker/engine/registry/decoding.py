@@ -6,13 +6,15 @@ from typing import TypeVar
 
 import msgspec
 
+from base import decoding
+
 T = TypeVar("T")
 
 
 def decode_json(raw: bytes | str, kind: type[T]) -> T:
     """As `msgspec.json.decode`, but every document that cannot be decoded raises msgspec.DecodeError."""
     try:
-        return msgspec.json.decode(raw, type=kind)
+        return decoding.from_json(raw, kind)
     except RecursionError:
         raise msgspec.DecodeError("JSON is nested too deeply") from None
     except UnicodeError:

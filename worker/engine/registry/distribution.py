@@ -9,6 +9,7 @@ import msgspec
 from api.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unauthorized, Upstream
 from api.types.auth import AuthConfig
 from api.types.distribution import ContentDescriptor, ContentPlatform, Distribution
+from base import decoding
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import Manifest, parse_manifest
@@ -84,7 +85,7 @@ async def _fetch_platforms(repository: Repository, manifest: Manifest, document:
     if manifest.config is None:
         entries = documents.decode(document, _Index, "manifest").manifests
         return [
-            msgspec.convert(one.platform, ContentPlatform, from_attributes=True)
+            decoding.convert(one.platform, ContentPlatform, from_attributes=True)
             for one in entries
             if one.platform is not None
         ]

@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from api.errors import Internal
+from base import decoding
 from base.text import human_size
 from worker.engine.reserve import limits, usage
 from worker.engine.reserve.limits import MIB, Capacity
@@ -79,7 +80,7 @@ class HostReserve:
     async def _limit_containers(self) -> None:
         applied = _NONE
         with suppress(OSError, msgspec.DecodeError):
-            applied = msgspec.json.decode(self._applied.read_bytes(), type=Capacity)
+            applied = decoding.from_json(self._applied.read_bytes(), Capacity)
         wanted = self.containers or _NONE
         if wanted == applied == _NONE:
             return

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from api.errors import Internal
-from base import libc
+from base import decoding, libc
 from worker.engine.runtime import apparmor, seccomp
 
 log = logging.getLogger(__name__)
@@ -78,7 +78,7 @@ class Command(NamedTuple):
     def find_child(self) -> int | None:
         """Return the ID of the first process in the sandbox, or None before it exists."""
         try:
-            return msgspec.json.decode(os.pread(self.info, 4096, 0), type=_Info).child_pid
+            return decoding.from_json(os.pread(self.info, 4096, 0), _Info).child_pid
         except msgspec.DecodeError:
             return None
 

@@ -17,6 +17,7 @@ import msgspec
 
 from api.errors import Conflict, InvalidArgument
 from api.types.container import DeviceRequest
+from base import decoding
 from worker.engine.runtime.cdiedits import UNSET_ID, Edits, Hook
 from worker.engine.runtime.host import DeviceNode, device_node
 
@@ -125,7 +126,7 @@ def _read_kinds(directory: Path) -> Iterator[_Kind]:
     paths = sorted(path for suffix in ("json", "yaml") for path in directory.glob(f"*.{suffix}"))
     for path in paths:
         try:
-            yield msgspec.convert(_read_spec_file(path), _Kind)
+            yield decoding.convert(_read_spec_file(path), _Kind)
         except (OSError, ValueError) as error:
             raise InvalidArgument(f"CDI device injection failed: {path}: {error}") from None
 

@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import InvalidArgument, ShoalError
+from base import decoding
 from base.supervise import run_alongside
 from worker.engine.files import pathcalls
 from worker.engine.files.descriptors import open_descriptor
@@ -113,7 +114,7 @@ async def _read_container_pid(request: int) -> int:
     with open_descriptor(f"/proc/{hook_pid}/fd/6", os.O_RDONLY | os.O_NONBLOCK) as standard_input:
         while data := await _read_chunk(standard_input):
             state += data
-    return msgspec.json.decode(state, type=_State).pid
+    return decoding.from_json(state, _State).pid
 
 
 async def _read_chunk(pipe: int) -> bytes:

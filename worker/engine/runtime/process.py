@@ -14,9 +14,8 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-import msgspec
-
 from api.errors import Conflict, Internal, NotFound
+from base import decoding
 from base.libc import pidfd_open, pidfd_send_signal
 from worker.engine.interfaces import Exit, LogEnd, OomKill
 from worker.engine.runtime import frames
@@ -92,7 +91,7 @@ class MonitoredProcess(asyncio.Protocol):
             elif kind == frames.STARTED and self._started:
                 _resolve_if_pending(self._started.popleft(), payload.decode(errors="replace"))
             elif kind == frames.OOM:
-                self._oom_pending = msgspec.json.decode(payload or b"{}", type=OomKill)
+                self._oom_pending = decoding.from_json(payload or b"{}", OomKill)
                 self._oom_or_exit.set()
             elif kind == frames.EXIT:
                 self._on_exit(parse_exit(payload))

@@ -20,6 +20,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.stacks import RevisionView
 from api.types.swarm import PortConfig
 from api.types.swarm_views import ServiceView
+from base import decoding
 from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
@@ -205,7 +206,7 @@ class SiteCheck:
             return
         # The endpoint has the numbers that the swarm has chosen.
         view = self._client.get(service_path(service.id), ServiceView)
-        ports = msgspec.convert(view.endpoint.ports or [], list[PortConfig])
+        ports = decoding.convert(view.endpoint.ports or [], list[PortConfig])
         closed = self._client.post(f"{service_path(service.id)}/closed-ports", list[int], None)
         for port in publishing.choose_ports_to_try(service.spec.labels, ports):
             state = "refuses connections" if port in closed else "accepts connections"

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from api.types.disk import CacheRecord
+from base import decoding
 from base.clock import Clock, rfc3339nano
 from base.locks import KeyedLocks
 from base.offload import Pool
@@ -61,7 +62,7 @@ class CacheMounts:
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
         for directory in self._root.iterdir():
             try:
-                about = msgspec.json.decode((directory / _ABOUT).read_bytes(), type=CacheMountInfo)
+                about = decoding.from_json((directory / _ABOUT).read_bytes(), CacheMountInfo)
                 self._known[directory.name] = _Cache(directory, about)
             except (OSError, msgspec.DecodeError):
                 remove_tree(directory)

@@ -7,11 +7,11 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-import msgspec
 from msgspec import UNSET
 
 from api.errors import InvalidArgument
 from api.types.container import ContainerConfig, CreateBody, Empty, HealthConfig
+from base import decoding
 from base.ranges import union
 from worker.engine.containers.config.binds import check_destination, check_path
 from worker.engine.containers.config.signals import parse_signal
@@ -161,7 +161,7 @@ def _to_json_set(keys: Iterable[str]) -> dict[str, Empty] | None:
 def _merge_health(own: HealthConfig | None, image: Mapping[str, Any] | None) -> HealthConfig | None:
     """The image's check fills fields in which the client's check has 0. The test `NONE` stays, and switches the check
     off."""
-    inherited = msgspec.convert(image, HealthConfig) if image else None
+    inherited = decoding.convert(image, HealthConfig) if image else None
     if own is None:
         return inherited
     _check_health(own)

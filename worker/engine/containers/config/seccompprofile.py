@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import msgspec
 
 from api.errors import InvalidArgument
+from base import decoding
 from worker.engine.runtime.host import Host
 from worker.engine.runtime.seccomp import ARCHITECTURES
 
@@ -43,8 +44,8 @@ class _Shape(msgspec.Struct, rename="camel"):
 def parse_profile(text: str) -> Mapping[str, Any]:
     """Raises InvalidArgument."""
     try:
-        profile = msgspec.json.decode(text, type=dict[str, Any])
-        msgspec.convert(profile, _Shape)
+        profile = decoding.from_json(text, dict[str, Any])
+        decoding.convert(profile, _Shape)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"opening seccomp profile failed: {error}") from None
     if "defaultAction" not in profile:
@@ -57,7 +58,7 @@ def oci_seccomp(profile: str | Mapping[str, Any], capabilities: Collection[str],
     are returned unchanged."""
     if isinstance(profile, str):
         return profile
-    shape = msgspec.convert(profile, _Shape)
+    shape = decoding.convert(profile, _Shape)
     pairs = zip(profile.get("syscalls") or [], shape.syscalls or [], strict=True)
     rules = [_convert_rule(rule) for rule, conditions in pairs if _is_applicable(conditions, capabilities, host)]
     result: dict[str, Any] = {"defaultAction": profile["defaultAction"], "syscalls": rules}

@@ -12,6 +12,7 @@ import msgspec
 
 from api.types.base import Record
 from api.types.exec import ExecBody
+from base import decoding
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +42,7 @@ class ExecRecords:
         loaded = []
         for file in sorted(self._directory.iterdir()):
             try:
-                loaded.append(msgspec.msgpack.decode(file.read_bytes(), type=ExecRecord))
+                loaded.append(decoding.from_msgpack(file.read_bytes(), ExecRecord))
             except (OSError, msgspec.MsgspecError) as error:
                 log.warning("record of an exec can't be read file=%s error=%s", file, error)
                 file.unlink(missing_ok=True)

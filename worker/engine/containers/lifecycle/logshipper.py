@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from api.errors import Internal, InvalidArgument
+from base import decoding
 from base.clock import rfc3339nano
 from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
@@ -213,7 +214,7 @@ def container_info_of(record: ContainerRecord) -> ContainerInfo:
 def _load_cursor(path: Path) -> Cursor | None:
     """None before the first sent line. A damaged file (after a power loss) counts as none: all lines are sent again."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Cursor)
+        return decoding.from_json(path.read_bytes(), Cursor)
     except (OSError, msgspec.MsgspecError):
         return None
 

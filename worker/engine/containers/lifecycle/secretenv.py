@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from api.errors import Conflict, Internal
-from base import smallfiles
+from base import decoding, smallfiles
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.syscalls import mounts
@@ -53,7 +53,7 @@ def read_running_variables(layout: Layout, record: ContainerRecord) -> list[str]
     if not record.secret_env:
         return []
     try:
-        return msgspec.json.decode(_file_path(layout, record).read_bytes(), type=list[str])
+        return decoding.from_json(_file_path(layout, record).read_bytes(), list[str])
     except (OSError, msgspec.DecodeError):
         raise Internal(f"cannot read the secret variables of container {record.id[:12]}: restart it") from None
 

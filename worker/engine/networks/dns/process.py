@@ -20,8 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
+from base import decoding
 from base.supervise import OnFailure, TaskOwner
 from worker.engine.networks.dns import protocol
 from worker.engine.networks.dns.index import Found, NameIndex
@@ -42,7 +41,7 @@ class DnsProcess:
         self._daemon: socket.socket | None = daemon
         self._handover = handover
         self._removals = removals
-        self._decoder = msgspec.msgpack.Decoder(Update)
+        self._decoder = decoding.msgpack_decoder(Update)
         self._received = bytearray()
         self._index = NameIndex()
         self._servers: dict[str, DnsServer] = {}

@@ -26,6 +26,7 @@ from api.errors import Conflict, Internal, NotSupported, Unavailable
 from api.rules.esp import KEY_BYTES, SECRET_BYTES
 from api.types.dataplane import Overlay
 from api.types.objects import Encryption, SendingKey
+from base import decoding
 from base.clock import Clock
 from base.offload import Pool
 from worker.engine.networks.kernel import xfrm
@@ -307,7 +308,7 @@ class Esp:
     def _read(self) -> _File | None:
         """The content of the file if it is from this boot; None for a missing or damaged file."""
         try:
-            stored = msgspec.json.decode(self._path.read_bytes(), type=_File)
+            stored = decoding.from_json(self._path.read_bytes(), _File)
         except (FileNotFoundError, msgspec.MsgspecError):
             return None
         return stored if stored.boot == BOOT_ID.read_text() else None

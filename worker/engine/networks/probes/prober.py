@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from base import decoding
 from base.atomicfile import write_durably
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, to_its_end
@@ -92,7 +93,7 @@ class Prober:
     def restore(self) -> Mapping[str, Reachability]:
         """Read and return the nodes that the last daemon had lost. Call before `start`."""
         with suppress(OSError, msgspec.DecodeError):
-            self._verdicts = msgspec.json.decode(self._lost_file.read_bytes(), type=dict[str, Reachability])
+            self._verdicts = decoding.from_json(self._lost_file.read_bytes(), dict[str, Reachability])
         self._detector = Detector(self._verdicts)
         return self._verdicts
 

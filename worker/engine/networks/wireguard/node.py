@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, ShoalError
 from api.types.wireguard import LINK, Phase, WireGuardPlan, WireGuardReport, firewall_hint
+from base import decoding
 from base.atomicfile import write_durably
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, to_its_end
@@ -69,7 +70,7 @@ class WireGuard:
     async def start_up(self) -> None:
         """Raises Internal for a damaged plan, without which the node would accept plain VXLAN."""
         try:
-            self._plan = msgspec.json.decode(self._plan_file.read_bytes(), type=WireGuardPlan)
+            self._plan = decoding.from_json(self._plan_file.read_bytes(), WireGuardPlan)
         except FileNotFoundError:
             pass
         except msgspec.DecodeError as error:
@@ -108,7 +109,7 @@ class WireGuard:
 
     def _restore_endpoints(self) -> None:
         with contextlib.suppress(ShoalError, OSError, msgspec.DecodeError):
-            saved = msgspec.json.decode(self._endpoints_file.read_bytes(), type=dict[str, str])
+            saved = decoding.from_json(self._endpoints_file.read_bytes(), dict[str, str])
             for key in (saved.keys() & self._private_peers()) - link.read_endpoints().keys():
                 link.run_wg("set", LINK, "peer", key, "endpoint", saved[key])
 
