@@ -286,7 +286,7 @@ def test_a_target_that_builds_on_another(images: Api, docker: Cli, home: Path) -
 def test_the_builder_and_its_cache(docker: Cli, home: Path) -> None:
     assert "running" in docker("buildx", "ls")
     assert "linux/" in docker("buildx", "inspect")
-    docker("build", "-q", str(home / "c"))
+    docker("build", "-q", "-t", "made", str(home / "c"))
     assert "source.local" in docker("buildx", "du", "--verbose")
     assert "source.local" not in docker("buildx", "du", "--filter", "type=regular", "--verbose")
     docker("builder", "prune", "--all", "--force")

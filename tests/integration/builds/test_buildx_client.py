@@ -8,6 +8,7 @@ import base64
 import hashlib
 import json
 import os
+import subprocess
 import tarfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
@@ -215,6 +216,42 @@ async def test_a_build_reads_the_clients_directories(buildx: Buildx) -> None:
         "only": ["kept/ünü code"],
         "more": ["ünü code"],
     }
+
+
+async def read_page(buildx: Buildx, checkout: str, text: str, *options: str) -> str:
+    """Build `CHECKOUT/web`, whose file has the same time in all checkouts. Returns what the builder finds in it."""
+    page = buildx.home / checkout / "web/page"
+    page.parent.mkdir(parents=True, exist_ok=True)
+    page.write_text(text)
+    os.utime(page, ns=(1_700_000_000_123_456_789,) * 2)
+    found = []
+
+    async def read(_request: BuildRequest, client: Client) -> None:
+        async with client.directory("context") as files:
+            found.append((files / "page").read_text())
+
+    await buildx("build", "-f", "Dockerfile", *options, str(page.parent), act=read)
+    return found[0]
+
+
+async def test_kept_files_belong_to_one_image_name(buildx: Buildx) -> None:
+    assert await read_page(buildx, "shop", "shop", "-t", "shop:1") == "shop"
+    assert await read_page(buildx, "blog", "blog", "-t", "blog:1") == "blog"
+    # The size and the time are the same, so the old text shows that the file was not sent again.
+    assert await read_page(buildx, "shop", "SHOP", "-t", "shop:2") == "shop"
+
+
+async def test_builds_without_a_name_keep_files_only_for_a_git_repository(buildx: Buildx) -> None:
+    for checkout in ("one", "two"):
+        assert await read_page(buildx, checkout, checkout) == checkout
+    for checkout in ("shop", "blog"):
+        git = ["git", "-C", str(buildx.home / checkout), "-c", "user.name=t", "-c", "user.email=t@example.com"]
+        (buildx.home / checkout).mkdir()
+        subprocess.run([*git, "init", "-q"], check=True)
+        subprocess.run([*git, "commit", "-qm", "first", "--allow-empty"], check=True)
+        subprocess.run([*git, "remote", "add", "origin", f"https://git.example/{checkout}.git"], check=True)
+        assert await read_page(buildx, checkout, checkout) == checkout
+    assert await read_page(buildx, "shop", "SHOP") == "shop"
 
 
 async def test_buildx_options_reach_the_build_request(buildx: Buildx) -> None:

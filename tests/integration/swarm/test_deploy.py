@@ -209,6 +209,29 @@ def test_a_build_gets_the_settings_of_all_files(project: Project) -> None:
     assert "Image: another build of " in project.deploy("--dry-run", "--no-cache", "all", "app")
 
 
+def test_kept_context_files_belong_to_one_service_of_one_stack(project: Project) -> None:
+    service = "{build: %s/web, image: '${COMPOSE_PROJECT_NAME}-%s', command: sleep 1000, init: true, deploy: *fast}"
+    head = "x-fast: &fast {update_config: {monitor: 300ms}}\nservices:\n"
+    project.write({"compose.yaml": head + "".join(f"  {name}: {service % (name, name)}\n" for name in "ab")})
+
+    def check_out(text: str) -> None:
+        for name in "ab":
+            project.write({f"{name}/web/Dockerfile": "FROM busybox\nCOPY page /\n", f"{name}/web/page": text + name})
+            os.utime(project.directory / name / "web/page", ns=(1_700_000_000_123_456_789,) * 2)
+
+    def pages(stack: str) -> list[str]:
+        return [project.docker("run", "--rm", f"{stack}-{name}", "cat", "/page") for name in "ab"]
+
+    check_out("shop")
+    project.deploy("--dry-run", "shop")
+    check_out("blog")
+    project.deploy("blog")
+    assert pages("blog") == ["bloga", "blogb"]
+    # Sizes and times are the same, so the old text shows that the deployment uses the files of its dry run.
+    project.deploy("shop")
+    assert pages("shop") == ["shopa", "shopb"]
+
+
 def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: Api, project: Project) -> None:
     project.write(SHOP)
     project.deploy("same")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import shutil
 import stat
@@ -166,6 +167,31 @@ async def test_the_next_build_takes_the_directory_over(source: Path, tmp_path: P
         assert seen(second) == seen(source)
     assert (tmp_path / "a layer's").read_text() == "x"
     assert [record.usage_count for record in await trees.records()] == [2]
+
+
+@pytest.mark.parametrize("in_use", [False, True], ids=["updated", "linked"])
+@pytest.mark.parametrize("seconds", [0, 1, 499_162_500, 1_700_000_001], ids=["epoch", "nix", "npm", "commit"])
+async def test_a_file_with_the_date_of_an_archive_is_sent_again(
+    tmp_path: Path, trees: Trees, disk: Pool, seconds: int, in_use: bool
+) -> None:
+    source = tmp_path / "unpacked"
+    source.mkdir()
+
+    def unpack(text: str) -> None:
+        (source / "version").write_text(text)
+        os.utime(source / "version", (seconds, seconds))
+
+    async def receive(receiver: Receiver) -> None:
+        await travel(source, receiver, disk)
+
+    async with contextlib.AsyncExitStack() as first_build:
+        unpack("1.0")
+        await first_build.enter_async_context(trees.receive_tree("key", receive))
+        if not in_use:
+            await first_build.aclose()
+        unpack("1.1")
+        async with trees.receive_tree("key", receive) as files:
+            assert (files / "version").read_text() == "1.1"
 
 
 async def test_a_directory_evicted_during_its_transfer_still_serves_its_build(

@@ -19,6 +19,7 @@ from worker.engine.buildkit.builds import Build, Builds, Owner
 from worker.engine.buildkit.errors import Failed, to_status
 from worker.engine.buildkit.exporter.attestation import AttestationRequest, add_attestations
 from worker.engine.buildkit.exporter.export import INLINE, BuildExporter, check_exporters, check_index, check_names
+from worker.engine.buildkit.filesync.projects import identify_project
 from worker.engine.buildkit.history import History
 from worker.engine.buildkit.llb import definition_of, image_of
 from worker.engine.buildkit.messages import (
@@ -296,7 +297,8 @@ class Service:
         started_ns = self._clock.now_ns()
         session = await self._sessions.get(owner.session)
         async with contextlib.AsyncExitStack() as stack:
-            client = SessionClient(request, session, build.progress, self._directories, stack, build.noted)
+            project = identify_project(request.labels, build.exporters, parsed.options if parsed is not None else {})
+            client = SessionClient(request, session, build.progress, self._directories, stack, build.noted, project)
             for kind in request.unusable_caches:
                 client.warn(f"cache import type={kind} is not offered: it is passed over")
             try:

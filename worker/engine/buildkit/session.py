@@ -30,7 +30,7 @@ class Session:
     """An open session."""
 
     def __init__(self, connection: Connection, shared_key: str, limits: BuildScope | None = None) -> None:
-        """`shared_key`: from the client; the same for all builds of one directory."""
+        """`shared_key`: from the client; the same for all builds of one directory, and of others with its name."""
         self.shared_key = shared_key
         if shared_key and limits is not None:  # the key finds the files that an earlier build has sent
             self.shared_key = mark(limits.scope) + shared_key

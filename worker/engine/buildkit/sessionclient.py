@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import re
 from collections.abc import AsyncIterator, Sequence
@@ -68,7 +69,10 @@ class SessionClient:
         directories: ClientDirectories,
         stack: contextlib.AsyncExitStack,
         noted: InlineCache | None = None,
+        project: str = "",
     ) -> None:
+        """`project`: from `identify_project`. Without one, no files are kept for later builds."""
+        self._project = project
         self.noted = noted
         self._request = request
         self._session = session
@@ -107,7 +111,7 @@ class SessionClient:
             yield files
             return
         small = name == DOCKERFILE or (bool(only) and all(path.endswith(IGNORE_FILE) for path in only))
-        key = "" if small or not self._session.shared_key else f"{self._session.shared_key}/{source}"
+        key = "" if small else self._key_of(source)
         options = {"dir-name": [source], "followpaths": only, "exclude-patterns": without}
         what = "dockerfile" if name == DOCKERFILE else CONTEXT
 
@@ -125,6 +129,12 @@ class SessionClient:
         async with self._directories.trees.receive_tree(key, receive) as files:
             await self._record_dockerfile(name, files)
             yield files
+
+    def _key_of(self, source: str) -> str:
+        """The key under which a directory is kept; "" if it could not be told from a directory of another project."""
+        if not self._project or not self._session.shared_key:
+            return ""
+        return json.dumps([self._session.shared_key, self._project, source])
 
     def _format_title(self, name: str, small: bool) -> str:
         if name == DOCKERFILE:

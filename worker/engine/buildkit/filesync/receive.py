@@ -3,9 +3,9 @@
 Invariant: nothing is written outside the directory. Each entry's name is a single component. The entry is made in an
 open directory that was made here before, and links are never followed.
 
-Data of a file is not requested if the earlier version of the directory has the same file (size, time, mode). Such a
-file is linked, or stays if the earlier directory becomes the new one. Files are replaced and never changed, because
-they may have hard links elsewhere.
+Data of a file is not requested if the earlier version of the directory has the same file (size, time, mode), and the
+time is not a whole second. Such a file is linked, or stays if the earlier directory becomes the new one. Files are
+replaced and never changed, because they may have hard links elsewhere.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ DEPTH_MAX = 200
 """Nested directories. Each level needs an open descriptor."""
 OPEN_MAX = 64
 """Files whose data can arrive at the same time; clients send four."""
+_SECOND_NS = 1_000_000_000
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -245,6 +246,10 @@ def _set_file_attributes(fd: int, entry: Stat) -> None:
 
 
 def _is_unchanged(directory: int, name: str, entry: Stat) -> bool:
+    # A whole second does not show when the file was written. It is the date in an archive, a date that a tool gives to
+    # all files (SOURCE_DATE_EPOCH, Nix, npm), or comes from a file system on which two writes get the same time.
+    if entry.modified_ns % _SECOND_NS == 0:
+        return False
     try:
         file_stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except OSError:

@@ -22,7 +22,8 @@ from base.supervise import TaskOwner, to_its_end
 from worker.engine.builder.steps.workspace import Workspace
 from worker.engine.buildkit.filesync.receive import Receiver
 
-KEPT_MAX = 32
+KEPT_MAX = 128
+"""Each service of each stack has its own directory."""
 KEPT_BYTES_MAX = 10 << 30
 TIMEOUT_S = 10.0
 """Time to wait for another build that receives the same directory. Afterwards the build receives its own copy."""

@@ -1,0 +1,50 @@
+"""Says which project a build belongs to. Only builds of the same project share kept files. Pure.
+
+A client does not send the path of its directory. Its key has only the path's last component, such as `web`, and an ID
+of the client. Two checkouts that were made at the same moment can have files with the same path, size and time, so
+the key alone would give one project the files of another.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from api.errors import InvalidArgument
+from api.types.swarm import BUILD_REPOSITORY
+from worker.engine.buildkit.messages import Exporter
+from worker.engine.images import reference as references
+
+_COMPOSE_LABELS: Final = ("com.docker.compose.project", "com.docker.compose.service")
+"""The service counts, because two services of a stack can build `a/web` and `b/web`."""
+_GIT_OPTIONS: Final = ("vcs:source", "vcs:localdir:context")
+"""buildx sends them for a Git checkout: the URL of its remote, and the context's path in the checkout."""
+
+
+def identify_project(labels: Mapping[str, str], exporters: Sequence[Exporter], options: Mapping[str, str]) -> str:
+    """A text that is the same for the builds of one project; "" if the build does not name a project.
+
+    `labels`: of the image. `options`: of the frontend.
+    """
+    service = [labels.get(label, "") for label in _COMPOSE_LABELS]
+    repositories = _find_repositories(exporters)
+    if BUILD_REPOSITORY in repositories:
+        # This is `shoal deploy`, whose Compose project is the stack. Its dry run has none of the image's own names,
+        # and the deployment should find the files of the dry run.
+        repositories = set()
+    source, path = (options.get(option, "") for option in _GIT_OPTIONS)
+    if not (any(service) or repositories or source):
+        return ""
+    return json.dumps([service, sorted(repositories), source, path])
+
+
+def _find_repositories(exporters: Sequence[Exporter]) -> set[str]:
+    """The image's names without their tags, because many projects give each build a new tag."""
+    repositories = set()
+    for exporter in exporters:
+        for name in exporter.attributes.get("name", "").split(","):
+            with contextlib.suppress(InvalidArgument):  # the exporter reports an invalid name
+                repositories.add(references.parse(name.strip()).familiar_name)
+    return repositories
