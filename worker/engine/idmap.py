@@ -47,6 +47,10 @@ class IdMap(msgspec.Struct, frozen=True):
         """NOBODY for an id outside of the ranges."""
         return _to_container_id(self.uids, uid), _to_container_id(self.gids, gid)
 
+    def has_host_ids(self, uid: int, gid: int) -> bool:
+        """Whether both ids of the host have a counterpart, which can also be NOBODY."""
+        return _has_host_id(self.uids, uid) and _has_host_id(self.gids, gid)
+
     def capability_outside(self, value: bytes) -> bytes:
         """A `security.capability` attribute in the host's form. The capability is in force only in namespaces of this
         root."""
@@ -73,6 +77,10 @@ def join_ranges(ranges: Sequence[tuple[int, int]]) -> tuple[Range, ...]:
         joined.append(Range(inside, outside, size))
         inside += size
     return tuple(joined)
+
+
+def _has_host_id(ranges: Sequence[Range], number: int) -> bool:
+    return not ranges or any(id_range.outside <= number < id_range.outside + id_range.size for id_range in ranges)
 
 
 def _to_host_id(ranges: Sequence[Range], number: int) -> int:

@@ -72,3 +72,10 @@ async def test_the_hook_comes_first_and_fails_without_a_daemon(tmp_path):
         pass
     result = subprocess.run(ours["args"], executable=ours["path"], input=b'{"pid": 1}', timeout=60, check=False)
     assert result.returncode != 0
+
+
+@pytest.mark.parametrize(("kind", "attached"), [("tmpfs", []), ("devtmpfs", ["/dev"])])
+def test_the_runtimes_dev_is_never_the_hosts(kind, attached):
+    for_crun, attachments = divide_mounts(build(spec.Mount("/dev", kind, kind)))
+    assert [mount["type"] for mount in for_crun if mount["destination"] == "/dev"] == ["tmpfs"]
+    assert [attachment.destination for attachment in attachments] == attached

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
-import posixpath
 
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_directory, open_in_root
@@ -15,9 +13,8 @@ _LINKS_MAX = 40
 """As many as the kernel follows."""
 
 
-def make_directories(root: int, path: str, owner: tuple[int, int] | None = (0, 0), mode: int = 0o755) -> None:
-    """Make the missing directories of `path`. For a dangling link, make its target. Without an `owner`, the file
-    system and the umask decide on owner and mode.
+def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode: int = 0o755) -> None:
+    """Make the missing directories of `path`. For a dangling link, make its target.
 
     Raises OSError with the path: ENOTDIR for a file in the way, ELOOP for endless links.
     """
@@ -43,35 +40,13 @@ def make_directories(root: int, path: str, owner: tuple[int, int] | None = (0, 0
         done = current
 
 
-def _make_directory(parent: int, name: str, owner: tuple[int, int] | None, mode: int) -> None:
+def _make_directory(parent: int, name: str, owner: tuple[int, int], mode: int) -> None:
     try:
         os.mkdir(name, 0o755, dir_fd=parent)
     except FileExistsError:  # containers that share a volume can start at the same time
         return
-    if owner is not None:
-        chmod_at(parent, name, mode)
-        os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
-
-
-def make_mount_point(root: int, path: str, *, is_directory: bool) -> None:
-    """Make a missing directory or empty file, with its parents. For a dangling link, make its target. Raises OSError.
-
-    It gets no other owner, which a file system such as NFS may refuse.
-    """
-    if is_directory:
-        make_directories(root, path, None)
-        return
-    for _link_count in range(_LINKS_MAX):
-        above, _, name = path.rstrip("/").rpartition("/")
-        make_directories(root, above, None)
-        with closing_fd(open_directory(root, above)) as parent:
-            link = _read_symlink(parent, name)
-            if link is None:
-                with contextlib.suppress(FileExistsError):
-                    os.close(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o755, dir_fd=parent))
-                return
-        path = posixpath.join(above, link)
-    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+    chmod_at(parent, name, mode)
+    os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
 
 
 def _read_symlink(parent: int, name: str) -> str | None:

@@ -34,7 +34,7 @@ from worker.engine.syscalls.attach import (
 
 OciMount = Mapping[str, Any]
 
-_USUAL_PLACES: Final = frozenset({"/proc", "/dev", "/dev/pts", "/dev/mqueue", "/dev/shm", "/sys", "/sys/fs/cgroup"})
+_USUAL_PLACES: Final = frozenset({"/proc", "/dev/pts", "/dev/mqueue", "/dev/shm", "/sys", "/sys/fs/cgroup"})
 _STAGING: Final = "/dev/.shoal-mount-"
 _OWN_DEV: Final = {"destination": "/dev", "type": "tmpfs", "source": "tmpfs", "options": ["nosuid", "mode=755"]}
 _PROPAGATIONS: Final = {"private": PRIVATE, "slave": SLAVE, "shared": SHARED, "unbindable": UNBINDABLE}
@@ -68,7 +68,7 @@ def divide_mounts(spec: Mapping[str, Any]) -> tuple[list[OciMount], list[Attachm
         destination = mount["destination"]
         if _is_bind(mount) and not _is_base_of_cgroups(mount, mounts[index + 1 : index + 2]):
             attachments.append(_plan_bind(mount, root_propagation))
-        elif destination == "/dev" or (destination in _USUAL_PLACES and not attachments):  # crun fills /dev
+        elif _is_new_dev(mount) or (destination in _USUAL_PLACES and not attachments):  # crun fills /dev
             in_place.append(mount)
         else:
             for_runtime, attachment = _plan_staged(mount, f"{_STAGING}{index}")
@@ -82,6 +82,11 @@ def divide_mounts(spec: Mapping[str, Any]) -> tuple[list[OciMount], list[Attachm
 
 def _is_bind(mount: OciMount) -> bool:
     return mount.get("type") == "bind" or not {"bind", "rbind"}.isdisjoint(mount.get("options", ()))
+
+
+def _is_new_dev(mount: OciMount) -> bool:
+    """The engine changes the runtime's /dev, so that must not be a devtmpfs, which the host shares."""
+    return mount["destination"] == "/dev" and mount.get("type") == "tmpfs"
 
 
 def _is_base_of_cgroups(mount: OciMount, following: Sequence[OciMount]) -> bool:

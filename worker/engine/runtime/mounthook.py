@@ -23,6 +23,7 @@ from base import decoding
 from base.supervise import run_alongside
 from worker.engine.files import pathcalls
 from worker.engine.files.descriptors import open_descriptor
+from worker.engine.idmap import IdMap, Range
 from worker.engine.runtime import attachplan
 from worker.engine.runtime.errors import to_docker_error
 from worker.engine.syscalls import attach
@@ -91,7 +92,7 @@ class MountHook:
             pid = await _read_container_pid(request)
             root = self._spec["root"]["path"]
             devices = attachplan.find_covered_devices(self._spec, self._attachments)
-            work = partial(attach.attach_all, pid, root, self._attachments, devices, _find_root_user(self._spec))
+            work = partial(attach.attach_all, pid, root, self._attachments, devices, _find_ids(self._spec))
             await pathcalls.run_long(sources, work)
         except attach.ForbiddenDestinationError as error:
             self._error = InvalidArgument(str(error))
@@ -131,11 +132,10 @@ async def _read_chunk(pipe: int) -> bytes:
             loop.remove_reader(pipe)
 
 
-def _find_root_user(spec: Mapping[str, Any]) -> tuple[int, int] | None:
-    """Return the host's IDs of the container's root user, or None without a user namespace."""
+def _find_ids(spec: Mapping[str, Any]) -> IdMap:
     linux = spec.get("linux", {})
-    if "uidMappings" not in linux:
-        return None
-    uid = next(ids["hostID"] for ids in linux["uidMappings"] if ids["containerID"] == 0)
-    gid = next(ids["hostID"] for ids in linux["gidMappings"] if ids["containerID"] == 0)
-    return uid, gid
+    uids, gids = (
+        tuple(Range(ids["containerID"], ids["hostID"], ids["size"]) for ids in linux.get(key, ()))
+        for key in ("uidMappings", "gidMappings")
+    )
+    return IdMap(uids, gids)

@@ -13,23 +13,21 @@ import os
 import posixpath
 import re
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from base.libc import check, libc, syscall
 from worker.engine.files.descriptors import closing_fd, open_descriptor
-from worker.engine.files.directories import make_mount_point
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.pathcalls import DISCONNECTED
-from worker.engine.syscalls import userns
+from worker.engine.idmap import IdMap
+from worker.engine.syscalls.mountpoints import MountPoints, read_inner_pid
 from worker.engine.syscalls.mounts import MountAttr, umount
 from worker.engine.syscalls.threads import run_in_new_thread
-
-T = TypeVar("T")
 
 # The attributes and kinds of propagation of mount_setattr(2).
 READ_ONLY: Final = 0x1
@@ -56,8 +54,6 @@ _CLONE_FS: Final = 0x200
 _CLONE_NEWNS: Final = 0x20000
 TRUSTED_PATHS: Final = re.compile(r"/proc(/\d+(/(attr|task|fd)(/.*)?)?)?")
 """The runtime masks paths and sets the AppArmor profile through these."""
-_STDIO_LINKS: Final = frozenset({"/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/core"})
-"""The runtime has made them links into /proc. A mount at such a path replaces the link."""
 
 
 class Flags(msgspec.Struct, frozen=True):
@@ -110,63 +106,69 @@ def is_supported() -> bool:
     return True
 
 
-def attach_all(
-    pid: int, root: str, attachments: Sequence[Attachment], devices: Sequence[str], owner: tuple[int, int] | None
-) -> None:
+def attach_all(pid: int, root: str, attachments: Sequence[Attachment], devices: Sequence[str], ids: IdMap) -> None:
     """Attach the mounts in order, in the mount namespace of a process that has not changed its root yet.
 
     Args:
         root: the path of the container's root in that namespace.
         devices: the paths of device nodes in that root that the mounts cover. They are bound on top of them.
-        owner: the host's IDs of the container's root user, if it has a user namespace.
+        ids: those of the container's user namespace.
 
     Raises: MountError, OSError. The mounts that were attached go away with the namespace.
     """
-    with contextlib.ExitStack() as stack:
-        namespace = stack.enter_context(open_descriptor(f"/proc/{pid}/ns/mnt"))
-        # The mount table lists mounts in the order in which they were cloned, so all are cloned in their order.
-        trees = []
-        for attachment in attachments:
-            with _name_mount_in_errors(attachment):
-                if attachment.is_staged:
-                    tree = _run_inside(namespace, partial(_take_staged, root, attachment.source))
-                elif owner is None:
-                    tree = _clone_mount_tree(attachment.source, is_recursive=attachment.is_recursive)
-                else:
-                    # In its copies of the host's mounts, the kernel has locked the flags and the mounts below against
-                    # the root of a user namespace. Only a clone of such a copy has those locks.
-                    clone = partial(_clone_mount_tree, attachment.source, is_recursive=attachment.is_recursive)
-                    tree = _run_inside(namespace, clone)
-                trees.append(stack.enter_context(closing_fd(tree)))
-                for flags in attachment.changes:
-                    _set_mount_attributes(tree, flags)
-        clones = list(zip(attachments, trees, strict=True))
-        for path in devices:
-            device = Attachment(path, path, is_device=True)
-            with _name_mount_in_errors(device):
-                node = _run_inside(namespace, partial(_clone_device, root, path))
-            if node is not None:
-                clones.append((device, stack.enter_context(closing_fd(node))))
-        host_proc = stack.enter_context(open_descriptor("/proc/self/fd", os.O_PATH))
-        _run_inside(namespace, partial(_attach_clones, root, clones, owner, host_proc))
+    inner_pid = read_inner_pid(pid)
+
+    def enter_and_attach() -> None:
+        with contextlib.ExitStack() as stack:
+            host_proc = stack.enter_context(open_descriptor("/proc/self/fd", os.O_PATH))
+            _enter_mount_namespace(pid)
+            top = stack.enter_context(open_descriptor(root, os.O_PATH | os.O_DIRECTORY))
+            clones = _clone_sources(top, attachments, devices, stack)
+            _attach_clones(top, clones, MountPoints(top, ids, inner_pid), host_proc)
+
+    run_in_new_thread("attach", enter_and_attach)
 
 
-def _run_inside(namespace: int, work: Callable[[], T]) -> T:
-    """Run `work` in a mount namespace, in a thread that never returns from there."""
-
-    def enter_and_work() -> T:
-        check(libc.unshare(_CLONE_FS), "unshare(CLONE_FS)")
+def _enter_mount_namespace(pid: int) -> None:
+    """The thread never returns from there."""
+    check(libc.unshare(_CLONE_FS), "unshare(CLONE_FS)")
+    with open_descriptor(f"/proc/{pid}/ns/mnt") as namespace:
         check(libc.setns(namespace, _CLONE_NEWNS), "setns")
-        os.umask(0o022)
-        return work()
-
-    return run_in_new_thread("attach", enter_and_work)
+    os.umask(0o022)
 
 
-def _take_staged(root: str, path: str) -> int:
+def _clone_sources(
+    top: int, attachments: Sequence[Attachment], devices: Sequence[str], stack: contextlib.ExitStack
+) -> list[tuple[Attachment, int]]:
+    """Clone from the container's copy of the host's mounts, as the runtime would. `stack` closes the clones.
+
+    That copy has no pinned mount namespaces, which the kernel would refuse to attach. In a user namespace, its flags
+    and the mounts below are also locked against the container's root user, and a clone keeps those locks.
+    """
+    clones = []
+    # The mount table lists mounts in the order in which they were cloned, so all are cloned in their order.
+    for attachment in attachments:
+        with _name_mount_in_errors(attachment):
+            if attachment.is_staged:
+                tree = _take_staged(top, attachment.source)
+            else:
+                tree = _clone_mount_tree(attachment.source, is_recursive=attachment.is_recursive)
+            clones.append((attachment, stack.enter_context(closing_fd(tree))))
+            for flags in attachment.changes:
+                _set_mount_attributes(tree, flags)
+    for path in devices:
+        device = Attachment(path, path, is_device=True)
+        with _name_mount_in_errors(device):
+            node = _clone_device(top, path)
+        if node is not None:
+            clones.append((device, stack.enter_context(closing_fd(node))))
+    return clones
+
+
+def _take_staged(top: int, path: str) -> int:
     """Return a clone of a staged mount, and remove the original. Nothing covers the runtime's own /dev yet."""
     above, name = posixpath.split(path)
-    with open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top, closing_fd(open_directory(top, above)) as directory:
+    with closing_fd(open_directory(top, above)) as directory:
         os.fchdir(directory)
     tree = _clone_mount_tree(name, is_recursive=True)
     try:
@@ -178,45 +180,35 @@ def _take_staged(root: str, path: str) -> int:
     return tree
 
 
-def _clone_device(root: str, path: str) -> int | None:
+def _clone_device(top: int, path: str) -> int | None:
     """Return None if the image has another entry at this path, so that the runtime has made no node."""
-    with (
-        open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top,
-        closing_fd(open_in_root(top, path, os.O_PATH | os.O_NOFOLLOW)) as node,
-    ):
+    with closing_fd(open_in_root(top, path, os.O_PATH | os.O_NOFOLLOW)) as node:
         if not _is_device(node):
             return None
         return syscall("open_tree", _OPEN_TREE, node, b"", _OPEN_TREE_CLONE | os.O_CLOEXEC | _AT_EMPTY_PATH)
 
 
-def _attach_clones(
-    root: str, clones: Sequence[tuple[Attachment, int]], owner: tuple[int, int] | None, host_proc: int
-) -> None:
+def _attach_clones(top: int, clones: Sequence[tuple[Attachment, int]], points: MountPoints, host_proc: int) -> None:
     """`host_proc`: the daemon's /proc/self/fd, which this mount namespace may lack."""
-    # The file systems of a user namespace accept no files of the host's root.
-    as_container_root = contextlib.nullcontext() if owner is None else userns.making_files_as(*owner)
-    with as_container_root, open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top:
-        top_path = os.readlink(str(top), dir_fd=host_proc)
-        for attachment, tree in clones:
-            with _name_mount_in_errors(attachment), closing_fd(_open_destination(top, attachment, tree)) as target:
-                if attachment.is_device and _is_device(target):
-                    continue
-                path = os.readlink(str(target), dir_fd=host_proc).removeprefix(top_path)
-                _check_destination(attachment, path, tree, host_proc)
-                _move_mount(tree, target)
+    top_path = os.readlink(str(top), dir_fd=host_proc)
+    for attachment, tree in clones:
+        with (
+            _name_mount_in_errors(attachment),
+            closing_fd(points.open(attachment.destination, is_directory=_is_directory(tree))) as target,
+        ):
+            if attachment.is_device and _is_device(target):
+                continue
+            path = os.readlink(str(target), dir_fd=host_proc).removeprefix(top_path)
+            _check_destination(attachment, path, tree, host_proc)
+            _move_mount(tree, target)
+            # Below a shared mount, the kernel has made this one shared too, so that mounts in it would reach the host.
+            for flags in attachment.changes:
+                if flags.propagation:
+                    _set_mount_attributes(tree, flags)
     for attachment, tree in clones:
         if attachment.is_read_only_at_last:
             with _name_mount_in_errors(attachment):
                 _set_mount_attributes(tree, Flags(added=READ_ONLY))
-
-
-def _open_destination(top: int, attachment: Attachment, tree: int) -> int:
-    flags = os.O_PATH | (os.O_NOFOLLOW if attachment.destination in _STDIO_LINKS else 0)
-    try:
-        return open_in_root(top, attachment.destination, flags)
-    except FileNotFoundError:
-        make_mount_point(top, attachment.destination, is_directory=_is_directory(tree))
-        return open_in_root(top, attachment.destination, flags)
 
 
 def _check_destination(attachment: Attachment, path: str, tree: int, host_proc: int) -> None:

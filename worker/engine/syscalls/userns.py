@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -15,13 +16,14 @@ from pathlib import Path
 
 from base.libc import last_error, libc, syscall
 from worker.engine.files.descriptors import closing_fd, open_descriptor
-from worker.engine.idmap import IdMap, Range
+from worker.engine.idmap import SAME, IdMap, Range
 from worker.engine.syscalls import mounts
 
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442  # the same on every architecture
 _OPEN_TREE_CLONE, _AT_FDCWD, _AT_EMPTY_PATH, _MOVE_MOUNT_F_EMPTY_PATH = 1, -100, 0x1000, 0x04
 _MOUNT_ATTR_IDMAP = 0x00100000
 _PR_GET_SECUREBITS, _PR_SET_SECUREBITS, _NO_SETUID_FIXUP = 27, 28, 4
+_SETGROUPS = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206, "armv7l": 206, "i686": 206}
 _TIMEOUT_S = 10.0
 
 
@@ -86,10 +88,14 @@ def show_mapped(source: Path, target: Path, namespace: Path) -> None:
 
 
 @contextlib.contextmanager
-def making_files_as(uid: int, gid: int) -> Iterator[None]:
-    """For the length of a block, files made by this thread belong to another user; the thread keeps all its rights."""
+def making_files_as(uid: int, gid: int, *, keeps_rights: bool = True) -> Iterator[None]:
+    """For the length of a block, files made by this thread belong to another user.
+
+    Without `keeps_rights`, the kernel suspends the thread's capabilities for files meanwhile.
+    """
     before = libc.prctl(_PR_GET_SECUREBITS, 0, 0, 0, 0)
-    if libc.prctl(_PR_SET_SECUREBITS, before | _NO_SETUID_FIXUP, 0, 0, 0) != 0:
+    bits = before | _NO_SETUID_FIXUP if keeps_rights else before & ~_NO_SETUID_FIXUP
+    if libc.prctl(_PR_SET_SECUREBITS, bits, 0, 0, 0) != 0:
         raise last_error("prctl(PR_SET_SECUREBITS)")
     try:
         libc.setfsgid(gid)
@@ -99,3 +105,30 @@ def making_files_as(uid: int, gid: int) -> Iterator[None]:
         libc.setfsuid(0)
         libc.setfsgid(0)
         libc.prctl(_PR_SET_SECUREBITS, before, 0, 0, 0)
+
+
+@contextlib.contextmanager
+def acting_as_root_in(directory: int, ids: IdMap) -> Iterator[None]:
+    """For the length of a block, this thread has the rights of a user namespace's root user in one directory.
+
+    That user overrides permissions only if the namespace has the directory's owner and group. Elsewhere the kernel
+    applies the mode and the ACL. The thread loses its supplementary groups for good, so it must end with its work.
+    """
+    if ids == SAME:
+        yield
+        return
+    _leave_groups()
+    status = os.fstat(directory)
+    with making_files_as(*ids.root, keeps_rights=ids.has_host_ids(status.st_uid, status.st_gid)):
+        yield
+
+
+def _leave_groups() -> None:
+    """Only for this thread. The C library's function would change all threads of the daemon."""
+    if not os.getgroups():
+        return
+    machine = os.uname().machine
+    if machine in _SETGROUPS:
+        syscall("setgroups", _SETGROUPS[machine], 0, None)
+    if os.getgroups():  # the number is unknown, or means another call to a 32-bit Python on a 64-bit kernel
+        raise OSError(errno.ENOSYS, f"setgroups is not supported on {machine}")
