@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lab.paths import NEWER, TOOLS
+from tests.differential.generator.mounts import sources
 from tests.integration.runtime.test_userns import OWN_ETC
 from tests.integration.shoald import NEWEST, running
 from tests.support.guards import tar
@@ -177,7 +178,7 @@ def test_only_the_hosts_root_can_lift_the_limits_of_the_hosts_mounts(api, source
         (visible / name).mkdir()
     (visible / "covered/marker").touch()
     prepare = f"mount --bind -o ro {path}/closed {path}/closed; mount -t tmpfs tmpfs {path}/covered"
-    subprocess.run(["nsenter", f"--target={api.pid}", "--mount", "sh", "-ec", prepare], check=True)
+    run_on_host(api, prepare)
     script = (
         "exec 2>/dev/null; mount -o remount,bind,rw /closed && echo writable; umount /v/covered; ls /v/covered; "
         "mount -t tmpfs tmpfs /tmp && echo mounted"
@@ -207,3 +208,82 @@ def test_a_device_below_a_mount_is_visible_at_every_start(api, source):
     host_config = {"Binds": [f"{path}:/v", "/dev:/dev/bound:ro"], "Tmpfs": {"/scratch": ""}, "Devices": devices}
     for _start in range(2):
         assert api.output("stat", "-c", "%t:%T", *targets, host=host_config) == "1:5\n" * 3
+
+
+def run_on_host(api, script):
+    subprocess.run(["nsenter", f"--target={api.pid}", "--mount", "--pid", "sh", "-ec", script], check=True)
+
+
+@pytest.mark.parametrize("target", ["/dev/stdout", "../dev/stderr", "/dev/fd/1"])
+def test_a_file_is_bound_over_a_log_that_links_into_dev(api, source, target):
+    path, visible = source
+    (visible / "log").touch()
+    (visible / "log").chmod(0o666)
+    script = "echo line >/b/access.log; readlink /dev/stdin"
+    output = run_with_links(api, {"b/access.log": target}, script, Binds=[f"{path}/log:/b/access.log"])
+    assert (output, (visible / "log").read_text()) == ("/proc/self/fd/0\n", "line\n")
+
+
+def test_a_file_is_bound_over_a_link_into_proc_self(api, source):
+    path, visible = source
+    (visible / "mtab").write_text("bound")
+    assert api.output("cat", "/etc/mtab", host={"Binds": [f"{path}/mtab:/etc/mtab:ro"]}) == "bound"
+
+
+@pytest.mark.parametrize("target", ["/proc/self", "/proc/self/attr", "/proc/thread-self/attr"])
+def test_a_link_through_proc_self_puts_no_mount_over_the_process(api, source, target):
+    path, visible = source
+    (visible / "l").symlink_to(target)
+    assert start_error(api, Binds=[f"{path}:/v", f"{path}:/v/l"]).endswith("which would cover /proc")
+
+
+def test_a_container_with_a_volume_at_dev_null_does_not_start(api, source):
+    """The runtime masks files with /dev/null, so an image must not be able to replace it with a directory."""
+    response = api("POST", f"/containers/{api.create('', 'true', Volumes={'/dev/null': {}})}/start")
+    assert response.status >= 400
+    assert "/dev/null" in response.message
+
+
+def test_the_hosts_root_is_bound_although_a_mount_namespace_is_pinned(api, source):
+    """snapd pins one for each snap."""
+    path, visible = source
+    (visible / "ns").mkdir()
+    (visible / "file").write_text("bound")
+    run_on_host(api, f"{sources.FUNCTIONS}\nuser=0; pin {path}/ns mount")
+    try:
+        assert api.output("cat", f"/host{path}/file", host={"Binds": ["/:/host:ro"]}) == "bound"
+    finally:
+        run_on_host(api, f"umount -l {path}/ns/directory")
+
+
+def test_a_private_mount_below_a_shared_bind_sends_nothing_to_the_host(api, source):
+    path, _ = source
+    host_config = {"Binds": [f"{path}:/v:rshared", "nested:/v/nested"], "Tmpfs": {"/v/nested/inner": ""}}
+    api.run(host=host_config)
+    assert host_mounts(api, f"{path}/nested/inner") == []
+
+
+@pytest.mark.parametrize(
+    ("prepare", "is_allowed"),
+    [
+        ("chmod 755 top", False),
+        ("chmod 775 top", False),  # the daemon is in root's group
+        ("chmod 700 top; mkdir -m 777 top/made", False),
+        ("chmod 755 top; chown {user}:0 top", False),
+        ("chmod 777 top", True),
+        ("chmod 500 top; chown {user}:{user} top", True),
+    ],
+)
+def test_a_mount_point_is_made_with_the_rights_of_the_containers_root(api, source, prepare, is_allowed):
+    path, visible = source
+    user = int(api.output("cat", "/proc/self/uid_map").split()[1]) + 1000
+    run_on_host(api, f"cd {path}; mkdir top; {prepare.format(user=user)}")
+    before = set(visible.rglob("*"))
+    container = api.create("", "true", Volumes={"/v/top/made/deeper": {}}, host={"Binds": [f"{path}:/v"]})
+    response = api("POST", f"/containers/{container}/start")
+    if is_allowed or not is_remapped(api):
+        assert response.status == 204, response.body
+        assert (visible / "top/made/deeper").is_dir()
+    else:
+        assert "permission denied" in response.message
+        assert set(visible.rglob("*")) == before
