@@ -62,6 +62,7 @@ nav:
           - reference/outages.md
       - Networks and data:
           - reference/http-proxy.md
+          - reference/static-files.md
           - reference/wireguard.md
           - reference/data.md
           - reference/volume-rules.md

@@ -102,6 +102,10 @@ class OverlayTask(Record, frozen=True, kw_only=True):
     gets traffic from the nodes whose probes its node answers, if they have no better task."""
     lost: bool = False
     """Its node is down, whether or not a replacement runs."""
+    version: int = 0
+    """For the HTTP proxy, while the running tasks have several versions: from 1 for the oldest one. Otherwise 0."""
+    standby: bool = False
+    """It has a `version`, and runs without traffic. It is still asked for static files that another version lacks."""
 
 
 class OverlayPort(Record, frozen=True, kw_only=True):

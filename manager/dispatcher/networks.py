@@ -33,6 +33,7 @@ from api.types.objects import (
 from api.types.wireguard import WireGuardPlan
 from base.gotemplate import OPEN
 from base.incremental import find_replaced_keys
+from manager.assets.versions import number_versions
 from manager.dispatcher.encryption import is_encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
 from manager.labels.definitions import LOCAL, PROXY, SELF
@@ -381,7 +382,7 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             if network_id in vips
             else "",
             aliases=aliases.get(network_id, []),
-            tasks=_list_overlay_tasks(view, tasks, network_id, gone=service is None),
+            tasks=_list_overlay_tasks(view, tasks, network_id, gone=service is None, is_routed=route is not None),
             ports=[port for port in ports if port not in proxied],
             proxied=proxied,
             placed=placed,
@@ -425,7 +426,9 @@ def entry_of(view: View, attachment: Attachment) -> dict[str, OverlayService]:
     return {entry.key: entry}
 
 
-def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) -> list[OverlayTask]:
+def _list_overlay_tasks(
+    view: View, tasks: Sequence[Task], network_id: str, *, gone: bool, is_routed: bool
+) -> list[OverlayTask]:
     overlay_tasks: list[OverlayTask] = []
     nodes = {
         node_id: node for node_id in {task.node_id for task in tasks} if (node := view.get(Node, node_id)) is not None
@@ -434,6 +437,9 @@ def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, g
     up = {node_id for node_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
     serving = _choose_serving(view, [task for task in tasks if task.node_id in up], network_id)
     served = {task.slot for task in tasks if task.slot and task.id in serving}
+    versions = (
+        number_versions([task for task in tasks if task.node_id in up and _is_serving(task)]) if is_routed else {}
+    )
     for task in tasks:
         node = nodes.get(task.node_id)
         if node is None:
@@ -455,6 +461,8 @@ def _list_overlay_tasks(view: View, tasks: Sequence[Task], network_id: str, *, g
                         container_id=task.status.container_id,
                         address6=_ipv6_address_of(attachment.addresses[1:]),
                         hostname=_container_hostname(task, node),
+                        version=versions.get(task.id, 0),
+                        standby=task.id in versions and task.id not in serving,
                     )
                 )
     return sorted(overlay_tasks, key=lambda task: task.address)

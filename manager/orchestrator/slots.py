@@ -34,6 +34,7 @@ from api.types.objects import (
 from api.types.swarm import EndpointSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
 from base.clock import NS
+from manager.assets.versions import last_pages_ns
 from manager.data import homes, hostnames
 from manager.labels.definitions import stays_with_data
 from manager.orchestrator.restart import (
@@ -71,6 +72,8 @@ class Context(msgspec.Struct, frozen=True):
     ignores_majority: bool = False
     first_slot: int = 0
     """The number of the slot that an update replaces first. All slots of a global service have the number 0."""
+    last_slot: int = 0
+    """The highest number of a slot that still runs an outdated task."""
 
 
 class SlotPlan(msgspec.Struct):
@@ -287,6 +290,10 @@ def has_running_task(context: Context, slot: Slot) -> bool:
     return any(_runs_well(context, task) for task in slot.live)
 
 
+def runs_outdated_task(context: Context, slot: Slot) -> bool:
+    return any(_runs_well(context, task) and is_dirty(task, context.service) for task in slot.live)
+
+
 def _replaces_running(context: Context, slot: Slot) -> bool:
     """A task that has never had a node passes the fact on, so that a second bad update stops no second replica."""
     if not is_from_compose(context.service):
@@ -439,18 +446,21 @@ def _find_serving_task(context: Context, slot: Slot, task: Task | None, plan: Sl
     while len(running) > 1 and (proven_at := running[-1].meta.updated_at + proof) > context.now:
         plan.wake_at = proven_at
         running.pop()
-    if len(running) > 1 and _keep_until_verdict(context, slot, running[-2], running[-1], plan):
+    if len(running) > 1 and _keep_without_traffic(context, slot, running[-2], running[-1], plan):
         return running[-2]
     return running[-1] if running else None
 
 
-def _keep_until_verdict(context: Context, slot: Slot, old: Task, new: Task, plan: SlotPlan) -> bool:
-    """Keeps the old task without traffic while the update still watches the new one, so that a late crash causes no
-    outage. One slot is enough for that, and more would need room for all tasks twice. Returns whether it is kept."""
+def _keep_without_traffic(context: Context, slot: Slot, old: Task, new: Task, plan: SlotPlan) -> bool:
+    """Keeps the old task of the first slot while the update still watches the new one, so that a late crash causes no
+    outage. Keeps that of the last slot until browsers have the files of its last pages. One slot is enough for each,
+    and more would need room for all tasks twice. Returns whether it is kept."""
     service = context.service
-    if slot.number != context.first_slot or is_dirty(new, service):
+    if is_dirty(new, service):
         return False
-    kept_until = new.meta.updated_at + proof_ns(service) + extra_watch_ns(service, new)
+    verdict_ns = extra_watch_ns(service, new) if slot.number == context.first_slot else 0
+    pages_ns = last_pages_ns(service, old, new) if slot.number == context.last_slot else 0
+    kept_until = new.meta.updated_at + proof_ns(service) + max(verdict_ns, pages_ns)
     if kept_until <= context.now:
         return False
     plan.wake_at = kept_until

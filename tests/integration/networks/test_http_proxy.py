@@ -255,7 +255,12 @@ def test_the_proxy_outlives_the_daemon_and_is_restarted(run: Run) -> None:
         status = Path(f"/proc/{pid}/status").read_text()
         assert f"Uid:\t{User.HTTP_PROXY}\t{User.HTTP_PROXY}" in status
         assert "CapPrm:\t0000000000000000" in status
-        assert sorted(os.listdir(f"/proc/{pid}/root")) == [config.LOG_SOCKET, config.ONCE_SOCKET]
+        assert set(os.listdir(f"/proc/{pid}/root")) == {
+            config.LOG_SOCKET,
+            config.ONCE_SOCKET,
+            "first.sock",
+            "second.sock",
+        }
         node.proxy = HttpProxy(node.directory)
         assert not await node.apply(replace(shop.without_keys, tasks=service("", "", 4).tasks))
         assert (node.pid, await node.task_of("https://shop.test/"), await node.task_of("http://gone.test/")) == (

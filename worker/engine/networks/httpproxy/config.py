@@ -12,6 +12,8 @@ errors and cancellations.
 
 The socket of `once` belongs to the newest process. A process also sends there the requests of routes for which it has
 no backend, so that a replaced process never serves a route with outdated rules.
+
+While a service runs two versions, requests for its static files pass another inner frontend (`secondtry.py`).
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from typing import Final
 
 from api.rules.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpListeners
-from worker.engine.networks.httpproxy import forwardauth, logformat, pages, policy
+from worker.engine.networks.httpproxy import forwardauth, logformat, pages, policy, secondtry
 from worker.engine.networks.httpproxy.desired import Desired
 
 CHECKER_S: Final = 20
@@ -146,6 +148,7 @@ frontend web
   http-request redirect code 308 location {https_origin}%[pathq] if refused
 
   use_backend once unless METH_GET || METH_OPTIONS || grpc
+{detour}
 {use_route}
 
 backend once
@@ -158,6 +161,10 @@ backend once
 
 frontend once
   bind unix@{chroot}/{once_socket} uid {user} mode 600
+{find_inner_route}
+{use_route}
+{second_try}"""
+_FIND_INNER_ROUTE: Final = r"""
   http-request set-var(txn.client) req.hdr_ip(x-real-ip)
 {find_route}
 {log}
@@ -165,7 +172,6 @@ frontend once
   http-request set-var(txn.reason) str(pending) if pending
   http-request return status 503 content-type text/plain string "the route is not loaded\n" if pending
   acl encrypted req.hdr(x-forwarded-proto,1) -i -m str https
-{use_route}
 """
 _RING: Final = f"""
 ring access
@@ -208,15 +214,15 @@ _USE_ROUTE: Final = r"""
   acl same_task srv_name,strcmp(txn.task) eq 0
   acl to_task be_name -m reg ^(b[0-9]|rules-)
   http-request set-var-fmt(req.cookies) "%[var(txn.route),field(5,|)]; %[req.fhdr(cookie)]" if sticky
-  http-request set-var(txn.task) 'var(req.cookies),regsub("^([^;]+);.*?[; ]\1=([0-9a-f]+).*$","\2")' if sticky
+  http-request set-var(txn.task) 'var(req.cookies),regsub("^([^;]+);.*?[; ]\1=([0-9a-f]+).*$","\2")' if {sticky}
   http-request set-var(txn.secure) 'str("; Secure")' if sticky encrypted
-  http-response add-header Set-Cookie "{cookie}" if sticky to_task !same_task
+  http-response add-header Set-Cookie "{cookie}" if {sticky} to_task !same_task
 {mark_pages}
   use_backend %[var(txn.route),field(1,|)]
-""".format(
-    mark_pages=pages.FRONTEND_RULES,
-    cookie="%[var(txn.route),field(5,|)]=%[srv_name]; Path=%[var(txn.route),field(4,|)]; HttpOnly; SameSite=Lax"
-    "%[var(txn.secure)]",
+"""
+_COOKIE: Final = (
+    "%[var(txn.route),field(5,|)]=%[srv_name]; Path=%[var(txn.route),field(4,|)]; HttpOnly; SameSite=Lax"
+    "%[var(txn.secure)]"
 )
 _FORWARDED: Final = {
     "X-Forwarded-For": "%[src]",
@@ -257,14 +263,18 @@ def certificate_file(certificate_id: str) -> str:
 
 def map_entries(desired: Desired, backends: Mapping[str, str]) -> dict[str, str]:
     """The route map. `backends`: by pool. A value is `BACKEND|POOL|tls or plain|COOKIE PATH|COOKIE NAME|PREFIX|log or
-    silent`, or `-|THUMBPRINT|challenge|-`. `@SERVICE/` has the backend for forward authentication."""
+    silent`, or `-|THUMBPRINT|challenge|-`. `@SERVICE/` has the backend for forward authentication.
+    `secondtry.py` adds a mark to some values, and entries of its own."""
     entries = {key: f"-|{thumbprint}|challenge|-" for key, thumbprint in desired.challenges.items()}
+    entries |= secondtry.map_entries(desired.second_tries)
     if desired.is_cut_off:
         entries[CUT_OFF_KEY] = "-|no-task" if desired.needs_others else "-|task"
     for key, route in desired.routes.items():
         scheme, prefix, log = "tls" if route.tls else "plain", key[key.index("/") :], "log" if route.log else "silent"
         cookie = route.cookie or ("-", "-")
         entries[key] = "|".join((backends.get(route.pool, ONCE), route.pool, scheme, *cookie, prefix, log))
+        if route.pool in desired.mixed_pools:
+            entries[key] += secondtry.MARK
     return entries | {
         f"@{name}/": f"{backends.get(pool, ONCE)}|{pool}" for name, pool in desired.authenticators.items()
     }
@@ -311,6 +321,7 @@ def render_files(
         CERTIFICATES: _render_lines(
             (certificate_file(certificate_id), host) for certificate_id, host in desired.certificates.items()
         ),
+        secondtry.MISSES: b"",
         forwardauth.FILE: forwardauth.SCRIPT.encode(),
         **{policy.page_file(rule.page): rule.page for rule in rules if rule.page},
     }
@@ -340,6 +351,15 @@ def _render_frontend(
         literal=_LOOK_UP.format(route="txn.route", path="path", routes=ROUTES, when=""),
         tidy=_LOOK_UP.format(route="req.tidy_route", path="var(req.tidy_path)", routes=ROUTES, when="untidy"),
     )
+    log = _LOG if listeners.access_log else ""
+    find_inner_route = _FIND_INNER_ROUTE.format(find_route=find_route, log=log)
+    second_try = secondtry.render_frontend(
+        chroot=CHROOT,
+        user=user,
+        routes=ROUTES,
+        find_route=find_inner_route,
+        use_route=_render_use_route(f"sticky {secondtry.UNLESS_REPEATED}"),
+    )
     return _TEMPLATE.format(
         description=description,
         user=user,
@@ -356,7 +376,10 @@ def _render_frontend(
         upload_window_bytes=UPLOAD_WINDOW_BYTES,
         once_socket=ONCE_SOCKET,
         find_route=find_route,
-        use_route=_USE_ROUTE,
+        find_inner_route=find_inner_route,
+        use_route=_render_use_route("sticky"),
+        detour=secondtry.DETOUR_RULE,
+        second_try=secondtry.BACKEND + second_try,
         parent_segment=policy.PARENT_SEGMENT,
         health=200 if https_fds and not departing else 503,
         checker_s=CHECKER_S,
@@ -368,13 +391,18 @@ def _render_frontend(
         https_origin=listeners.origin("%[var(txn.host)]", tls=True),
         lua=forwardauth.GLOBAL if lua else "",
         ring=_RING if listeners.access_log else "",
-        log=_LOG if listeners.access_log else "",
+        log=log,
         rewrite_bytes=REWRITE_BYTES,
         forwarded="\n".join(
             f"  http-request add-header {name} {value} unless {{ req.hdr({name}) -m found }}"
             for name, value in _FORWARDED.items()
         ),
     )
+
+
+def _render_use_route(sticky: str) -> str:
+    """`sticky`: the condition under which the cookie is read and set."""
+    return _USE_ROUTE.format(sticky=sticky, cookie=_COOKIE, mark_pages=pages.FRONTEND_RULES)
 
 
 def _render_subnets(texts: Iterable[str]) -> str:

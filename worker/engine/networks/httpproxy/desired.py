@@ -20,9 +20,9 @@ import msgspec
 
 from api.rules.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
 from api.rules.httppolicy import HOST_PATTERN, SERVICE_PATTERN
-from api.types.dataplane import OverlayService
+from api.types.dataplane import OverlayService, OverlayTask
 from api.types.httpproxy import HttpBackend, HttpListeners, HttpRoute
-from worker.engine.networks.httpproxy import policy
+from worker.engine.networks.httpproxy import policy, secondtry
 
 TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TASK_NAME = re.compile(r"[A-Za-z0-9_.-]{1,200}")
@@ -47,7 +47,11 @@ class Desired(msgspec.Struct):
     challenges: dict[str, str] = msgspec.field(default_factory=dict)
     """The ACME account's thumbprint, by keys of the same form."""
     servers: dict[str, dict[str, str]] = msgspec.field(default_factory=dict)
-    """By pool and server name: the address and options of each serving task."""
+    """By pool and server name: the address and options of each serving task, and of those on standby."""
+    mixed_pools: set[str] = msgspec.field(default_factory=set)
+    """Those whose tasks have several versions."""
+    second_tries: dict[str, str] = msgspec.field(default_factory=dict)
+    """By server name in these pools: a server of another version."""
     idle_servers: set[str] = msgspec.field(default_factory=set)
     """The names of tasks that exist and get no new requests."""
     certificates: dict[str, str] = msgspec.field(default_factory=dict)
@@ -188,6 +192,7 @@ def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> N
         desired.challenges |= {host + CHALLENGE_PATH: route.acme_thumbprint for host in hosts}
     if free:
         _add_servers(desired, pool, claim)
+        _add_second_tries(desired, pool, claim)
     if free and rules is not None:
         desired.rules[pool] = rules
 
@@ -195,15 +200,40 @@ def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> N
 def _add_servers(desired: Desired, pool: str, claim: _Claim) -> None:
     servers = desired.servers[pool] = {}
     for task in claim.service.tasks:
-        name, target = _make_server(
-            task.id, task.address, claim.route.outdated_backends.get(task.id, claim.route.backend)
-        )
-        if _TASK_NAME.fullmatch(task.name):
-            desired.task_names[name] = task.name
+        name, target = _name_server(desired, task, claim.route)
         if task.serving:
             servers[name] = target
         else:
             desired.idle_servers.add(name)
+
+
+def _add_second_tries(desired: Desired, pool: str, claim: _Claim) -> None:
+    versions: dict[str, int] = {}
+    reachable: dict[str, int] = {}
+    on_standby: dict[str, str] = {}
+    for task in claim.service.tasks:
+        if not task.version:
+            continue
+        name, _ = _name_server(desired, task, claim.route)
+        versions[name] = task.version
+        if task.serving:
+            reachable[name] = task.version
+        elif task.standby:
+            # As a server of its own, so that the cookies of sticky sessions no longer lead to the task.
+            name, target = _name_server(desired, task, claim.route, secondtry.NO_TRAFFIC)
+            reachable[name], on_standby[name] = task.version, target
+    if pairs := secondtry.pair_servers(versions, reachable):
+        desired.servers[pool] |= on_standby
+        desired.mixed_pools.add(pool)
+        desired.second_tries |= pairs
+
+
+def _name_server(desired: Desired, task: OverlayTask, route: HttpRoute, options: str = "") -> tuple[str, str]:
+    """Returns the server's name and target, and notes the task's name for the access log."""
+    name, target = _make_server(task.id, task.address, route.outdated_backends.get(task.id, route.backend), options)
+    if _TASK_NAME.fullmatch(task.name):
+        desired.task_names[name] = task.name
+    return name, target
 
 
 def _make_cookie(service_id: str, route_name: str, paths: Sequence[str]) -> Cookie:
@@ -214,7 +244,9 @@ def _make_cookie(service_id: str, route_name: str, paths: Sequence[str]) -> Cook
 
 
 @lru_cache(maxsize=32768)
-def _make_server(task_id: str, address: str, backend: HttpBackend) -> tuple[str, str]:
+def _make_server(task_id: str, address: str, backend: HttpBackend, options: str) -> tuple[str, str]:
     """The name is the same on every node, because it is the value of the sticky cookie."""
     target = f"{IPv4Address(address)}:{backend.port}" + (" proto h2" if backend.h2c else "")
+    if options:
+        target += f" {options}"
     return hashlib.sha256(f"{task_id} {target}".encode()).hexdigest()[:16], target

@@ -25,8 +25,9 @@ CONNECTION: Final = r"\t".join((_TIME, "-", "%ci", "%ST", "0", "0", "%ts", "-", 
 """For what fails before it is a request: a TLS handshake, or invalid HTTP."""
 
 _SERVER: Final = re.compile(rb"\t[0-9a-f]{16}\t")
-_CLOSED_TWICE: Final = re.compile(rb"^(?:[^\t\n]*\t){6}[Cc].\tonce\t.*\n", re.MULTILINE)
-"""The first frontend logs a request that gets no response from `once`. If the client has left, both log it."""
+_CLOSED_TWICE: Final = re.compile(rb"^(?:[^\t\n]*\t){6}[Cc].\t(?:once|first|second)\t.*\n", re.MULTILINE)
+"""The first frontend logs a request that gets no response from an inner one. If the client has left, both log it."""
+_INNER_SERVERS: Final = (b"\tonce\t", b"\tfirst\t", b"\tsecond\t")
 _REASONS: Final = {
     "route": "no route for this host and path",
     "path": "the path is ambiguous, or has a .. segment",
@@ -67,8 +68,9 @@ _STATES: Final = {
 
 def with_task_names(lines: bytes, names: Mapping[bytes, bytes]) -> bytes:
     """`names`: by server name, both between tabs."""
-    if b"\tonce\t" in lines:
-        lines = _CLOSED_TWICE.sub(b"", lines).replace(b"\tonce\t-\t", b"\t-\t-\t")
+    for server in _INNER_SERVERS:
+        if server in lines:
+            lines = _CLOSED_TWICE.sub(b"", lines).replace(server + b"-\t", b"\t-\t-\t")
     return _SERVER.sub(lambda match: names.get(match[0], match[0]), lines)
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from api.errors import Internal
 from base.libc import pidfd_getfd, pidfd_open, pidfd_send_signal
-from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy import config, secondtry
 from worker.engine.networks.httpproxy.desired import Desired
 from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi, Stream
 from worker.engine.networks.httpproxy.traffic import OpenRequest
@@ -109,8 +109,11 @@ class HaproxyProcess:
         self._servers: dict[tuple[str, str], bool] = {}
         self._certificates: set[str] = set()
         self._has_tls = False
+        self._has_second_tries = False
         self._is_page: dict[str, bool] = {}
         """By the id of each stream whose response is silent."""
+        self._requests: dict[str, int] = {}
+        """By backend, as last reported."""
         self._backends: set[str] = set()
         self._unused: list[str] = []
         """Backends without a route, a server or a counted request."""
@@ -223,6 +226,13 @@ class HaproxyProcess:
     async def counters(self) -> dict[str, Counters]:
         """By pool, for those that have had a request."""
         counts = await self.api.counters()
+        # A request with two tries counts once. They are read last, so the difference is never too high.
+        for name, repeated in (await self.api.second_tries()).items():
+            if name in counts:
+                # A counter must not fall, as it would if a second try came between the two readings.
+                self._requests[name] = max(counts[name].requests - repeated, self._requests.get(name, 0))
+                outcomes = counts[name].outcomes._replace(repeated=repeated)
+                counts[name] = counts[name]._replace(requests=self._requests[name], outcomes=outcomes)
         return {pool: counts[name] for pool, name in config.backends_in(self._routes).items() if counts[name].requests}
 
     async def open_requests(self) -> tuple[list[OpenRequest], set[str]]:
@@ -278,15 +288,30 @@ class HaproxyProcess:
             if pool in backends
             for name, target in targets.items()
         }
+        routes = config.map_entries(desired, backends)
+        await self._begin_second_tries(desired, routes)
         await self._enable_servers(servers)
         try:
             if self._has_tls:  # otherwise the first certificate starts a new process
                 await self._add_certificates(desired.certificates)
-            await self._write_routes(config.map_entries(desired, backends))
+            await self._write_routes(routes)
         finally:  # tasks leave the proxy even if it refuses a certificate
             await self._disable_servers(servers, desired.idle_servers)
         await self._remove_certificates(desired.certificates)
+        if self._has_second_tries and not desired.second_tries:
+            # A client that leaves between the two tries leaves an entry. A process of release 0.6.0 has no such map.
+            await self.api.request(f"clear map {secondtry.MISSES}")
+        self._has_second_tries = bool(desired.second_tries)
         return desired.servers.keys() <= backends.keys()
+
+    async def _begin_second_tries(self, desired: Desired, routes: Mapping[str, str]) -> None:
+        """Before the first task of a new version gets a request, which may be for a file of the old one."""
+        for key, value in secondtry.map_entries(desired.second_tries).items():
+            if key not in self._routes:
+                await self._write_route(key, value)
+        for key, value in routes.items():
+            if value.endswith(secondtry.MARK) and self._routes.get(key) == value.removesuffix(secondtry.MARK):
+                await self._write_route(key, value)
 
     async def _enable_servers(self, servers: Mapping[tuple[str, str], str]) -> None:
         for key, target in servers.items():
@@ -309,11 +334,14 @@ class HaproxyProcess:
     async def _write_routes(self, routes: Mapping[str, str]) -> None:
         for key, value in routes.items():
             if self._routes.get(key) != value:
-                await self.api.change(f"{'set' if key in self._routes else 'add'} map {config.ROUTES} {key} {value}")
-                self._routes[key] = value
+                await self._write_route(key, value)
         for key in self._routes.keys() - routes.keys():
             await self.api.change(f"del map {config.ROUTES} {key}")
             del self._routes[key]
+
+    async def _write_route(self, key: str, value: str) -> None:
+        await self.api.change(f"{'set' if key in self._routes else 'add'} map {config.ROUTES} {key} {value}")
+        self._routes[key] = value
 
     async def _add_certificates(self, certificates: Mapping[str, str]) -> None:
         for certificate_id in certificates.keys() - self._certificates:

@@ -12,13 +12,14 @@ from typing import NamedTuple
 
 from api.errors import Internal
 from base.starvation import Silence
-from worker.engine.networks.httpproxy import config, pages
+from worker.engine.networks.httpproxy import config, pages, secondtry
 from worker.engine.networks.httpproxy.traffic import Outcomes, Responses
 
 RESPONSE_S = 10.0
 RESPONSE_BYTES = 64 << 20
 _PROMPT = b"\n> "
 _BELOW_500 = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
+_INNER_BACKENDS = (config.ONCE, secondtry.NAME)
 _MAINTENANCE = 0x01
 """In a server's `srv_admin_state`."""
 _STREAM = re.compile(
@@ -155,7 +156,7 @@ class RuntimeApi:
     async def servers(self) -> dict[tuple[str, str], bool]:
         """Whether each server is enabled, by backend and name."""
         rows = (line.split() for line in (await self.request("show servers state")).splitlines())
-        tasks = (row for row in rows if len(row) > 6 and row[0] != "#" and row[1] != config.ONCE)
+        tasks = (row for row in rows if len(row) > 6 and row[0] != "#" and row[1] not in _INNER_BACKENDS)
         return {(row[1], row[3]): not int(row[6]) & _MAINTENANCE for row in tasks}
 
     async def certificates(self) -> set[str] | None:
@@ -182,7 +183,12 @@ class RuntimeApi:
         rows: dict[str, list[dict[str, str]]] = {}
         for row in csv.DictReader(backends_and_servers.removeprefix("# ").splitlines()):
             rows.setdefault(row["pxname"], []).append(row)
-        return {name: _sum_counters(own) for name, own in rows.items() if name != config.ONCE}
+        return {name: _sum_counters(own) for name, own in rows.items() if name not in _INNER_BACKENDS}
+
+    async def second_tries(self) -> dict[str, int]:
+        """How many each backend has had. Empty for a process of release 0.6.0, which lacks the table."""
+        table = await self.request(f"show table {secondtry.NAME}")
+        return {backend: int(count) for backend, count in re.findall(r"key=(\S+) .*http_req_cnt=(\d+)", table)}
 
     async def forget_maximums(self) -> None:
         """Totals stay."""

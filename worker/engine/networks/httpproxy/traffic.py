@@ -41,6 +41,8 @@ class Outcomes(NamedTuple):
     open: int = 0
     aborted: int = 0
     """Responses that the client or the task has broken off."""
+    repeated: int = 0
+    """Responses with a 404 that no client got, because the request was tried on another version."""
 
 
 class OpenRequest(NamedTuple):
@@ -72,7 +74,8 @@ class _Wait(NamedTuple):
 class _Counts:
     answered: int = 0
     retracted: int = 0
-    """Stalled pages that `answered` still includes. It must not fall, so they are taken from the next responses."""
+    """Stalled pages and repeated requests that `answered` still includes. It must not fall, so they are taken from the
+    next responses."""
     errors: int = 0
     slow: Counter[int] = field(default_factory=Counter)
     abandoned: Counter[int] = field(default_factory=Counter)
@@ -190,6 +193,7 @@ class Traffic:
         successes = _count_ended_pages(counts, pages, begun, new.aborted - old.aborted)
         # A response that nobody has waited for is no success.
         successes += max(answered - sum(wait.is_abandoned for wait in ended), 0)
+        counts.retracted += max(new.repeated - old.repeated, 0)
         counts.answered += max(successes - counts.retracted, 0)
         counts.retracted = max(counts.retracted - successes, 0)
         # Of the requests that have vanished, no more can have had a response than there were responses.

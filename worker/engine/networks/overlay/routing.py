@@ -44,10 +44,11 @@ def choose_serving_tasks(service: OverlayService, nodes: Mapping[str, Reachabili
     def update_task(task: OverlayTask) -> OverlayTask:
         serving = task.id in chosen
         pending = not serving and (task.serving or task.pending or task.id in responding)
+        standby = task.standby and nodes.get(task.node) not in LOST
         return (
             task
-            if (task.serving, task.pending) == (serving, pending)
-            else replace(task, serving=serving, pending=pending)
+            if (task.serving, task.pending, task.standby) == (serving, pending, standby)
+            else replace(task, serving=serving, pending=pending, standby=standby)
         )
 
     return replace(service, tasks=[update_task(task) for task in service.tasks])

@@ -1,0 +1,1 @@
+"""Static files while a service changes its version (docs/reference/static-files.md)."""

@@ -1,0 +1,110 @@
+"""While a service runs two versions, a static file that gets a 404 is tried once on the other version. Pure.
+
+HAProxy repeats a request only within one backend, and by the same rules as after a failed connection. So these requests
+take a detour, which leaves the balancing and the retries of their route's backend as they are:
+
+    frontend web -> backend static -> frontend static, by the first socket -> the route's backend
+                          after a 404: frontend static, by the second socket -> the route's backend
+
+Both tries pass the rules of the route. The first one notes the task that lacked the file, and the route map names a
+task of another version for it. So only the route map changes during an update, and no new process is needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from api.rules.staticfiles import EXTENSIONS
+
+NAME: Final = "static"
+"""Of the backend, the frontend, and its table, which counts the second tries in each route's backend."""
+MISSES: Final = "misses.map"
+"""From the first try to the second: the server that lacked the file, by the ID of the request."""
+MARK: Final = "|versions"
+"""Ends the value of a route whose service runs several versions."""
+NO_TRAFFIC: Final = "weight 0"
+"""For a server that only gets second tries."""
+
+DETOUR_RULE: Final = (
+    f"  use_backend {NAME} if {{ var(txn.route) -m end {MARK} }} METH_GET {{ path -i -m end {' '.join(EXTENSIONS)} }}"
+)
+
+# A retry goes to the only server with a weight. The header is set, so a client cannot choose it.
+BACKEND: Final = f"""
+backend {NAME}
+  http-request set-header X-Shoal-Request %[uuid]
+  http-response set-log-level silent
+  option http-server-close
+  http-reuse never
+  retries 1
+  retry-on conn-failure 404
+  timeout connect 10s
+  use-server first if TRUE
+  server first unix@/first.sock weight 0
+  server second unix@/second.sock
+"""
+
+_FRONTEND: Final = """
+frontend {name}
+  bind unix@{chroot}/first.sock name first uid {user} mode 600
+  bind unix@{chroot}/second.sock name second uid {user} mode 600
+  stick-table type string len 200 size 100k store http_req_cnt
+{find_route}
+  acl first_try so_name -m str first
+  acl repeated var(txn.missed_by) -m found
+  http-request set-var(txn.request) req.fhdr(x-shoal-request)
+  http-request del-header x-shoal-request
+  http-request set-var(txn.missed_by) var(txn.request),map({misses}) if !first_try
+  http-request del-map({misses}) %[var(txn.request)] if repeated
+  http-response set-map({misses}) %[var(txn.request)] %[srv_name] if first_try {{ status 404 }}
+  http-response set-log-level silent if first_try {{ status 404 }}
+{count_rule}
+  http-request set-var-fmt(req.key) ~%[var(txn.missed_by)]/ if repeated
+  http-request set-var(txn.task) var(req.key),map_beg({routes}),field(2,|) if repeated
+{use_route}
+"""
+_COUNT_RULE: Final = "  http-request track-sc0 var(txn.route),field(1,|) if repeated"
+"""Only the first `track-sc0` of a request applies. So a rate limit, which the first try has passed, skips this one."""
+UNLESS_REPEATED: Final = "!repeated"
+"""For the rules of sticky sessions: a second try neither follows the cookie nor changes it."""
+
+
+def render_frontend(*, chroot: str, user: int, routes: str, find_route: str, use_route: str) -> str:
+    """`find_route` and `use_route`: the rules that all inner frontends have."""
+    return _FRONTEND.format(
+        name=NAME,
+        chroot=chroot,
+        user=user,
+        routes=routes,
+        misses=MISSES,
+        count_rule=_COUNT_RULE,
+        find_route=find_route,
+        use_route=use_route,
+    )
+
+
+def pair_servers(versions: Mapping[str, int], reachable: Mapping[str, int]) -> dict[str, str]:
+    """Returns the server of the second try, by that of the first. Empty unless several versions are reachable.
+
+    Args:
+        versions: by server name; a higher number is a newer version. A server that has just lost its traffic is among
+            them, because it still finishes its requests.
+        reachable: those of them that take requests.
+    """
+    by_version: dict[int, list[str]] = {}
+    for server, version in reachable.items():
+        by_version.setdefault(version, []).append(server)
+    if len(by_version) < 2:
+        return {}
+    pairs = {}
+    for position, (server, version) in enumerate(versions.items()):
+        # With three versions, the two newest ones have served the most recent pages.
+        others = by_version[max(other for other in by_version if other != version)]
+        pairs[server] = others[position % len(others)]
+    return pairs
+
+
+def map_entries(pairs: Mapping[str, str]) -> dict[str, str]:
+    """For the route map. No host name matches these keys."""
+    return {f"~{first}/": f"-|{second}" for first, second in pairs.items()}
