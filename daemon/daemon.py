@@ -17,6 +17,7 @@ from api.server.reservedports import ReservedPorts
 from api.server.routers import (
     access,
     alerts,
+    assets,
     audit,
     background,
     build,
@@ -185,6 +186,7 @@ class Daemon:
             *exec_router.routes(self._engine.containers.execs),
             *registry.routes(self._engine.registries, Importer(self._engine.store), self._engine.images),
             *image.routes(self._engine.images),
+            *assets.routes(self._engine.containers),
             *build.routes(self._engine.builder, self._engine.buildkit, self._engine.images),
             *buildkit.routes(
                 self._engine.buildkit, lambda client: self._engine.buildkit.with_limits(self._gate.images(client))

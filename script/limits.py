@@ -108,6 +108,10 @@ SECTIONS: dict[str, list[Limit]] = {
             nanoseconds,
         ),
         Limit("the delay of other restarts (`restart_policy.delay`)", "api.types.swarm.RESTART_DELAY_NS", nanoseconds),
+        Limit("directories in `shoal.assets`", "api.rules.staticfiles.DIRECTORIES_MAX", count),
+        Limit("the wait for the previous image (`shoal.assets`)", "worker.exec.assets.FETCH_S", seconds),
+        Limit("the files that a task gets from it", "worker.engine.containers.assets.copying.BYTES_MAX", size),
+        Limit("entries in its directories", "worker.engine.containers.assets.copying.ENTRIES_MAX", count),
         Limit("the longest `shoal.stop-delay`", "manager.labels.stopdelay.MAX_NS", nanoseconds),
         Limit(
             "the time that a task can hold up a drain (`shoal.drain-timeout`)",

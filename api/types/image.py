@@ -122,6 +122,12 @@ class ImagePruneReport(Api, kw_only=True):
     space_reclaimed: int = 0
 
 
+class MissingDirectories(Api, kw_only=True):
+    """`GET /images/{name}/missing-directories`."""
+
+    paths: list[str] = []
+
+
 class SearchResult(msgspec.Struct, kw_only=True):
     """An item of "Search images", with the keys of an index."""
 

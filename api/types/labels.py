@@ -25,6 +25,8 @@ SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 AFTER: Final = "shoal.after"
 """On a service: names of services, with commas. Its tasks start once a task of each runs, and is healthy if it has
 a health check. In a stack, the short names of the compose file will do."""
+ASSETS: Final = "shoal.assets"
+"""On a service: directories of its image, with commas. New tasks also get the previous image's static files there."""
 BACKUP: Final = "shoal.backup"
 """On a service: the schedule of its volumes' backups."""
 BACKUP_COMMAND: Final = "shoal.backup.command"

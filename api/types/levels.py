@@ -19,6 +19,8 @@ OLDEST_RELEASE, OLDEST_LEVEL = "0.6.0", 7
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
+ASSETS_LEVEL = 8
+"""`shoal.assets`. An earlier manager would forget the previous image, and an earlier node would ignore it."""
 
 
 class Need(NamedTuple):

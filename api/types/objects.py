@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
+from api.types.assets import AssetImage
 from api.types.base import Record
 from api.types.ca import JoinTokens, RootCA, RootRotation
 from api.types.datarecords import DataRecord
@@ -304,6 +305,8 @@ class Service(Record, frozen=True, kw_only=True):
     """None if it has never written to a volume or a directory. A leader of release 0.4.0 drops it."""
     served: ServedVersion | None = None
     """Only for services of `shoal deploy` (`manager.startup.versions`)."""
+    asset_images: list[AssetImage] = []
+    """With the label `shoal.assets`: the images that it has run, the oldest first (`manager.assets.images`)."""
 
 
 class Hold(enum.StrEnum):
@@ -420,6 +423,8 @@ class Task(Record, frozen=True, kw_only=True):
     eviction: Eviction | None = None
     reconnected_at: int = 0
     """When the task's node last came back after it was down; 0: never."""
+    previous_image: AssetImage | None = None
+    """With the label `shoal.assets`: its container also gets the static files of this image."""
 
     @property
     def unreachable(self) -> bool:

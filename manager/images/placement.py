@@ -11,6 +11,7 @@ from api.types.imagetransfer import NeededImages, NeededImagesRequest, WantedIma
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import PinnedImage, TaskSpec
 from api.types.volumesets import VolumeSet
+from manager.assets.images import find_previous_image
 from manager.canary import specs_in_use
 from manager.data.membership import services_of
 from manager.stacks.history import kept_specs
@@ -66,7 +67,7 @@ def uses_image(template: TaskSpec, image: WantedImage) -> bool:
 
 def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     """A node may have the images of its unfinished tasks, and those that it has to keep."""
-    if any(uses_image(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
+    if any(uses_image(template, image) for template in _iter_templates_on_node(view, node_id)):
         return True
     if (
         _may_back_up_site(view, node_id)
@@ -77,6 +78,15 @@ def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     return node_id in keepers_of(view, image) or any(
         uses_image(template, image) for template in _iter_arriving_templates(view, node_id)
     )
+
+
+def _iter_templates_on_node(view: View, node_id: str) -> Iterator[TaskSpec]:
+    """Of its unfinished tasks, and of the images from which they get static files."""
+    for task in view.tasks_on_node(node_id):
+        if not task.status.state.terminal:
+            yield task.spec
+            if task.previous_image is not None:
+                yield task.previous_image.template
 
 
 def _may_back_up_site(view: View, node_id: str) -> bool:
@@ -126,7 +136,8 @@ def find_needed_images(view: View, node_id: str, request: NeededImagesRequest) -
     specs, nodes = list(iter_usable_templates(view)), available_nodes(view)
     builds = {(pin.id, pin.name, pin.node_id): pin for template in specs if (pin := template.pinned_image)}
     pins = {tuple(pin.images): pin for pin in builds.values() if node_id in choose_keepers(pin, nodes)}
-    specs += [task.spec for task in view.tasks_on_node(node_id) if not task.status.state.terminal]
+    specs += _iter_templates_on_node(view, node_id)
+    specs += [image.template for service in view.all(Service) if (image := find_previous_image(service)) is not None]
     pinned = {
         image for template in specs if template.pinned_image is not None for image in template.pinned_image.images
     }

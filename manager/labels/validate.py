@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from api.rules import httplabels, publishing, runoptions, secretenv
-from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
+from api.rules import httplabels, publishing, runoptions, secretenv, staticfiles
+from api.types.labels import AFTER, ASSETS, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
-from api.types.levels import Need
+from api.types.levels import ASSETS_LEVEL, Need
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from manager.autoscaler import decide as autoscaling
@@ -61,6 +61,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(secretenv.PREFIX, secretenv.check),
     ServiceLabel(httplabels.PREFIX, httplabels.check),
     ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels)),
+    ServiceLabel(ASSETS, lambda spec: staticfiles.parse_directories(spec.labels), ASSETS_LEVEL),
 )
 
 

@@ -20,6 +20,7 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
 from manager import canary, fencing, revisions
+from manager.assets.images import record_images
 from manager.cron import runs
 from manager.data import homes, hostnames
 from manager.data.places import replicas_of
@@ -90,7 +91,7 @@ def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[in
     stored, nodes = context.service, context.nodes.values()
     with_homes = homes.record_homes(stored, tasks, context.now, nodes)
     with_records = served.record_served_version(hostnames.record_hostname(with_homes, tasks), tasks)
-    context = replace(context, service=record_served(with_records, tasks, context.now))
+    context = replace(context, service=record_images(record_served(with_records, tasks, context.now), tasks))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}

@@ -34,6 +34,7 @@ from api.types.objects import (
 from api.types.swarm import EndpointSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
 from base.clock import NS
+from manager.assets.images import find_previous_image
 from manager.assets.versions import last_pages_ns
 from manager.data import homes, hostnames
 from manager.labels.definitions import stays_with_data
@@ -267,6 +268,7 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         requires_ports=served.is_unproven(service, whole_slot.tasks),
         awaited_ports=find_awaited_ports(context, serving) if starts_first(service) else [],
         replaces_running=_replaces_running(context, whole_slot),
+        previous_image=find_previous_image(service),
     )
     if slot.newest is not None and not _has_ended_with_host(context, slot.newest):
         task = _inherit_crash_count(_inherit_failure_count(task, slot.newest), slot.newest)

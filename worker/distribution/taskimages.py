@@ -84,6 +84,12 @@ class TaskImageSource:
             await self._store.name_for_tasks(name, image)
         return image
 
+    async def ensure_build(self, pin: PinnedImage) -> str:
+        """Its ID for this host. Its name stays with the build that tasks run. Raises as `fetch_pinned`."""
+        image = choose_best(pin.platforms, HOST) or pin.id
+        await self.fetch_pinned(image)
+        return image
+
     async def fetch_pinned(self, image: str) -> None:
         """Raises NoCopy, or another ShoalError."""
         if local.has_image(self._store.index, image):

@@ -54,6 +54,7 @@ from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
 from worker.engine.reserve import usage
+from worker.exec import assets
 from worker.exec.containerconfig import build_endpoints, create_body, named_volumes
 from worker.exec.dependencies import DependencyStore, expand_templates, list_references, target_path
 from worker.exec.images import ImageApi, TaskImages
@@ -77,7 +78,7 @@ _PHASES = {
 }
 
 
-class ContainerApi(ContainerLogs, Protocol):
+class ContainerApi(ContainerLogs, assets.StaticFilesApi, Protocol):
     """`worker.engine.containers.Containers`, as seen by tasks."""
 
     async def create(
@@ -288,10 +289,11 @@ class EngineAdapter:
         if endpoints:  # a node's first such container waits for the DNS process, which can start during the pull
             self._networks.expect_dns()
         image_id = await self._images.ensure_for_task(task)
+        previous_image = await assets.fetch_previous_image(self._images, task)
         # Whole or not at all, also when the task is told to end meanwhile.
-        await to_its_end(self._create(task, body, image_id))
+        await to_its_end(self._create(task, body, image_id, previous_image))
 
-    async def _create(self, task: Task, body: CreateBody, image_id: str) -> None:
+    async def _create(self, task: Task, body: CreateBody, image_id: str, previous_image: str) -> None:
         if task.volumes:
             self._volumes.require_identities(task.volumes)
         self._unsure.add(task.id)
@@ -309,6 +311,7 @@ class EngineAdapter:
             except BaseException:
                 await self._containers.remove(response.id, force=True, volumes=True)
                 raise
+        await assets.add_previous_files(self._containers, task, response.id, previous_image)
         self._ids[task.id] = response.id
         self._unsure.discard(task.id)
 

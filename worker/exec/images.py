@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from api.errors import NotFound, ShoalError
+from api.types.assets import AssetImage
 from api.types.auth import LOGIN_REFUSED, AuthConfig, decode_auth, login_digest
 from api.types.objects import Task
 from api.types.swarm import PinnedImage
@@ -55,6 +56,10 @@ class ImageApi(Protocol):
         """Get the image that a service is pinned to; returns the ID of the image to run."""
         ...
 
+    async def ensure_build(self, pin: PinnedImage) -> str:
+        """Get exactly this build, and give it no name; returns its ID."""
+        ...
+
 
 class _Lookup(msgspec.Struct):
     """`until`: not to be asked again before; seconds of the clock."""
@@ -86,6 +91,16 @@ class TaskImages:
         if LOGIN_REFUSED in error and _has_login(task):
             self.refused_logins[task.service_id] = login_digest(task.registry_auth), error
         return ""
+
+    async def ensure_previous(self, image: AssetImage, auth: AuthConfig | None) -> str:
+        """Returns the name or ID of an image that no new task runs. Raises NotFound."""
+        if image.pin is not None:
+            return await self._images.ensure_build(image.pin)
+        try:
+            await self._images.resolve(image.reference)
+        except NotFound as absent:
+            await self._pull(image.reference, auth, absent)
+        return image.reference
 
     async def ensure(self, reference: str, auth: AuthConfig | None) -> None:
         """Returns when the image is here. Raises NotFound with Docker's text and why the pull failed."""

@@ -18,7 +18,7 @@ from api.types.system import SystemInfo
 from cli import output
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.deploy import selection
-from cli.swarm.deploy.checks import differences, grants, hostnetworks, usedports
+from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, usedports
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, Workstation, service_name
@@ -131,6 +131,7 @@ class FilePhases:
                 )
                 is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
+            self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
         self._planner.notes += _fit_to_nodes(lookups, stack, current, self._info.swarm.node_id)
 

@@ -17,8 +17,8 @@ from manager.labels import dependson
 from manager.labels.names import NAMESPACE, is_service_label
 
 FREE: Final = frozenset(
-    "backup backup.check backup.command backup.keep backup.timezone backup.zone canary disposable dns drain-timeout "  # noqa: SIM905
-    "exclusive mesh min-available port-check promote publish. rebalance scale schedule schedule.missed "
+    "assets backup backup.check backup.command backup.keep backup.timezone backup.zone canary disposable dns "  # noqa: SIM905
+    "drain-timeout exclusive mesh min-available port-check promote publish. rebalance scale schedule schedule.missed "
     "schedule.overlap schedule.timezone schedule.zone share-volumes stop-delay volumes volumes.keep-old "
     "volumes.max-freeze volumes.standby run.shm-size run.memory-swap run.group-add "
     "http.allow http.body-limit http.compress http.forward-auth-headers http.header. http.log http.maintenance "

@@ -11,6 +11,7 @@ from collections import Counter
 from pathlib import Path
 
 from api.errors import Internal
+from worker.engine.containers.assets.staticfiles import StaticFiles
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.containers.config.signals import parse_signal
 from worker.engine.containers.deps import Deps
@@ -111,6 +112,8 @@ class Containers:
         self.counters = stats.counters
         self.export = Exporter(deps, rootfs).export
         self.archive_stat, self.archive_get, self.archive_put = archiver.stat, archiver.get, archiver.put
+        static_files = StaticFiles(deps, rootfs)
+        self.add_static_files, self.find_missing_directories = static_files.add, static_files.find_missing_directories
         self.logs, self.log_lines, self.log_attributes = logs.open, logs.lines, logs.attributes
         self.json_logs = logs.open_json
         attacher = Attacher(deps, logs)

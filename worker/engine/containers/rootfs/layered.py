@@ -1,4 +1,7 @@
-"""Finds a path in the layers of an image as their overlay would, without a mount. Links are not followed. Blocking."""
+"""Finds a path in the layers of an image as their overlay would, without a mount. Blocking.
+
+Only `resolve` follows links. The kernel follows none, so no path leads out of the layers.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +9,18 @@ import errno
 import os
 import posixpath
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from api.errors import InvalidArgument
 from worker.engine.files import overlayxattrs
 from worker.engine.files.root import Root
+
+_LINKS_MAX: Final = 40
+"""As many as the kernel follows."""
 
 
 class Entry(msgspec.Struct, frozen=True):
@@ -44,9 +51,41 @@ def find(layers: Sequence[str], path: str) -> Entry | None:
 
 def names_in(layers: Sequence[str], path: str) -> set[str]:
     """Return the names that the overlay shows in a directory, and none for a path that is no directory."""
+    return {name for name, _ in iter_entries(layers, path)}
+
+
+def iter_entries(layers: Sequence[str], path: str) -> Iterator[tuple[str, Entry]]:
+    """Yield the names of `names_in`, sorted and with their entries."""
     directories = [entry.host_path for entry in _find_merged(layers, path) if entry.is_directory]
-    names = {name for directory in directories for name in Root(Path(directory)).names()}
-    return {name for name in names if _visible_entries(directories, name, f"{path}/{name}")}
+    for name in sorted({name for directory in directories for name in Root(Path(directory)).names()}):
+        if entries := _visible_entries(directories, name, f"{path}/{name}"):
+            yield name, entries[0]
+
+
+def resolve(layers: Sequence[str], path: str) -> Entry | None:
+    """The entry that a container would reach at `path`, with all links followed. None if there is none, and for `/`."""
+    reached: list[list[Entry]] = []
+    ahead, links = path.split("/")[::-1], 0
+    while ahead:
+        name = ahead.pop()
+        if reached and not reached[-1][0].is_directory:
+            return None
+        if name == "..":
+            del reached[-1:]
+        elif name not in ("", "."):
+            directories = [entry.host_path for entry in reached[-1]] if reached else layers[::-1]
+            entries = _visible_entries(directories, name, f"{reached[-1][0].path if reached else ''}/{name}")
+            if not entries or links > _LINKS_MAX:
+                return None
+            if not stat.S_ISLNK(entries[0].info.st_mode):
+                reached.append(entries)
+                continue
+            target = os.readlink(entries[0].host_path)
+            ahead += target.split("/")[::-1]
+            links += 1
+            if target.startswith("/"):
+                reached = []
+    return reached[-1][0] if reached else None
 
 
 def _find_merged(layers: Sequence[str], path: str) -> list[Entry]:

@@ -1,0 +1,28 @@
+"""Finds the directories of `shoal.assets` that an image lacks."""
+
+from __future__ import annotations
+
+from api.errors import NotFound, NotSupported
+from api.rules.staticfiles import directories_of
+from api.types.image import MissingDirectories
+from api.types.labels import ASSETS
+from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.model import pinned_image
+from cli.swarm.deploy.translate.lookups import ImageLookups
+
+
+def find_warnings(lookups: ImageLookups, spec: ServiceSpec) -> list[str]:
+    """`spec`: with its pinned image. An image that only a registry has is not pulled for this."""
+    directories = directories_of(spec.labels)
+    if not directories or (image := lookups.find_local_image(pinned_image(spec))) is None:
+        return []
+    try:
+        missing = lookups.client.get(
+            f"/images/{image.id}/missing-directories", MissingDirectories, paths=",".join(directories)
+        )
+    except (NotFound, NotSupported):  # a manager of release 0.6.0 does not know the label either
+        return []
+    return [
+        f"{spec.name}: label {ASSETS} names {path}, but the image has no such directory, so no files are kept there"
+        for path in missing.paths
+    ]

@@ -1,0 +1,59 @@
+"""`shoal.assets`: the image whose static files a new task gets beside its own. Pure.
+
+`Service.asset_images` lists the images that all tasks of the service have run, the oldest first. An image is added when
+the next one arrives. So an image whose update has failed, or whose canary was not promoted, is never on the list. A
+return to an image on the list is a rollback, whichever command makes it, and removes the later ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.rules.staticfiles import directories_of
+from api.types.assets import AssetImage
+from api.types.objects import Service, Task, TaskState
+from manager import canary
+
+IMAGES_MAX: Final = 12
+"""More than the revisions to which a stack can return."""
+
+
+def record_images(service: Service, tasks: Sequence[Task]) -> Service:
+    """Returns the service with its list. The orchestrator calls it before it replaces a task."""
+    images = _list_images(service, tasks) if _has_label(service) else []
+    return service if images == service.asset_images else replace(service, asset_images=images)
+
+
+def _has_label(service: Service) -> bool:
+    return any(directories_of(spec.labels) for spec in canary.specs_in_use(service))
+
+
+def _list_images(service: Service, tasks: Sequence[Task]) -> list[AssetImage]:
+    images, present = service.asset_images, AssetImage.of(service.spec.task_template)
+    keys = [image.key for image in images]
+    # A canary of an earlier image is no rollback before its promotion.
+    if present.key in keys and canary.promoted_spec(service) is None:
+        return images[: keys.index(present.key) + 1]
+    serving = {image.key: image for image in (AssetImage.of(task.spec) for task in tasks if _is_serving(task))}
+    if len(serving) != 1 or not serving.keys().isdisjoint([present.key, *keys]):
+        return images
+    return [*images, *serving.values()][-IMAGES_MAX:]
+
+
+def _is_serving(task: Task) -> bool:
+    return task.status.state is TaskState.RUNNING and task.wanted and not task.yields_to
+
+
+def find_previous_image(service: Service) -> AssetImage | None:
+    """For a new task of the service's spec. None without the label, and for the first image."""
+    if not service.asset_images or not directories_of(service.spec.labels):
+        return None
+    present, previous = AssetImage.of(service.spec.task_template), None
+    for image in service.asset_images:
+        if image.key == present.key:
+            break
+        previous = image
+    return previous

@@ -1,0 +1,52 @@
+"""A task starts without the previous version's files if they are not at hand."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import errno
+from unittest.mock import create_autospec
+
+import pytest
+
+from api.errors import NotFound
+from api.types.assets import AssetImage
+from api.types.objects import Task
+from api.types.swarm import ContainerSpec, PinnedImage, TaskSpec
+from worker.exec import assets
+from worker.exec.images import ImageApi, TaskImages
+
+BUILT = Task(id="t1", previous_image=AssetImage(reference="app", pin=PinnedImage(id="sha256:old")))
+
+
+@pytest.mark.virtual_time
+async def test_a_missing_or_slow_image_is_given_up() -> None:
+    async def hang(_: PinnedImage) -> None:
+        await asyncio.Event().wait()
+
+    source = create_autospec(ImageApi, instance=True)
+    for failure in (NotFound("no node has it"), hang):
+        source.ensure_build.side_effect = failure
+        assert await assets.fetch_previous_image(TaskImages(source), BUILT) == ""
+
+
+async def test_a_full_disk_does_not_fail_the_task(caplog: pytest.LogCaptureFixture) -> None:
+    containers = create_autospec(assets.StaticFilesApi, instance=True)
+    containers.add_static_files.side_effect = OSError(errno.ENOSPC, "No space left on device")
+    await assets.add_previous_files(containers, BUILT, "c1", "sha256:old")
+    assert "No space left" in caplog.text
+
+
+@pytest.mark.parametrize(("previous", "user"), [("one.test/app:1", "ann"), ("other.test/app:1", None)])
+async def test_a_login_goes_only_to_its_own_registry(previous: str, user: str | None) -> None:
+    source = create_autospec(ImageApi, instance=True)
+    source.resolve.side_effect = NotFound("no such image")
+    task = Task(
+        id="t1",
+        spec=TaskSpec(container_spec=ContainerSpec(image="one.test/app:2")),
+        registry_auth=base64.urlsafe_b64encode(b'{"username": "ann", "password": "secret"}').decode(),
+        previous_image=AssetImage(reference=previous),
+    )
+    assert await assets.fetch_previous_image(TaskImages(source), task) == previous
+    reference, login = source.pull_missing.call_args.args
+    assert (reference, login and login.username) == (previous, user)

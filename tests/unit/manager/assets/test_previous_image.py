@@ -1,0 +1,146 @@
+"""`shoal.assets` on the managers: its values, the image that a new task gets, and who may fetch and keeps it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument, NotSupported
+from api.rules.staticfiles import directories_of
+from api.types.assets import AssetImage
+from api.types.imagetransfer import NeededImagesRequest, WantedImage
+from api.types.labelstate import CanaryStatus
+from api.types.levels import ASSETS_LEVEL
+from api.types.objects import NodeState, Service, Task
+from api.types.swarm import PinnedImage, UpdateConfig
+from manager import operations as ops
+from manager.assets.images import IMAGES_MAX
+from manager.images import placement
+from manager.labels.validate import check_labels, required_level
+from tests.support.controlapi import api, spec
+from tests.support.manager_store import new_store
+from tests.support.orchestrator import S, plan
+from tests.unit.manager import make
+
+LABEL = {"shoal.assets": "/www/assets"}
+
+
+def test_the_label_takes_several_directories() -> None:
+    assert directories_of({"shoal.assets": "/a/, /b/c d,/a"}) == ["/a", "/b/c d"]
+    assert required_level(LABEL).level == ASSETS_LEVEL
+
+
+@pytest.mark.parametrize(
+    "value", ["", "/", "//", "/.", "assets", "/a,", "/a/../b", "/a\0", "/a\nb", "/" + "a" * 255, ",".join(["/a"] * 11)]
+)
+def test_an_invalid_value_is_refused(value: str) -> None:
+    with pytest.raises(InvalidArgument, match=r"invalid label shoal\.assets"):
+        check_labels(replace(spec(), labels={"shoal.assets": value}))
+    assert directories_of({"shoal.assets": value}) == []
+
+
+async def test_the_label_is_refused_while_a_ready_worker_runs_an_earlier_release() -> None:
+    worker = make.node("w1")
+    worker = replace(worker, description=replace(worker.description, level=ASSETS_LEVEL - 1))
+    store, writes, _ = await api(worker)
+    labelled = replace(spec(), labels=LABEL)
+
+    async def update(wanted) -> None:
+        version = store.view().service_named("web").meta.version
+        await writes.update_service(ops.UpdateService(ref="web", spec=wanted, version=version))
+
+    def set_state(state: NodeState) -> None:
+        store._memory.rows["nodes"].put(replace(worker, status=replace(worker.status, state=state)))
+
+    with pytest.raises(NotSupported, match="node host-w1 runs a release without it"):
+        await writes.create_service(ops.CreateService(spec=labelled))
+    await writes.create_service(ops.CreateService(spec=spec()))
+    with pytest.raises(NotSupported, match="upgrade all nodes"):
+        await update(labelled)
+    set_state(NodeState.DOWN)
+    await update(labelled)
+    set_state(NodeState.READY)
+    await update(replace(spec(image="fixed"), labels=LABEL))
+    assert store.view().service_named("web").spec.task_template.container_spec.image == "fixed"
+
+
+class Site:
+    """A service with two replicas, which updates both at once."""
+
+    def __init__(self, image: str) -> None:
+        self.service = make.service(2, task=make.template(image), update=UpdateConfig(parallelism=0))
+        self.tasks: list[Task] = [make.task(self.service, slot) for slot in (1, 2)]
+
+    def deploy(self, image: str, *, replaced: int = 2, labels=LABEL, force: int = 0, canary=None) -> str | None:
+        """Returns the previous image of the new tasks. `replaced`: how many of them come to run."""
+        template = replace(make.template(image), force_update=force)
+        service = replace(self.service, spec=replace(self.service.spec, task_template=template, labels=labels))
+        service = replace(service, spec_version=service.spec_version + 1, update_status=None, canary=canary)
+        found = plan(service, self.tasks)
+        self.service = found.service or service
+        new = [task for group in found.groups for task in group if task.id.startswith("new")]
+        for task in new[:replaced]:
+            self.tasks[task.slot - 1] = make.task(service, task.slot)
+        (previous,) = {task.previous_image and task.previous_image.reference for task in new}
+        return previous
+
+
+def test_new_tasks_get_the_previous_image_until_the_next_one() -> None:
+    site = Site("v1")
+    assert site.deploy("v2") == "v1"
+    assert site.deploy("v2", force=1) == "v1"
+    assert plan(site.service, site.tasks).groups == []
+    assert site.deploy("v3") == "v2"
+    assert site.deploy("v4", labels={}) is None
+    assert site.service.asset_images == []
+
+
+def test_the_label_alone_restarts_nothing() -> None:
+    site = Site("v1")
+    found = plan(replace(site.service, spec=replace(site.service.spec, labels=LABEL), spec_version=2), site.tasks)
+    assert (found.groups, found.service) == ([], None)
+
+
+def test_a_version_that_was_rolled_back_is_not_the_previous_one() -> None:
+    site = Site("v1")
+    assert [site.deploy(image) for image in ("v2", "v3", "v4")] == ["v1", "v2", "v3"]
+    assert site.deploy("v2") == "v1"
+    assert site.deploy("v5") == "v2"
+    assert site.deploy("v1") is None
+
+
+def test_a_version_that_has_not_replaced_all_tasks_is_not_the_previous_one() -> None:
+    site = Site("v1")
+    assert site.deploy("v2", replaced=1) == "v1"
+    assert site.deploy("v3", replaced=0) == "v1"
+    assert site.deploy("v4") == "v1"
+
+
+def test_a_canary_gets_the_promoted_image_and_the_other_tasks_keep_theirs() -> None:
+    site = Site("v1")
+    site.deploy("v2")
+    promoted, version = site.service.spec, site.service.spec_version
+    waiting = CanaryStatus(promoted_spec=promoted, promoted_version=version, after_version=version, count=1)
+    assert site.deploy("v3", canary=waiting) == "v2"
+    canary = next(task for task in site.tasks if task.spec != promoted.task_template)
+    ((restarted,),) = plan(site.service, [canary]).groups
+    assert (restarted.spec, restarted.previous_image.reference) == (promoted.task_template, "v1")
+
+
+def test_the_list_of_images_is_bounded() -> None:
+    site = Site("v0")
+    assert [site.deploy(f"v{number + 1}") for number in range(30)][-1] == "v29"
+    assert len(site.service.asset_images) == IMAGES_MAX
+
+
+def test_a_node_may_fetch_the_previous_image_only_for_its_task_and_all_keep_it() -> None:
+    old = AssetImage(reference="app", pin=PinnedImage(id="sha256:old"))
+    service: Service = make.service(asset_images=[old])
+    service = replace(service, spec=replace(service.spec, labels=LABEL))
+    store, _ = new_store()
+    store._memory.rows["services"].put(service)
+    for node, state in (("n1", S.PREPARING), ("n2", S.SHUTDOWN)):
+        store._memory.rows["tasks"].put(replace(make.task(service, state=state, on=node), previous_image=old))
+    view, request = store.view(), NeededImagesRequest(ids=["sha256:old", "sha256:older"])
+    assert [placement.may_fetch(view, node, WantedImage(id="sha256:old")) for node in ("n1", "n2")] == [True, False]
+    assert placement.find_needed_images(view, "n2", request).ids == ["sha256:old"]

@@ -1,0 +1,1 @@
+"""Gives a new container the static files of another image (docs/reference/static-files.md)."""
