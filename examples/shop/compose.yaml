@@ -15,6 +15,7 @@ services:
       labels:
         shoal.http.host: ${SHOP_HOST:-shop.example.com}
         shoal.http.port: "8000"
+        shoal.assets: /app/static # tabs that stay open still get the previous version's script
 
   # A volume ties its service to one host. So the uploads have a service of their own, and web can run anywhere.
   uploads:

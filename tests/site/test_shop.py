@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.site.owner import prepare_example, read_commands
@@ -59,12 +61,17 @@ def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(
     owner.run("docker service update --detach --force shop_report")
     until(lambda: "last 24 hours: 1" in owner.run("shoal logs shop_report"), what="the report", interval_s=1)
 
+    old_script = re.search(r"/static/shop-\w+[.]js", read_page("/"))[0]
+    with (owner.project / "app/static/shop.js").open("a") as script:
+        script.write("// changed\n")
     with (
         no_failed_request(lab, ["m2"], HOST, roots, method="GET", interval_s=0.5),
+        no_failed_request(lab, ["m2"], HOST, roots, method="GET", path=old_script, interval_s=0.5),
         no_failed_request(lab, ["m3"], HOST, roots, method="GET", path="/uploads/1.png", interval_s=0.5),
     ):
         follow_readme(owner, "Change it")
     assert "Cocoa" in read_page("/")
+    assert old_script not in read_page("/")
 
     owner.run("shoal volume backup shop_db; shoal site backup")
     owner.restore_on_new_hosts()
