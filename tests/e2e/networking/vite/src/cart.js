@@ -1,0 +1,3 @@
+export function showCart() {
+  return (document.querySelector("p").textContent = `cart ${import.meta.env.VITE_VERSION}`);
+}
