@@ -22,6 +22,7 @@ from lab.paths import HTTP_TOOLS, LabError, run_dir
 from lab.wait import until
 
 REQUESTS = 10_000
+HTTPS_ROW = f"{REQUESTS} HTTPS requests"
 FIRST_PORT = 9_000
 
 
@@ -53,7 +54,7 @@ def https(site: Swarm, _: int) -> dict[str, float]:
             break
         if rate := float(found[1]):
             site.wait_quiet()
-            return {f"{REQUESTS} HTTPS requests": REQUESTS / rate}
+            return {HTTPS_ROW: REQUESTS / rate}
     raise LabError(f"requests failed:\n{output}")
 
 

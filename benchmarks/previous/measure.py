@@ -1,7 +1,7 @@
 """Runs this commit and the last release in turns, and compares them.
 
 Both have default settings, and the same docker CLI and images. They go first alternately.
-Aim: each median is at most 1.05 of the release's.
+Aim: each median is at most 1.05 of the release's, and that of the HTTP proxy at most 1.03.
 """
 
 import contextlib
@@ -25,6 +25,7 @@ from lab.paths import LabError
 from tests.releases import RELEASES, unpack
 
 AIM = 1.05
+AIMS = {cluster.HTTPS_ROW: 1.03}
 WARM_UP = 2
 THIS = "this commit"
 
@@ -53,11 +54,12 @@ def run(*, turns: int, parts: Sequence[str]) -> None:
 
 
 def _report(rows: Rows, release: str) -> None:
-    print(f"{'median ms':<52}{THIS:>12}{release:>12}{'ratio':>8}   aim: at most {AIM}")
+    print(f"{'median ms':<52}{THIS:>12}{release:>12}{'ratio':>8}{'aim':>8}")
     for name, row in rows.items():
         ours, theirs = (1000 * statistics.median(row[version]) for version in (THIS, release))
-        met = "met" if ours <= AIM * theirs else "NOT MET"
-        print(f"{name:<52}{ours:>12.1f}{theirs:>12.1f}{ours / theirs:>8.2f}   {met}")
+        aim = AIMS.get(name, AIM)
+        met = "met" if ours <= aim * theirs else "NOT MET"
+        print(f"{name:<52}{ours:>12.1f}{theirs:>12.1f}{ours / theirs:>8.3f}{aim:>8}   {met}")
     figures = {name: {version: summary(seconds) for version, seconds in row.items()} for name, row in rows.items()}
     print(f"kept in {keep('previous', dict(figures))}")
 
@@ -96,7 +98,15 @@ def _cluster(programs: Programs, turns: int, files: Path) -> Rows:
     return rows | _in_turns(programs, cluster.first_app, turns)
 
 
-PARTS = {"engine": _engine, "services": _services, "cluster": _cluster}
+def _proxy(programs: Programs, turns: int, files: Path) -> Rows:
+    """Only this row of `_cluster`, which needs many turns to show a difference of 3 %."""
+    with _sites(programs, workers=1) as sites:
+        for site in sites.values():
+            cluster.prepare(site, files)
+        return _in_turns(sites, cluster.https, turns)
+
+
+PARTS = {"engine": _engine, "services": _services, "cluster": _cluster, "proxy": _proxy}
 
 
 @contextlib.contextmanager
