@@ -461,14 +461,21 @@ def _keep_without_traffic(context: Context, slot: Slot, old: Task, new: Task, pl
     if is_dirty(new, service):
         return False
     verdict_ns = extra_watch_ns(service, new) if slot.number == context.first_slot else 0
-    pages_ns = last_pages_ns(service, old, new) if slot.number == context.last_slot else 0
-    kept_until = new.meta.updated_at + proof_ns(service) + max(verdict_ns, pages_ns)
+    kept_until = new.meta.updated_at + proof_ns(service) + max(verdict_ns, kept_for_pages_ns(context, slot))
     if kept_until <= context.now:
         return False
     plan.wake_at = kept_until
     if old.yields_to != new.id:
         plan.puts.append(msgspec.structs.replace(old, yields_to=new.id))
     return True
+
+
+def kept_for_pages_ns(context: Context, slot: Slot) -> int:
+    """With `start-first`: for how long after its successor's proof the slot's old task stays for static files."""
+    running = [task for task in slot.live if _runs_well(context, task)]
+    if slot.number != context.last_slot or len(running) < 2:
+        return 0
+    return last_pages_ns(context.service, running[-2], running[-1])
 
 
 def is_settled(slot: Slot) -> bool:

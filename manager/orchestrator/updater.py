@@ -31,6 +31,7 @@ from manager.orchestrator.slots import (
     is_dirty,
     is_outdated,
     is_settled,
+    kept_for_pages_ns,
 )
 from manager.spec import updatestatus
 from manager.startup.checks import awaits_first_port
@@ -174,6 +175,8 @@ def _plan_next_batch(
             continue  # the canary does not wait for tasks that were added or restarted meanwhile
         # The next slot does not wait for the longer watch, so an update pays for it only once.
         delay = config.delay if dirty else watched + _extra_watch_ns(context, slot)
+        if proof and not dirty:  # no old task runs on after the update has completed
+            delay = max(delay, proof + kept_for_pages_ns(context, slot))
         until = _busy_until(targets.of(key), slot, status, delay)
         if until is None or until > context.now:
             busy += 1

@@ -77,10 +77,12 @@ def test_the_last_old_task_stays_for_the_files_of_its_last_pages() -> None:
     assert plan(service, [old, done, new], now=104).groups == []
     found = plan(service, [old, done, new], now=105)
     assert (found.groups, found.wake_at) == ([[replace(old, yields_to=new.id)]], 108 * NS)
-    service, old = found.service, found.groups[0][0]
-    assert service.update_status.state == "completed", "the update does not wait for it"
-    assert plan(service, [old, done, new], now=107).groups == []
-    assert plan(service, [old, done, new], now=108).groups == [[replace(old, desired_state=S.SHUTDOWN)]]
+    old = found.groups[0][0]
+    found = plan(service, [old, done, new], now=107)
+    assert (found.groups, (found.service or service).update_status.state) == ([], "updating")
+    found = plan(service, [old, done, new], now=108)
+    assert found.groups == [[replace(old, desired_state=S.SHUTDOWN)]]
+    assert found.service.update_status.state == "completed"
 
 
 @pytest.mark.parametrize(("labels", "template"), [({}, V2), (ROUTE, replace(V1, force_update=1))])
