@@ -49,6 +49,7 @@ from api.server.routers import (
     task_container,
     ui,
     unsupported,
+    values,
     volume,
     wireguard,
 )
@@ -208,6 +209,7 @@ class Daemon:
             *swarm_volume.routes(self._volumes.api),
             *site.routes(site_backup.api),
             *stacks.routes(lambda: self._swarm.manager().stacks, self._images),
+            *values.routes(lambda: self._swarm.manager().values),
             *alerts.routes(lambda: self._swarm.manager().alerts),
             *access.routes(
                 lambda: self._swarm.manager().access,

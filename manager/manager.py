@@ -55,6 +55,7 @@ from manager.problems.problemlist import ProblemList
 from manager.server import Server, speaks_for
 from manager.site import rehearsal
 from manager.stacks.api import StackApi
+from manager.stacks.values.api import ValuesApi
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
@@ -128,6 +129,11 @@ class Manager:
     def stacks(self) -> StackApi:
         """Raises Unavailable until `run` has come so far."""
         return StackApi(self.store, self._running_parts().link)
+
+    @property
+    def values(self) -> ValuesApi:
+        """Raises Unavailable until `run` has come so far."""
+        return ValuesApi(self.store, self._running_parts().link, self._identity.node_id)
 
     @property
     def access(self) -> AccessApi:

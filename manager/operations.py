@@ -17,10 +17,11 @@ from api.types.dispatch import RaftJoinResponse
 from api.types.httpproxy import HttpSettingsChange
 from api.types.secret import DependencySpec, Kind
 from api.types.site import SiteBackup, SiteRestore, SiteSettings
-from api.types.stacks import Failure, Result, SetVariable
+from api.types.stacks import Failure, Origin, Result, SetVariable
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
+from api.types.values import Layout, ServiceUses, Value
 from api.types.volumelocations import Locations
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import VolumeSet
@@ -201,6 +202,11 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     allow_closed_ports: bool = False
     worked: dict[str, str] = {}
     ignore_majority: bool = False
+    origin: Origin = Origin()
+    uses: dict[str, ServiceUses] = {}
+    builds: dict[str, dict[str, str]] = {}
+    certificate: str = ""
+    """The client's, if that is a stack's. The leader fills it in."""
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):
@@ -215,6 +221,24 @@ class FinishRevision(Operation, frozen=True, kw_only=True):
 
 class ClearHistory(Operation, frozen=True, kw_only=True):
     stack: str
+
+
+class WriteValues(Operation, frozen=True, kw_only=True):
+    stack: str
+    token: str
+    values: list[Value] = []
+    env_files: list[str] = []
+    layout: Layout | None = None
+    uses: dict[str, ServiceUses] | None = None
+    certificate: str = ""
+    """As in `BeginRevision`."""
+
+
+class ClearValues(Operation, frozen=True, kw_only=True):
+    stack: str
+    token: str
+    certificate: str = ""
+    """As in `BeginRevision`."""
 
 
 class CreateVersionKey(Operation, frozen=True, kw_only=True):
@@ -368,6 +392,8 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "BeginRevision": (BeginRevision, int),
     "FinishRevision": (FinishRevision, int),
     "ClearHistory": (ClearHistory, None),
+    "WriteValues": (WriteValues, None),
+    "ClearValues": (ClearValues, None),
     "CreateVersionKey": (CreateVersionKey, bytes),
     "AddAlertReceiver": (AddAlertReceiver, None),
     "RemoveAlertReceiver": (RemoveAlertReceiver, None),

@@ -64,6 +64,7 @@ from manager.problems.rules import Split
 from manager.scheduler.loop import Scheduler
 from manager.site import mutations as site_mutations
 from manager.stacks import mutations as stack_mutations
+from manager.stacks.values import mutations as value_mutations
 from manager.store.store import Store
 from manager.store.view import View
 from manager.tunnels import Tunnels
@@ -158,6 +159,7 @@ class Parts:
             **HttpSettings(store).handlers(),
             **WireGuardLoop(store).handlers(),
             **stack_mutations.handlers(store),
+            **value_mutations.handlers(store),
             **access_mutations.handlers(store),
             **alert_mutations.handlers(store),
             **site_mutations.handlers(store),

@@ -21,6 +21,8 @@ OLDEST_RELEASE, OLDEST_LEVEL = "0.6.0", 7
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
 ASSETS_LEVEL = 8
 """`shoal.assets`. An earlier manager would forget the previous image, and an earlier node would ignore it."""
+VALUES_LEVEL = 8
+"""A stack's stored values. An earlier manager would lose them, and accept a deployment without them."""
 
 
 class Need(NamedTuple):

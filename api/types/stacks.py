@@ -5,11 +5,12 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from api.types.base import Api, Record
+from api.types.base import Api, Record, Spec
 from api.types.dataplan import DataRequest
 from api.types.datarecords import DataRecord
 from api.types.objects import Meta
 from api.types.swarm import ServiceSpec
+from api.types.values import ServiceUses
 from base.clock import NS
 
 ONE_OFF_LABEL: Final = "com.docker.compose.oneoff"
@@ -83,6 +84,22 @@ class Failure(Api, kw_only=True):
     """The services that it would have changed next."""
 
 
+class Origin(Spec, frozen=True, kw_only=True):
+    """Where a deployment comes from, beside its commit. Clients before 0.7.0 send none."""
+
+    subject: str = ""
+    """Of the commit."""
+    files: list[str] = []
+    """The Compose files."""
+    env_files: list[str] = []
+    """The local files that gave the variables."""
+    has_stored_values: bool = False
+    images_from: str = ""
+    """The stack whose images it has taken."""
+    changed_values: list[str] = []
+    """For `shoal env set` and `unset`: the names."""
+
+
 class StackRevision(Record, frozen=True, kw_only=True):
     id: str
     meta: Meta = Meta()
@@ -115,6 +132,11 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """The addresses that worked before it, each with its service; once it has a result, only those that it has
     broken. A deployment that completes or repeats it compares with them."""
     failure: Failure | None = None
+    origin: Origin = Origin()
+    uses: dict[str, ServiceUses] | None = None
+    """By service, where it has the stack's stored values. None if the stack stored none."""
+    builds: dict[str, dict[str, str]] = {}
+    """By the ID of each image that a deployment has built for these services, a digest of each build argument."""
 
 
 class LockBody(Api, kw_only=True):
@@ -137,6 +159,10 @@ class RevisionBody(Api, kw_only=True):
     worked: dict[str, str] = {}
     """As in `StackRevision`."""
     ignore_majority: bool = False
+    origin: Origin = Origin()
+    uses: dict[str, ServiceUses] = {}
+    """This and the builds are as in `StackRevision`, but only for the services that the client has read from a file."""
+    builds: dict[str, dict[str, str]] = {}
 
 
 class ResultBody(Api, kw_only=True):
@@ -178,6 +204,7 @@ class RevisionView(Api, kw_only=True):
     worked: dict[str, str] = {}
     addresses: dict[str, str] = {}
     failure: Failure | None = None
+    origin: Origin = Origin()
 
 
 class StackHistory(Api, kw_only=True):
@@ -192,3 +219,7 @@ class StackHistory(Api, kw_only=True):
     """The latest `StackRevision.warnings`."""
     variables: list[SetVariable] | None = None
     """The latest `StackRevision.variables`."""
+    has_values: bool = False
+    """The swarm stores the stack's values."""
+    builds: dict[str, dict[str, str]] = {}
+    """The `StackRevision.builds` of all revisions. Only on request."""

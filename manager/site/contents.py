@@ -13,6 +13,7 @@ from api.types.labelstate import SlotStatus
 from api.types.objects import Meta, Node, Service, SwarmNetwork, TaskState
 from api.types.stacks import ONE_OFF_LABEL, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
+from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
 from manager import canary
@@ -138,6 +139,7 @@ def compute_digest(view: View) -> str:
         [(receiver.id, receiver.destination) for receiver in view.all(AlertReceiver)],
         [replace(settings, meta=Meta(), heartbeat_error="") for settings in view.all(AlertSettings)],
         [revision.id for revision in view.all(StackRevision)],
+        *((values.id, values.meta.version) for values in view.all(StackValues)),
     )
     return hashlib.sha256(encode(parts)).hexdigest()
 

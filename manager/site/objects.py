@@ -21,6 +21,7 @@ from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
 from api.types.stacks import StackRevision
+from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from manager import revisions
@@ -41,6 +42,9 @@ def check_empty(old: View, new: View) -> None:
     for network in old.all(SwarmNetwork):
         if not network.spec.ingress and new.network_named(network.spec.name) is not None:
             raise Conflict(f"this swarm already has a network {network.spec.name}. Remove it first")
+    for values in old.all(StackValues):
+        if new.get(StackValues, values.id) is not None:
+            raise Conflict(f"this swarm already stores values of {values.id}. Run shoal env clear --stack {values.id}")
     for kind in TYPES:
         for dependency in old.list_dependencies(kind):
             if new.dependency_named(kind, dependency.spec.name) is not None:
@@ -69,6 +73,8 @@ def iter_restore_groups(old: View, new: View, successors: Successors, now: int) 
         yield [replace(certificate, order=None)]
     for revision in old.all(StackRevision):
         yield [replace(revision, services=[successors.spec(spec) for spec in revision.services])]
+    for values in old.all(StackValues):
+        yield [values]
     for receiver in old.all(AlertReceiver):
         yield [replace(receiver, mailbox=Mailbox())]
     for settings in old.all(AlertSettings):

@@ -13,6 +13,7 @@ from api.types.labels import STACK_LABEL
 from api.types.secret import TYPES
 from api.types.stacks import LockBody, LockView, Result, ResultBody, RevisionBody, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
+from api.types.values import StackValues
 from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
@@ -57,6 +58,9 @@ class StackApi:
             allow_closed_ports=body.allow_closed_ports,
             worked=outcome.limit_addresses(body.worked),
             ignore_majority=body.ignore_majority,
+            origin=outcome.limit_origin(body.origin),
+            uses=body.uses,
+            builds=outcome.limit_builds(body.builds),
         )
         return int(await self._execute_on_leader(stack, operation))
 
@@ -100,6 +104,7 @@ class StackApi:
     async def history(self, stack: str, *, specs: bool) -> StackHistory:
         await self._leader.read_barrier()
         view, stack_history = self._store.view(), StackHistory()
+        stack_history.has_values = view.get(StackValues, stack) is not None
         if specs:
             stack_history.present, stack_history.promoted = (
                 history.present_specs(view, stack),
@@ -134,8 +139,11 @@ class StackApi:
                     worked=revision.worked,
                     addresses=revision.addresses,
                     failure=revision.failure,
+                    origin=revision.origin,
                 )
             )
+            if specs:
+                stack_history.builds |= revision.builds
             if revision.warnings is not None:
                 stack_history.warnings = revision.warnings
             # A file that an earlier client has deployed may have had other variables than the last record says.

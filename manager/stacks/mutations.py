@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -13,6 +13,8 @@ from api.types.dataplan import DataRequest, DataService
 from api.types.datarecords import DataRecord
 from api.types.objects import Service
 from api.types.stacks import Result, StackLock, StackRevision
+from api.types.swarm import IMAGE_ID_LABEL
+from api.types.values import StackValues
 from manager import canary
 from manager import operations as ops
 from manager.controlapi import validate
@@ -20,8 +22,11 @@ from manager.data import records
 from manager.data.plan import admit
 from manager.spec import updatestatus
 from manager.spec.versionkey import initial_key
-from manager.stacks import history, locks
+from manager.stacks import history, locks, outcome
+from manager.stacks.values import revisions as value_revisions
+from manager.stacks.values import uses as value_uses
 from manager.store.store import Batch, Store
+from manager.store.tables import encode
 from manager.store.transitions import Component
 
 REMOVALS_MAX: Final = 200
@@ -72,12 +77,16 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     lock = locks.renew_lock(batch.view, stack, operation.token, now)
     if lock.revision:
         return lock.revision  # a repeated request
+    values = batch.view.get(StackValues, stack)
+    value_revisions.check_client(values, operation)
     _validate_revision(operation, batch)
     revisions, present = history.revisions_of_stack(batch.view, stack), history.present_specs(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
     added = []
     if history.is_unrecorded(present, revisions):
         new_revision = history.with_services(history.new_revision(stack, number, now, Result.FOUND), present)
+        if values is not None:
+            new_revision = replace(new_revision, uses=value_uses.of_present(values, revisions, present))
         added.append(replace(new_revision, unpromoted=history.waiting_canaries(batch.view, stack)))
         number += 1
     planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
@@ -86,22 +95,37 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     revision = replace(revision, declared=admission.declared, replaces=admission.plan.replaces)
     touched = {*(spec.name for spec in operation.services), *operation.removed}
     revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
-    revision = replace(revision, worked=operation.worked)
+    revision = replace(revision, worked=operation.worked, origin=operation.origin)
+    revision = replace(revision, builds=_builds_of(revision, revisions, operation))
+    if values is not None:
+        revision = replace(revision, uses=value_revisions.uses_of_new(values, revisions, present, operation))
     added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
     # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
-    room = 2 * history.REVISION_BYTES_MAX - sum(written.size for written in added)
+    room = 2 * history.REVISION_BYTES_MAX - sum(len(encode(written)) for written in added)
     unpromoted = history.unpromoted_by_revision(batch.view, stack)
     for earlier in reversed(revisions):
-        if unpromoted[earlier.number] != earlier.unpromoted and earlier.size <= room:
+        if unpromoted[earlier.number] != earlier.unpromoted and (size := len(encode(earlier))) <= room:
             added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
-            room -= earlier.size
+            room -= size
     accepting = [name for name, record in admission.records.items() if record.accepted is not None]
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store_and_prune_revisions(batch, added)
     return number
+
+
+def _builds_of(
+    revision: StackRevision, earlier: Sequence[StackRevision], operation: ops.BeginRevision
+) -> dict[str, dict[str, str]]:
+    """An image can run for longer than the revision that has built it is kept."""
+    known: dict[str, dict[str, str]] = {}
+    for stored in earlier:
+        known |= stored.builds
+    known |= operation.builds
+    images = {spec.task_template.container_spec.labels.get(IMAGE_ID_LABEL) for spec in revision.services}
+    return outcome.limit_builds({image: arguments for image, arguments in known.items() if image in images})
 
 
 def _validate_revision(operation: ops.BeginRevision, batch: Batch) -> None:
@@ -192,6 +216,9 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
             batch.delete(revision)  # the deployment has changed nothing
             if (updated := _with_facts_of_file(earlier[-1], revision)) != earlier[-1]:
                 batch.put(updated)
+            values = batch.view.get(StackValues, operation.stack)
+            if values is not None and (kept := value_revisions.without_revision(values, revision)) != values:
+                batch.put(kept)
             return 0
     _store_and_prune_revisions(batch, [revision])
     return revision.number
@@ -203,7 +230,7 @@ def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRe
         kept = replace(kept, warnings=repeated.warnings)
     if repeated.variables is not None:
         kept = replace(kept, variables=repeated.variables)
-    return kept
+    return replace(kept, uses=repeated.uses, builds=repeated.builds)
 
 
 def _store_and_prune_revisions(batch: Batch, revisions: list[StackRevision]) -> None:
@@ -227,8 +254,12 @@ def _store_and_prune_revisions(batch: Batch, revisions: list[StackRevision]) -> 
 def _clear_history(operation: ops.ClearHistory, batch: Batch) -> None:
     """Includes the services' previous specs, except those that an unfinished update or a canary may return to."""
     locks.refuse_if_locked(batch.view, operation.stack, batch.now)
-    for revision in history.revisions_of_stack(batch.view, operation.stack):
+    revisions = history.revisions_of_stack(batch.view, operation.stack)
+    for revision in revisions:
         batch.delete(revision)
+    if (values := batch.view.get(StackValues, operation.stack)) is not None:
+        present = history.present_specs(batch.view, operation.stack)
+        batch.put(value_revisions.without_history(values, revisions, present))
     if (lock := batch.view.get(StackLock, operation.stack)) is not None:
         batch.delete(lock)
     if not history.services_of(batch.view, operation.stack):  # as after `shoal rm --volumes`

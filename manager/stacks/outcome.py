@@ -1,4 +1,4 @@
-"""Limits what a client reports at the end of a deployment, because it goes into the Raft log. Pure.
+"""Limits what a client reports about a deployment, because it goes into the Raft log. Pure.
 
 Too much is cut off and not refused: the result of a deployment must be recorded in any case.
 """
@@ -9,7 +9,10 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from api.types.stacks import Failure, SetVariable
+from msgspec.structs import replace
+
+from api.types.stacks import Failure, Origin, SetVariable
+from manager.store.tables import encode
 
 LINES_MAX: Final = 40
 LINE_BYTES_MAX: Final = 400
@@ -17,6 +20,8 @@ ADDRESSES_MAX: Final = 50
 NAMES_MAX: Final = 200
 NAME_BYTES_MAX: Final = 200
 VARIABLES_BYTES_MAX: Final = 50_000
+FILES_MAX: Final = 20
+BUILDS_BYTES_MAX: Final = 20_000
 _VARIABLE_OVERHEAD_BYTES: Final = 24
 
 
@@ -45,6 +50,31 @@ def limit_variables(variables: Sequence[SetVariable]) -> list[SetVariable]:
         if size > VARIABLES_BYTES_MAX:
             break
         kept.append(variable)
+    return kept
+
+
+def limit_origin(origin: Origin) -> Origin:
+    def limit_names(names: Sequence[str]) -> list[str]:
+        return [_truncate_to_bytes(name, NAME_BYTES_MAX) for name in names[:FILES_MAX]]
+
+    return replace(
+        origin,
+        subject=_truncate_to_bytes(origin.subject, NAME_BYTES_MAX),
+        files=limit_names(origin.files),
+        env_files=limit_names(origin.env_files),
+        images_from=_truncate_to_bytes(origin.images_from, NAME_BYTES_MAX),
+        changed_values=limit_names(origin.changed_values),
+    )
+
+
+def limit_builds(builds: Mapping[str, dict[str, str]]) -> dict[str, dict[str, str]]:
+    """A build is left out as a whole, because a part of its arguments would be a wrong record."""
+    kept = {}
+    size = 0
+    for image, arguments in builds.items():
+        size += len(encode((image, arguments)))
+        if size <= BUILDS_BYTES_MAX:
+            kept[image] = arguments
     return kept
 
 

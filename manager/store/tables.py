@@ -11,10 +11,12 @@ from api.rules.httplabels import HOST
 from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
+from api.types.levels import VALUES_LEVEL
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
 from api.types.secret import Config, Secret
 from api.types.site import SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
+from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
 from base import decoding
@@ -35,6 +37,7 @@ StoreObject: TypeAlias = (
     | DataLocation
     | StackLock
     | StackRevision
+    | StackValues
     | AlertReceiver
     | AlertSettings
     | WireGuardConfig
@@ -101,6 +104,7 @@ VOLUME_SETS: Final = Table("volumesets", VolumeSet)
 DATA_LOCATIONS: Final = Table("data_locations", DataLocation)
 STACK_LOCKS: Final = Table("stack_locks", StackLock)
 STACK_REVISIONS: Final = Table("stack_revisions", StackRevision)
+STACK_VALUES: Final = Table("stack_values", StackValues, level=VALUES_LEVEL)
 ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver)
 ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings)
 WIREGUARD: Final = Table("wireguard", WireGuardConfig)
@@ -134,6 +138,7 @@ TABLES: Final = {
         CLIENT_AUTHORITY,
         SITE_BACKUP,
         SITE_RESTORE,
+        STACK_VALUES,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

@@ -15,6 +15,7 @@ from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, 
 from api.types.secret import Config, Kind, Secret
 from api.types.site import SITE_ID, SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
+from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
 from manager.store.addresses import AddressUse
@@ -36,6 +37,7 @@ T = TypeVar(
     DataLocation,
     StackLock,
     StackRevision,
+    StackValues,
     AlertReceiver,
     AlertSettings,
     WireGuardConfig,

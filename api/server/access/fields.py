@@ -232,12 +232,15 @@ FIELDS: Final[dict[str, Fields]] = {
     # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
     "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
+    "stacks.Origin": Fields("Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues"),
     "stacks.RevisionView": Fields(
-        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure",
+        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin",
         Addresses=mask_options,
         Worked=mask_options,
     ),
-    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=hide_entries, Variables=hide_all),
+    "stacks.StackHistory": Fields(
+        "Lock Revisions Present Promoted HasValues", Warnings=hide_entries, Variables=hide_all, Builds=hide_entries
+    ),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(
         "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"

@@ -23,9 +23,9 @@ def hide_all(_value: Any) -> None:
     """Readers get null."""
 
 
-def hide_entries(_value: list[Any]) -> list[Any]:
-    """For a list that clients cannot decode from null."""
-    return []
+def hide_entries(value: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
+    """For a list or a mapping that clients cannot decode from null."""
+    return {} if isinstance(value, dict) else []
 
 
 def mask_text(value: Any) -> Any:

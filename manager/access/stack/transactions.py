@@ -10,6 +10,7 @@ from api.rules.grants import Need
 from api.types.objects import Service, SwarmNetwork
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
+from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from base import decoding
 from manager import canary
@@ -29,6 +30,9 @@ def with_scoped(store: Store, handlers: ops.Handlers) -> ops.Handlers:
 
     async def run(scoped: ops.Scoped) -> bytes:
         operation = decoding.from_msgpack(scoped.arguments, ops.BY_NAME[scoped.method])
+        if isinstance(operation, ops.WriteValues | ops.ClearValues | ops.BeginRevision):
+            # Other clients must know which values they cannot trust.
+            operation = msgspec.structs.replace(operation, certificate=scoped.client)
         images = {ImageUse(*image) for image in scoped.images}
 
         def check(batch: Batch) -> None:
@@ -76,6 +80,8 @@ def check_request(owner: Ownership, operation: ops.Operation, images: Collection
         case ops.UpdateDependency() | ops.RemoveDependency():
             owner.require_stack(stack_of(secrets.find(view, operation.kind, operation.ref).spec.labels))
         case ops.LockStack() | ops.UnlockStack() | ops.FinishRevision() | ops.ClearHistory():
+            owner.require_stack(operation.stack)
+        case ops.WriteValues() | ops.ClearValues():
             owner.require_stack(operation.stack)
         case ops.RecordLocations():
             owner.require_stack(operation.request.stack)
@@ -142,4 +148,4 @@ def _stack_of_row(row: object) -> str:
         return stack_of(row.spec.labels)
     if isinstance(row, StackRevision | DataLocation):
         return row.stack
-    return row.id if isinstance(row, StackLock) else ""
+    return row.id if isinstance(row, StackLock | StackValues) else ""

@@ -98,7 +98,12 @@ def plant(site: Site) -> None:
     }
     spec = {"Name": "it", "Labels": labels, "TaskTemplate": task, "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}
     api.ok("POST", "/swarm/stacks/it/lock", {"Token": "t", "Holder": "ann"})
-    api.ok("POST", "/swarm/stacks/it/revisions", {"Token": "t", "Services": [spec]})
+    values = [{"File": ".env", "Name": "PASSWORD", "Data": data}, {"File": "password.txt", "Data": data}]
+    layout = {"Files": ["compose.yaml"], "VariableFiles": [".env"]}
+    uses = {"it": {"Fields": [{"Field": "env", "Key": "URL", "Parts": [{"Text": PLANTED}, {"Name": "PASSWORD"}]}]}}
+    api.ok("POST", "/swarm/stacks/it/values", {"Token": "t", "Values": values, "Layout": layout, "Uses": uses})
+    origin = {"HasStoredValues": True, "Files": ["compose.yaml"], "ChangedValues": ["PASSWORD"]}
+    api.ok("POST", "/swarm/stacks/it/revisions", {"Token": "t", "Services": [spec], "Origin": origin, "Uses": uses})
     api.ok("POST", "/services/create", spec)
     mount = {"Type": "volume", "Source": "other", "Target": "/data"}
     plain = {"Type": "volume", "Source": "plain", "Target": "/plain"}
@@ -188,6 +193,19 @@ def test_no_response_has_a_planted_value_or_loses_a_field_at_any_api_version(sit
     assert planted_in == {"configs", "containers", "events", "images", "info", "services", "swarm", "tasks", "volumes"}
 
 
+def test_reading_stored_values_is_audited_without_them(site: Site) -> None:
+    assert site.leaks(json.dumps(site.admin.ok("GET", "/swarm/stacks/it/values", name="PASSWORD")))
+    assert not site.leaks(json.dumps(site.admin.ok("GET", "/swarm/stacks/it/value-names")))
+
+    def find_entries() -> list[dict[str, Any]] | None:
+        entries = [entry for entry in site.admin.ok("GET", "/audit")["Entries"] if entry["Action"].endswith("-values")]
+        return entries if any(entry["Summary"] == ["name=PASSWORD"] for entry in entries) else None
+
+    entries = until(find_entries, what="the audit log")
+    assert {"stack.read-values", "stack.write-values"} <= {entry["Action"] for entry in entries}
+    assert site.leaks(json.dumps(entries)) == []
+
+
 def test_readers_are_denied_all_routes_that_are_not_allowed_explicitly(site: Site) -> None:
     before = site.admin.ok("GET", "/services"), site.admin.inspect("it")["State"]["StartedAt"]
     for route in sorted({*ADMINS, *AUDITED}):
@@ -249,7 +267,7 @@ async def test_the_web_ui_shows_a_reader_the_swarm_without_values(site: Site, ho
             await tab.until_text("Live, as a reader")
             pages = {"": "quoted", "host": "unstarted", f"task/{site.task}": "started"}
             pages[f"service/{site.admin.ok('GET', '/services/quoted')['ID']}"] = "<hidden>"
-            pages |= {"stack/it": "Addresses", "stack/it/deployments": "Revision 1"}
+            pages |= {"stack/it": "Addresses", "stack/it/deployments": "sets PASSWORD"}
             for page, text in pages.items():
                 await tab.run(f"location.hash = '#/{page}'")
                 await tab.until_text(text)

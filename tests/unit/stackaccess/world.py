@@ -9,7 +9,7 @@ from api.server.access.control import AccessControl
 from api.server.access.identity import Identity, Role
 from api.server.app import App
 from api.server.convert.overlay import network_spec
-from api.server.routers import network, plan, secret, service, stacks, swarm_volume, task
+from api.server.routers import network, plan, secret, service, stacks, swarm_volume, task, values
 from api.types.access import ClientBody, GrantsBody
 from api.types.labels import STACK_LABEL
 from api.types.volumeviews import SwarmVolume, SwarmVolumes
@@ -117,6 +117,7 @@ async def world_in(directory, more_routes=()):
         engine, world = Engine(host), World(host.manager, directory)
         world.gate = ScopeGate(lambda: host.manager, index, SimpleNamespace(puller=engine), engine.api)
         routes = [*service.routes(host, pins), *secret.routes(host), *plan.routes(host, engine, pins)]
+        routes += values.routes(lambda: host.manager.values)
         routes += [*stacks.routes(lambda: host.manager.stacks, pins), *network.routes(engine, None)]
         routes += [*task.routes(host), *swarm_volume.routes(engine.api), *more_routes]
         app = App(routes, server_name="test", access=BySocket(None, lambda: world.gate))

@@ -1,0 +1,74 @@
+"""Serves `/swarm/stacks/{name}/values` on any manager: checks requests, reads here, and writes at the leader."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.errors import NotFound
+from api.rules.values import check_layout, check_path, check_value
+from api.types.levels import VALUES_LEVEL, Need
+from api.types.values import StackValues, ValuesBody, ValuesView
+from manager import operations as ops
+from manager.controlapi.control import Leader
+from manager.controlapi.featurelevel import check_level
+from manager.stacks import history
+from manager.stacks.values import uses
+from manager.store.store import Store
+from manager.store.view import View
+
+
+class ValuesApi:
+    """Satisfies `api.server.routers.values.ValuesBackend`."""
+
+    def __init__(self, store: Store, leader: Leader, node_id: str) -> None:
+        self._store = store
+        self._leader = leader
+        self._node_id = node_id
+
+    async def write(self, stack: str, body: ValuesBody) -> None:
+        check_level(self._store.view(), Need(VALUES_LEVEL, "stored values"), self._node_id)
+        for value in body.values:
+            check_value(value)
+        for path in body.env_files:
+            check_path(path)
+        if body.layout is not None:
+            check_layout(body.layout)
+        await self._leader.execute(
+            ops.WriteValues(
+                stack=stack,
+                token=body.token,
+                values=body.values,
+                env_files=body.env_files,
+                layout=body.layout,
+                uses=body.uses,
+            )
+        )
+
+    async def clear(self, stack: str, token: str) -> None:
+        await self._leader.execute(ops.ClearValues(stack=stack, token=token))
+
+    async def list_names(self, stack: str) -> ValuesView:
+        _, record = await self._read_record(stack)
+        values = [value if value.data is None else replace(value, data=b"") for value in record.values]
+        return ValuesView(layout=record.layout, env_files=record.env_files, values=values)
+
+    async def read(self, stack: str, revision: int) -> ValuesView:
+        """`revision`: the one whose uses are returned; 0 for the present services."""
+        view, record = await self._read_record(stack)
+        revisions = history.revisions_of_stack(view, stack)
+        requested = next((stored for stored in revisions if stored.number == revision), None)
+        if requested is not None:
+            found = uses.of_revision(record, requested)
+        elif revision:
+            raise NotFound(f"{stack} has no revision {revision}")
+        else:
+            found = uses.of_present(record, revisions, history.present_specs(view, stack))
+        return ValuesView(layout=record.layout, env_files=record.env_files, values=record.values, uses=found)
+
+    async def _read_record(self, stack: str) -> tuple[View, StackValues]:
+        await self._leader.read_barrier()
+        view = self._store.view()
+        record = view.get(StackValues, stack)
+        if record is None:
+            raise NotFound(f"the stack {stack} stores no values: run shoal env import first")
+        return view, record

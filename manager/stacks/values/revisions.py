@@ -1,0 +1,54 @@
+"""What the changes of a stack's history mean for its values. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.stacks import StackRevision
+from api.types.swarm import ServiceSpec
+from api.types.values import ServiceUses, StackValues
+from manager import operations as ops
+from manager.stacks.values import uses, versions
+
+
+def check_client(record: StackValues | None, operation: ops.BeginRevision) -> None:
+    """Raises Conflict. Earlier clients go on without a revision after an InvalidArgument."""
+    if record is not None and not operation.origin.has_stored_values:
+        raise Conflict(
+            f"nothing was deployed: the swarm stores the values of {operation.stack}, and this client would replace "
+            "them with local or earlier ones. Use shoal 0.7.0 or later"
+        )
+
+
+def uses_of_new(
+    record: StackValues,
+    revisions: Sequence[StackRevision],
+    present: Sequence[ServiceSpec],
+    operation: ops.BeginRevision,
+) -> dict[str, ServiceUses]:
+    known = uses.of_present(record, revisions, present)
+    for revision in revisions:
+        if revision.number == operation.rollback_to:
+            jobs = {spec.name for spec in present if spec.mode.is_job and spec.name in known}
+            jobs -= {spec.name for spec in operation.services}  # the others are not rolled back
+            known = known | uses.of_revision(record, revision) | {name: known[name] for name in jobs}
+    names = {spec.name for spec in (*present, *operation.services)} - set(operation.removed)
+    reported = {name: found for name, found in operation.uses.items() if name in names}
+    return uses.merge({name: found for name, found in known.items() if name in names}, reported, operation.certificate)
+
+
+def without_revision(record: StackValues, revision: StackRevision) -> StackValues:
+    """For a revision that has changed nothing. The one before it gets its uses, and the next one its number."""
+    values = [replace(value, revision=0) if value.revision == revision.number else value for value in record.values]
+    return replace(record, values=values, uses_until=min(record.uses_until, max(revision.number - 2, 0)))
+
+
+def without_history(
+    record: StackValues, revisions: Sequence[StackRevision], present: Sequence[ServiceSpec]
+) -> StackValues:
+    """The record takes over the uses, so that a value can still be changed without the project."""
+    record = replace(record, uses=uses.of_present(record, revisions, present), uses_until=0)
+    return versions.without_displaced(record)

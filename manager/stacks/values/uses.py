@@ -1,0 +1,102 @@
+"""Where the services of a stack use its values, now and in each revision. Pure.
+
+Only a client with the project can find that out. Each revision keeps what its client has found, and takes the rest from
+the services that it leaves as they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from api.types.stacks import Result, StackRevision
+from api.types.swarm import ServiceSpec
+from api.types.values import UNKNOWN_USES, EnvFileUse, ServiceUses, StackValues, Use
+from manager.store.tables import encode
+
+USES_BYTES_MAX: Final = 100_000
+"""Of one revision. Two of them fit into a transaction beside their specs."""
+
+U = TypeVar("U", Use, EnvFileUse)
+
+
+def of_revision(record: StackValues, revision: StackRevision) -> dict[str, ServiceUses]:
+    if revision.uses is None or revision.number <= record.uses_until:
+        return record.uses
+    return revision.uses
+
+
+def of_present(
+    record: StackValues, revisions: Sequence[StackRevision], present: Sequence[ServiceSpec]
+) -> dict[str, ServiceUses]:
+    """After a failed deployment, each service may have the spec of another revision."""
+    found = {}
+    for spec in present:
+        source = _find_source(spec, revisions)
+        uses = record.uses if source is None else of_revision(record, source)
+        if spec.name in uses:
+            found[spec.name] = uses[spec.name]
+    return found
+
+
+def _find_source(spec: ServiceSpec, revisions: Sequence[StackRevision]) -> StackRevision | None:
+    """The last good revision, unless a later one has got as far as this service."""
+    for revision in reversed(revisions):
+        if revision.result.is_good:
+            return revision
+        if revision.result is Result.REVERTED and not spec.mode.is_job:  # only its jobs were not restored
+            continue
+        for planned in revision.services:
+            if planned.name == spec.name and spec.name in revision.planned and _has_same_values(planned, spec):
+                return revision
+    return None
+
+
+def _has_same_values(planned: ServiceSpec, stored: ServiceSpec) -> bool:
+    """A planned spec lacks the defaults and the IDs that the stored one has."""
+    return _texts_of(planned) == _texts_of(stored)
+
+
+def _texts_of(spec: ServiceSpec) -> object:
+    container = spec.task_template.container_spec
+    files = [secret.secret_name for secret in container.secrets], [config.config_name for config in container.configs]
+    return spec.labels, container.labels, container.env, container.command, container.args, files
+
+
+def merge(
+    known: Mapping[str, ServiceUses], reported: Mapping[str, ServiceUses], certificate: str
+) -> dict[str, ServiceUses]:
+    """`known`, with what a client has found. A use that a certificate only repeats stays that of its author."""
+    merged = dict(known)
+    for name, uses in reported.items():
+        before = known.get(name, ServiceUses())
+        merged[name] = replace(
+            uses,
+            fields=_attribute(uses.fields, before.fields, certificate),
+            env_files=_attribute(uses.env_files, before.env_files, certificate),
+        )
+    return _within_limit(merged)
+
+
+def _attribute(reported: Sequence[U], known: Sequence[U], certificate: str) -> list[U]:
+    confirmed = {encode(use) for use in known if not use.certificate}
+    attributed = []
+    for use in reported:
+        unsigned = replace(use, certificate="")
+        attributed.append(unsigned if encode(unsigned) in confirmed else replace(use, certificate=certificate))
+    return attributed
+
+
+def _within_limit(uses: dict[str, ServiceUses]) -> dict[str, ServiceUses]:
+    """A deployment must be recorded in any case. The largest services then get values only by deployments."""
+    sizes = {name: len(encode(service_uses)) for name, service_uses in uses.items()}
+    total = sum(sizes.values())
+    limited = dict(uses)
+    for name in sorted(sizes, key=sizes.__getitem__, reverse=True):
+        if total <= USES_BYTES_MAX:
+            break
+        limited[name] = UNKNOWN_USES
+        total -= sizes[name]
+    return limited

@@ -1,0 +1,149 @@
+"""A stack's stored values, on real managers."""
+
+from __future__ import annotations
+
+import pytest
+import pytest_asyncio
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotFound, NotSupported
+from api.types.labels import STACK_LABEL
+from api.types.levels import OLDEST_LEVEL
+from api.types.objects import ManagerStatus
+from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody
+from api.types.values import Field, Layout, Part, ServiceUses, Use, Value, ValuesBody
+from manager.controlapi.featurelevel import check_joiner
+from manager.stacks.values.api import ValuesApi
+from tests.support.controlapi import api
+from tests.support.feature_levels import at
+from tests.unit.manager import make
+from tests.unit.manager.swarm import Swarm, service_spec
+
+pytestmark = pytest.mark.virtual_time
+LAYOUT = Layout(files=["compose.yaml"], variable_files=[".env"])
+STORED = Origin(has_stored_values=True)
+
+
+def variable(name, data):
+    return Value(file=".env", name=name, data=data)
+
+
+def web(version):
+    return replace(service_spec("shop_web", 0), labels={STACK_LABEL: "shop", "version": str(version)})
+
+
+async def submit(swarm, spec):
+    control = swarm.first.control()
+    if found := await control.list_services({}):
+        await control.update_service(spec.name, spec, found[0].meta.version)
+    else:
+        await control.create_service(spec)
+
+
+def uses_of(name):
+    return {"shop_web": ServiceUses(fields=[Use(field=Field.ENV, key=name, parts=[Part(name=name)])])}
+
+
+@pytest_asyncio.fixture
+async def swarm(tmp_path):
+    async with Swarm(tmp_path) as found:
+        await found.first.manager.stacks.lock("shop", LockBody(token="t", holder="ann"))
+        await write(found, variable("KEY", b"one"), layout=LAYOUT, uses=uses_of("IMPORTED"))
+        yield found
+
+
+async def write(swarm, *values, token="t", **more):
+    await swarm.first.manager.values.write("shop", ValuesBody(token=token, values=list(values), **more))
+
+
+async def versions(swarm):
+    return [(value.name, value.data) for value in (await swarm.first.manager.values.read("shop", 0)).values]
+
+
+async def deploy(swarm, version, uses, result="succeeded"):
+    stacks = swarm.first.manager.stacks
+    await stacks.begin_revision("shop", RevisionBody(token="t", services=[web(version)], origin=STORED, uses=uses))
+    if result == "succeeded":
+        await submit(swarm, web(version))
+    await stacks.finish("shop", ResultBody(token="t", result=result))
+    await stacks.unlock("shop", "t")
+    await stacks.lock("shop", LockBody(token="t", holder="ann"))
+
+
+async def used_name(swarm, revision=0):
+    return (await swarm.first.manager.values.read("shop", revision)).uses["shop_web"].fields[0].key
+
+
+async def test_a_displaced_value_stays_until_the_history_is_cleared(swarm):
+    for data in (b"two", b"two", None):
+        await write(swarm, variable("KEY", data), variable("NEVER_SET", None))
+    assert await versions(swarm) == [("KEY", b"one"), ("KEY", b"two"), ("KEY", None)]
+    listed = await swarm.first.manager.values.list_names("shop")
+    assert [(value.data, value.user) for value in listed.values] == [(b"", "ann"), (b"", "ann"), (None, "ann")]
+    await swarm.first.manager.stacks.unlock("shop", "t")
+    await swarm.first.manager.stacks.clear("shop")
+    assert await versions(swarm) == [("KEY", None)]
+
+
+@pytest.mark.parametrize(
+    "bad",
+    [
+        *(Value(file=path, data=b"x") for path in ("../x", "/x", "a//b", "a/./b", ".git/config", "a/.GIT/x", "a\nb")),
+        *(variable(name, b"x") for name in ("A=B", "A\nB", "A B", "#A", "A" * 201)),
+        *(variable("A", data) for data in (b"\0", b"\xff", b"x" * 100_001)),
+        Value(file="empty", data=b""),
+        Value(file=".env", data=b"also a secret"),
+    ],
+    ids=lambda value: repr((value.file, value.name[:9], value.data[:9])),
+)
+async def test_one_bad_value_stores_none(swarm, bad):
+    with pytest.raises((InvalidArgument, Conflict)):
+        await write(swarm, variable("GOOD", b"x"), bad)
+    assert await versions(swarm) == [("KEY", b"one")]
+
+
+async def test_the_limit_drops_no_version_and_names_the_remedy(swarm):
+    for fill in (b"a", b"b"):
+        await write(swarm, Value(file="store.jks", data=fill * 400_000))
+    with pytest.raises(InvalidArgument, match="shoal history --clear shop"):
+        await write(swarm, Value(file="store.jks", data=b"c" * 400_000))
+    assert len(await versions(swarm)) == 3
+
+
+async def test_a_write_needs_the_lock_and_an_import(swarm):
+    values = swarm.first.manager.values
+    with pytest.raises(Conflict, match="has taken over"):
+        await write(swarm, variable("KEY", b"two"), token="other")
+    with pytest.raises(Conflict, match="has taken over"):
+        await values.clear("shop", "other")
+    await values.clear("shop", "t")
+    with pytest.raises(NotFound, match="shoal env import"):
+        await write(swarm, variable("KEY", b"two"))
+
+
+async def test_a_client_that_has_not_used_the_values_begins_no_revision(swarm):
+    with pytest.raises(Conflict, match=r"Use shoal 0\.7\.0"):
+        await swarm.first.manager.stacks.begin_revision("shop", RevisionBody(token="t", services=[web(1)]))
+
+
+async def test_the_uses_are_those_of_the_specs_that_run(swarm):
+    await submit(swarm, web(1))
+    assert await used_name(swarm) == "IMPORTED"
+    await deploy(swarm, 2, uses_of("DEPLOYED"))
+    await deploy(swarm, 3, uses_of("FAILED"), "reverted")
+    assert [await used_name(swarm, number) for number in (0, 1, 2, 3)] == ["DEPLOYED", "IMPORTED", "DEPLOYED", "FAILED"]
+    await deploy(swarm, 4, {})
+    assert await used_name(swarm) == "DEPLOYED", "a revision without a file keeps them"
+    await deploy(swarm, 4, uses_of("UNCHANGED"))
+    await swarm.first.manager.stacks.unlock("shop", "t")
+    await swarm.first.manager.stacks.clear("shop")
+    assert await used_name(swarm) == "UNCHANGED"
+
+
+async def test_no_manager_of_the_last_release_shares_a_swarm_with_them(swarm):
+    with pytest.raises(NotSupported, match="stack_values"):
+        check_joiner(swarm.first.manager.store.view(), OLDEST_LEVEL)
+    old = at(OLDEST_LEVEL, make.node("m2", manager_status=ManagerStatus(raft_id=2)))
+    store, _, _ = await api(old)
+    with pytest.raises(NotSupported, match="stored values: manager host-m2"):
+        await ValuesApi(store, None, "m1").write("shop", ValuesBody(layout=LAYOUT))
