@@ -39,6 +39,7 @@ class Command(NamedTuple):
 GROUPS: Final = {
     "Stacks and services": {
         "deploy": Command("build a Compose file's images, deploy it, and wait", "swarm.deploy.command:main"),
+        "env": Command("store a stack's variables and passwords in the swarm", "swarm.env.command:main"),
         "ls": Command("list the stacks", "swarm.stacks.lists:list_stacks"),
         "ps": Command("list the tasks of a stack or service", "swarm.stacks.lists:list_tasks"),
         "scale": Command("set the number of replicas of services", "swarm.stacks.updates:scale"),

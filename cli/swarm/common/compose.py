@@ -8,16 +8,17 @@ import os
 import re
 import subprocess
 import tempfile
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from api.client.stackcli import docker_program
 from api.errors import InvalidArgument, NotFound
 from api.rules import references
 from api.rules.references import Reference
 from cli import output
+from cli.swarm.common import envfiles
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_NAMES: Final = (
@@ -31,6 +32,15 @@ _MAPPING_KEY: Final = re.compile(r"""(?<![A-Za-z0-9._-])([A-Za-z0-9._-]+)["']?[ 
 _MESSAGE: Final = re.compile(r'level=warning msg="(.*)"')
 _UNSET: Final = re.compile(r'The "(\w+)" variable is not set')
 READ_BYTES_MAX: Final = 1000 * 1024
+
+
+class BuildInputs(NamedTuple):
+    """What `docker compose build` gets beyond the merged file."""
+
+    options: Sequence[str] = ()
+    override: str = ""
+    """YAML with top-level keys other than `services`."""
+    descriptors: Sequence[int] = ()
 
 
 class Project:
@@ -50,8 +60,9 @@ class Project:
         self._environment, self._has_profiles = environment, bool(profiles)
         self._env_files = list(env_files)
         self._files = [os.path.abspath(file) for file in files]
+        self._name = name
         self._warnings: dict[str, None] = {}
-        """Those of Compose that have been shown."""
+        """Those of Compose, in the order in which it has printed them."""
         self._command = [docker_program(), "compose", *([f"--project-name={name}"] if name else [])]
         self._command += [f"--file={file}" for file in self._files]
         self._command += [f"--env-file={os.path.abspath(file)}" for file in env_files]
@@ -71,7 +82,7 @@ class Project:
     def _unmounted_files(self, names: Sequence[str]) -> dict[str, dict[str, Any]]:
         """Compose leaves out the secrets and configs that no service mounts. So it reads the files a second time, with
         a further service that mounts every key that may be declared. `names`: those that labels use."""
-        paths = self._compose_file_paths()
+        paths = self.compose_files()
         keys = sorted(self._possible_keys(paths, names))
         service = {"image": "none", "secrets": keys, "configs": keys}
         with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
@@ -104,10 +115,12 @@ class Project:
                 keys.update(key for kind in ("secrets", "configs") for key in json.loads(raw.stdout).get(kind, {}))
         return {key for key in keys if _KEY.fullmatch(key)}
 
-    def _compose_file_paths(self) -> list[str]:
-        """Of the files that Compose merges."""
-        if self._files:
-            return self._files
+    def compose_files(self) -> list[str]:
+        """Returns the paths of the files that Compose merges."""
+        return self._files or self._found_files
+
+    @cached_property
+    def _found_files(self) -> list[str]:
         # The variables may be in a .env file, which Compose before 2.29 reveals only by interpolation.
         labels = {"files": "${COMPOSE_FILE:-}", "separator": "${COMPOSE_PATH_SEPARATOR:-}"}
         text = json.dumps({"name": "paths", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
@@ -147,18 +160,57 @@ class Project:
 
     def name(self) -> str:
         """The project's. Raises as `load_config`."""
-        return str(self._run_compose_config(show_warnings=False)["name"])
+        return str(self._run_compose_config()["name"])
 
-    def commit(self) -> str:
-        """Of the project's git repository, with + after uncommitted changes; empty without one."""
-        command = ["git", "describe", "--always", "--abbrev=12", "--dirty=+", "--exclude=*"]
+    def declared_name(self) -> str:
+        """As `name`, but also for a clone that lacks the files and variables which its services need. Empty if the
+        Compose files cannot be read at all."""
+        import yaml  # late: most commands do without
+
+        document: dict[str, Any] = {"services": {_EXTRA_SERVICE: {"image": "none"}}}
         try:
-            done = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=30, check=False)
-        except (OSError, subprocess.TimeoutExpired):
+            paths = self.compose_files()
+            for path in paths:
+                for loaded in yaml.load_all(Path(path).read_bytes(), yaml.BaseLoader):
+                    if isinstance(loaded, dict) and loaded.get("name"):
+                        document["name"] = loaded["name"]
+        except (OSError, yaml.YAMLError, InvalidArgument):
             return ""
-        return "" if done.returncode else done.stdout.strip()
+        return str(self._render_alone(document).get("name", "")) if paths else ""
 
-    def _run_compose_config(self, *, show_warnings: bool = True) -> dict[str, Any]:
+    def _render_alone(self, document: Mapping[str, Any]) -> dict[str, Any]:
+        """Has Compose read a document in place of the project's files. Empty if it fails."""
+        done = self._run_compose(
+            "--file=-", "config", "--format=json", directory=self.directory, text=json.dumps(document), files=False
+        )
+        return {} if done.returncode else dict(json.loads(done.stdout.replace("$$", "$")))
+
+    def interpolate(self, text: str) -> str | None:
+        """Returns the text with the project's variables, or None if Compose refuses it."""
+        services = {_EXTRA_SERVICE: {"image": "none", "labels": {"text": text}}}
+        rendered = self._render_alone({"name": "text", "services": services})
+        return str(rendered["services"][_EXTRA_SERVICE]["labels"]["text"]) if rendered else None
+
+    def read_env_file(self, path: Path, file_format: str = "") -> dict[str, str] | None:
+        """Returns the variables of a local env file as Compose interprets them, or None if it refuses the file."""
+        escaped = str(path).replace("$", "$$")
+        entry = {"path": escaped, "format": file_format} if file_format else escaped
+        services = {_EXTRA_SERVICE: {"image": "none", "env_file": [entry]}}
+        rendered = self._render_alone({"name": self._name or "file", "services": services})
+        if not rendered:
+            return None
+        environment = rendered["services"][_EXTRA_SERVICE].get("environment") or {}
+        return {name: str(value) for name, value in environment.items() if value is not None}
+
+    def read_names(self, path: Path) -> set[str]:
+        """Returns the names that a deployment gets from an env file."""
+        return envfiles.read_names(path)
+
+    def copy_source(self, path: str) -> bytes | None:
+        """Returns what stands in for a file that a service mounts; None if the local one counts."""
+        return None
+
+    def _run_compose_config(self) -> dict[str, Any]:
         done = self._run_compose("config", "--format=json")
         if done.returncode and self._run_compose("version", options=False).returncode:
             raise NotFound(
@@ -167,19 +219,16 @@ class Project:
             )
         if done.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {done.stderr.strip()}")
-        if show_warnings:  # such as for a variable that is not set
-            self._show_warnings(done.stderr)
+        for line in done.stderr.splitlines():  # such as for a variable that is not set
+            match = _MESSAGE.search(line)
+            self._warnings[re.sub(r"\\(.)", r"\1", match[1]) if match else line] = None
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
-    def _show_warnings(self, printed: str) -> None:
-        """Compose repeats a warning for each use of a variable, and a file may leave dozens unset on purpose."""
+    def show_warnings(self) -> None:
+        """After `load_config`. Compose repeats a warning for each use of a variable, and a file may leave dozens unset
+        on purpose."""
         unset = []
-        for line in printed.splitlines():
-            match = _MESSAGE.search(line)
-            text = re.sub(r"\\(.)", r"\1", match[1]) if match else line
-            if text in self._warnings:
-                continue
-            self._warnings[text] = None
+        for text in self._warnings:
             if variable := _UNSET.match(text):
                 unset.append(variable[1])
             else:
@@ -196,7 +245,7 @@ class Project:
         import yaml  # late: most deployments do without
 
         documents: list[Any] = []
-        for path in self._compose_file_paths():
+        for path in self.compose_files():
             with contextlib.suppress(OSError, yaml.YAMLError):  # Compose has read it a moment ago
                 documents += yaml.load_all(Path(path).read_bytes(), yaml.BaseLoader)
         return documents
@@ -231,16 +280,23 @@ class Project:
         merged = self._run_compose("config")  # the files that Compose finds by itself cannot be combined with --file
         if merged.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {merged.stderr.strip()}")
-        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
+        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override, self._build_inputs() as inputs:
             override.write(
                 "services:\n" + "".join(f"  {json.dumps(name)}: {change}\n" for name, change in changes.items())
             )
+            override.write(inputs.override)
             override.flush()
             command = [word for word in self._command if not word.startswith("--file=")]
             command += [f"--project-directory={self.directory}", "--file=-", f"--file={override.name}"]
-            command += ["build", *options, "--", *changes]
-            if subprocess.run(command, env=self._environment, input=merged.stdout.encode(), check=False).returncode:
+            command += [*inputs.options, "build", *options, "--", *changes]
+            text = merged.stdout.encode()
+            done = subprocess.run(command, env=self._environment, input=text, pass_fds=inputs.descriptors, check=False)
+            if done.returncode:
                 raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
+
+    @contextlib.contextmanager
+    def _build_inputs(self) -> Iterator[BuildInputs]:
+        yield BuildInputs()
 
     def _run_compose(
         self,
@@ -249,9 +305,24 @@ class Project:
         directory: Path | None = None,
         variables: Mapping[str, str] | None = None,
         text: str = "",
+        files: bool = True,
+    ) -> subprocess.CompletedProcess[str]:
+        """`options`: with those of the project. `files`: these include its Compose files."""
+        command = self._command if options else self._command[:2]
+        command = [word for word in command if files or not word.startswith("--file=")]
+        return self._execute([*command, *arguments], directory, variables, text)
+
+    def _execute(
+        self,
+        command: Sequence[str],
+        directory: Path | None,
+        variables: Mapping[str, str] | None,
+        text: str,
+        descriptors: Sequence[int] = (),
     ) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [*(self._command if options else self._command[:2]), *arguments],
+            command,
+            pass_fds=descriptors,
             env={**self._environment, **(variables or {})},
             cwd=directory,
             input=text,

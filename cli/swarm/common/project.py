@@ -5,19 +5,42 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from api.client.client import Client
-from api.errors import InvalidArgument, ShoalError
+from api.client.client import Client, segment
+from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from cli import output
 from cli.swarm.common.compose import FILE_NAMES, Project
+from cli.swarm.common.retry import call_with_retries
 
 
 def current_stack_name(client: Client) -> str:
     """The name that `shoal deploy` gives this directory's stack; empty without a Compose file. Raises ShoalError for
     a file that Compose cannot read."""
-    return Project(None, client.environment).name() if _has_file() else ""
+    return name_of(client, Project(None, client.environment)) if _has_file() else ""
+
+
+def name_of(client: Client, project: Project) -> str:
+    """Raises as `Project.name`. Compose cannot read a clone without its private files, which is no fault if the swarm
+    stores them."""
+    try:
+        return project.name()
+    except InvalidArgument:
+        name = project.declared_name()
+        if not name or not stores_values(client, name):
+            raise
+        return name
+
+
+def stores_values(client: Client, stack: str) -> bool:
+    """False also if the client may not ask, or if a manager is too old to know."""
+    try:
+        return call_with_retries(
+            lambda: client.get(f"/swarm/stacks/{segment(stack)}/revisions", StackHistory)
+        ).has_values
+    except (Forbidden, NotFound, NotSupported):
+        return False
 
 
 def current_deployed_stack(client: Client) -> str:

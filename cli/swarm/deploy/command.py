@@ -9,12 +9,13 @@ from collections.abc import Sequence
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument
 from api.types.labels import STACK_LABEL
-from api.types.stacks import RevisionBody, StackHistory
+from api.types.stacks import StackHistory
 from api.types.swarm_views import ServiceView
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.compose import Project
 from cli.swarm.common.connection import connect
+from cli.swarm.common.project import stores_values
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import usedports
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET
@@ -26,6 +27,9 @@ from cli.swarm.deploy.phases import FilePhases
 from cli.swarm.deploy.plan.changes import ALLOW_UNKNOWN_LABELS
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.swarm import Json, services_of
+from cli.swarm.deploy.translate import promotion
+from cli.swarm.deploy.values import requests
+from cli.swarm.deploy.values.reader import Reader
 
 
 def _build_parser() -> Parser:
@@ -37,6 +41,7 @@ def _build_parser() -> Parser:
             "shop --dry-run",
             "shop web --atomic",
             "shop -f compose.prod.yaml",
+            "shop --images-from shop-staging",
             "shop -H ssh://deploy@m1.example.com/run/shoal/shoal.sock",
         ],
     )
@@ -50,6 +55,7 @@ def _build_parser() -> Parser:
     add(ALLOW_UNSET, action="append", default=[], metavar="NAME", help="go on without this variable; repeatable")
     add("--profile", action="append", default=[], help="also deploy the services of this profile; repeatable")
     add("--no-build", action="store_true", help="use the images that the manager has")
+    add(promotion.FLAG, metavar=STACK, help="build nothing, and take the images that this other stack runs")
     add("--build-arg", action="append", default=[], metavar="NAME=VALUE", help="a variable for builds; repeatable")
     add("--no-cache", action="store_true", help="build without the cache")
     add("--pull", action="store_true", help="look up tags and base images in their registries again")
@@ -75,6 +81,8 @@ def main(words: Sequence[str]) -> str:
         raise InvalidArgument("--atomic has to wait for the rollout: leave out --detach")
     if args.no_build and (args.build_arg or args.no_cache):
         raise InvalidArgument("--build-arg and --no-cache need a build: leave out --no-build")
+    if args.images_from is not None and (args.no_build or args.no_cache or args.pull):
+        raise InvalidArgument(f"{promotion.FLAG} chooses the images: leave out --no-build, --no-cache and --pull")
     try:
         with connect(args, changes=not args.dry_run) as client:
             return _deploy(client, args)
@@ -85,20 +93,42 @@ def main(words: Sequence[str]) -> str:
 def _deploy(client: Client, args: argparse.Namespace) -> str:
     info = manager_info(client, args)
     project = Project(args.name, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
-    config = project.load_config(args.services)
-    name = args.name or config["name"]
-    if args.name and not services_of(client, name):
+    name, config = _load_local(client, project, args)
+    if name == args.images_from:
+        raise InvalidArgument(f"{promotion.FLAG} names the stack itself: name the one whose images {name} should get")
+    if args.name and config is not None and not services_of(client, name):
         _refuse_second_copy(client, args, config)
     with hold_lock(client, name, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
-        deployment = Deployment(client, name, lock, args)
-        phases = FilePhases(client, info, project, config, deployment.planner, args)
-        stack = phases.read(name)
+        # Only now, because the command that had the lock may have changed the values.
         history = call_with_retries(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
+        reader = None
+        if history.has_values:
+            reader = Reader(name, client.environment, requests.read(client, name), args)
+            project, config = reader.project, reader.config
+        elif config is None:
+            config = project.load_config(args.services)
+        project.show_warnings()
+        deployment = Deployment(client, name, lock, args)
+        phases = FilePhases(client, info, project, config, deployment.planner, args, reader)
+        stack = phases.read(name)
         deployment.variables = phases.check(stack, history)
         with phases.build(stack) as builds:
             changes = phases.plan(stack, history, builds)
             # Applies the plan, and waits for the verdict.
-            return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=args.atomic)
+            return deployment.carry_out(changes, phases.revision, atomic=args.atomic)
+
+
+def _load_local(client: Client, project: Project, args: argparse.Namespace) -> tuple[str, Json | None]:
+    """Returns the stack's name, and the file with local values. That is None for a clone that lacks private files which
+    the swarm stores."""
+    try:
+        config = project.load_config(args.services)
+    except InvalidArgument:
+        name = args.name or project.declared_name()
+        if not name or not stores_values(client, name):
+            raise
+        return name, None
+    return args.name or config["name"], config
 
 
 def _refuse_second_copy(client: Client, args: argparse.Namespace, config: Json) -> None:

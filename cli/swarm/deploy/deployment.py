@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+from collections.abc import Callable
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, ShoalError
@@ -35,6 +36,10 @@ class Deployment:
         self._recovery = Recovery(client, name, lock, self.planner, self._executor)
         self.variables: list[SetVariable] | None = None
         """The variables to store with this deployment. None: no file is deployed."""
+        self.store_values: Callable[[], None] = lambda: None
+        """Called before the first change, so that no service gets a value that a killed client would take with it."""
+        self.restore_values: Callable[[Changes], list[str]] = lambda changes: []
+        """Called after a failure, once the services are restored. Returns a report."""
 
     def carry_out(self, changes: Changes, revision: RevisionBody, *, atomic: bool = False) -> str:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""
@@ -52,7 +57,11 @@ class Deployment:
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, changes.changed_specs())
         site = SiteCheck(self._client, changes, unsettled)
         has_verdict = site.has_verdict and not self._args.detach and not self._args.allow_broken_addresses
-        asks = bool(self.planner.withdrawals) and not self._args.yes and prompt.is_interactive()
+        asks = (
+            bool(self.planner.withdrawals or self.planner.lost_commits)
+            and not self._args.yes
+            and prompt.is_interactive()
+        )
         if has_verdict or asks:
             site.try_before()
         if asks:
@@ -64,6 +73,11 @@ class Deployment:
         revision.allow_closed_ports = self._args.allow_broken_addresses
         revision.ignore_majority = self._args.ignore_majority
         self._lock.begin_revision(revision)
+        try:
+            self.store_values()
+        except ShoalError as error:
+            self._lock.finish(ResultBody(result=Result.REVERTED, failure=leftstate.to_failure(error.message, changes)))
+            raise
         try:
             rows = self._roll_out_and_verify(changes, site if has_verdict else None, before, atomic=atomic)
         except KeyboardInterrupt:
@@ -78,7 +92,10 @@ class Deployment:
             for withdrawal in self.planner.withdrawals
             if withdrawal.is_working(site.working.values()) and withdrawal.service not in changes.removed_names
         ]
-        if subjects and not prompt.confirm(f"This takes away {', '.join(subjects)}, where {self._name} serves now."):
+        statements = [f"This takes away {', '.join(subjects)}, where {self._name} serves now."] if subjects else []
+        if count := len(self.planner.lost_commits):
+            statements.append(f"This takes away {count} commit{'s' if count > 1 else ''} that {self._name} runs now.")
+        if statements and not prompt.confirm(" ".join(statements)):
             raise Cancelled("nothing was deployed")
 
     def _roll_out_and_verify(
@@ -141,6 +158,7 @@ class Deployment:
             lines += map(output.make_printable, site.describe_still_broken())
         if not atomic:
             lines += leftstate.describe_kept(self._client, failed)
+        lines += self.restore_values(failed)
         message = "\n".join(lines)
         broken = error.addresses if isinstance(error, SiteBroken) else {}
         self._lock.finish(ResultBody(result=result, addresses=broken, failure=leftstate.to_failure(message, failed)))

@@ -16,6 +16,7 @@ from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
+from cli.swarm.deploy import origin
 from cli.swarm.deploy.apply.addresses import format_report
 from cli.swarm.deploy.apply.explain import LOG_PREFIX
 from cli.swarm.deploy.lock import history_of, stack_path
@@ -40,7 +41,9 @@ def main(words: Sequence[str]) -> str:
     )
     add("--show-values", action="store_true", help="also print the values of variables and arguments")
     add("--json", action="store_true", help="print JSON, with one object per revision or changed service")
-    add("--clear", action="store_true", help="remove all revisions, previous specs, and old secrets and configs")
+    add(
+        "--clear", action="store_true", help="remove all revisions, previous specs, and old values, secrets and configs"
+    )
     parser.add_target()
     args = parser.parse(words)
     with connect(args, changes=args.clear) as client:
@@ -48,7 +51,7 @@ def main(words: Sequence[str]) -> str:
         if len(args.numbers) > (0 if args.clear else 2):
             raise InvalidArgument("name at most two revisions, and none with --clear")
         history = history_of(client, args.name)
-        if not history.revisions and not history.present and history.lock is None:
+        if not history.revisions and not history.present and history.lock is None and not history.has_values:
             raise NotFound(f"stack {args.name} not found: {output.program} ls lists the names")
         if args.clear:
             return _clear_history(client, args.name)
@@ -62,6 +65,8 @@ def main(words: Sequence[str]) -> str:
     if args.json:
         return output.as_json(changes)
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
+    if not first:
+        lines += origin.format_rows(origin.describe(last.origin, last.commit))
     for change in changes:
         lines += [f"{change.verb} service {change.service}", *(f"    {line}" for line in change.differences)]
     if not changes:
@@ -104,5 +109,7 @@ def _format_table(stack: str, history: StackHistory) -> str:
 
 def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
     result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
+    if revision.origin.changed_values:
+        result += f" (set {', '.join(revision.origin.changed_values)})"
     changed = ", ".join(name.removeprefix(f"{stack}_") for name in revision.changed)
     return str(revision.number), output.format_time(revision.time), revision.user, revision.commit, result, changed

@@ -42,13 +42,13 @@ class Lock:
 
     def __init__(self, client: Client, stack: str) -> None:
         self._client, self._path = client, stack_path(stack)
-        self._token = secrets.token_hex(16)
+        self.token = secrets.token_hex(16)
         self._held = self._begun = False
         self._released = threading.Event()
 
     def acquire(self, timeout_s: float) -> None:
         """Raises Conflict if another deployment keeps the lock."""
-        body, poll = LockBody(token=self._token, holder=_describe_user()), Poll(timeout_s, POLL_S)
+        body, poll = LockBody(token=self.token, holder=_describe_user()), Poll(timeout_s, POLL_S)
         while True:
             try:
                 call_with_retries(lambda: self._client.request("POST", f"{self._path}/lock", body))
@@ -63,7 +63,7 @@ class Lock:
 
     def _renew_periodically(self) -> None:
         """On connections of its own. `confirm` reports a lost lock."""
-        body = msgspec.json.encode(LockBody(token=self._token, renew=True))
+        body = msgspec.json.encode(LockBody(token=self.token, renew=True))
         while not self._released.wait(RENEW_S):
             with contextlib.suppress(ShoalError):
                 self._client.upload(f"{self._path}/lock", [body], "application/json")
@@ -72,11 +72,11 @@ class Lock:
         """Before each change. Raises Conflict if another deployment has taken over."""
         if self._held:
             call_with_retries(
-                lambda: self._client.request("POST", f"{self._path}/lock", LockBody(token=self._token, renew=True))
+                lambda: self._client.request("POST", f"{self._path}/lock", LockBody(token=self.token, renew=True))
             )
 
     def begin_revision(self, body: RevisionBody) -> None:
-        body.token = self._token
+        body.token = self.token
         if self._held:
             try:
                 call_with_retries(lambda: self._client.post(f"{self._path}/revisions", RevisionNumber, body))
@@ -86,7 +86,7 @@ class Lock:
 
     def finish(self, body: ResultBody) -> None:
         """A failure here does not change the deployment's result."""
-        body.token = self._token
+        body.token = self.token
         if self._begun:
             try:
                 call_with_retries(lambda: self._client.post(f"{self._path}/result", RevisionNumber, body))
@@ -97,7 +97,7 @@ class Lock:
         self._released.set()
         if self._held:
             with contextlib.suppress(ShoalError), self._client.timeout(RELEASE_S):  # it also expires
-                self._client.request("DELETE", f"{self._path}/lock", token=self._token)
+                self._client.request("DELETE", f"{self._path}/lock", token=self.token)
 
 
 @contextlib.contextmanager

@@ -39,6 +39,8 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     gid: int = 0
     version: bytes = b""
     """Stands for the data, if different data can have the same meaning."""
+    is_private: bool = False
+    """It is a stored value, and so a secret whatever its mode."""
 
 
 class Versioning(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +52,8 @@ class Versioning(msgspec.Struct, frozen=True, kw_only=True):
     """The kind and name of each existing object that was named without a key."""
     names: dict[str, str] = {}
     """As `VersionKey.names`."""
+    salt: bytes = b""
+    """For the versions of secrets without a key."""
 
 
 class Workstation(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,8 +71,6 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """The paths of this machine that the stack's present services mount. They are not replaced by copies."""
     copies_writable: bool = False
     """Whether a project's path is copied, and so read-only, also without `:ro`."""
-    salt: bytes = b""
-    """For the versions of secrets without a key."""
     versioning: Versioning = Versioning()
 
 
@@ -124,6 +126,8 @@ class Stack(msgspec.Struct, kw_only=True):
     unselected: list[ServiceSpec] = []
     """The file's services that the deployment leaves as they are."""
     is_rollback: bool = False
+    is_patch: bool = False
+    """The specs are the present ones, with other stored values."""
     running: set[str] = set()
     """For a rollback: the services that have a running task now."""
     is_awaited: bool = False
@@ -134,6 +138,11 @@ class Stack(msgspec.Struct, kw_only=True):
     """Those of the swarm, once they have been read."""
     this_node: str = ""
     """The ID of the manager that receives the file. Compose would run everything there."""
+
+    @property
+    def is_from_file(self) -> bool:
+        """Otherwise the specs bring no new version, so they need no canary, and no advice about the file."""
+        return not self.is_rollback and not self.is_patch
 
 
 def service_name(stack: str, key: str) -> str:

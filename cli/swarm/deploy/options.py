@@ -15,7 +15,8 @@ from cli.swarm.deploy.plan import dataplan
 TIMEOUT_S: Final = 600
 
 
-def add_arguments(parser: Parser) -> None:
+def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = False) -> None:
+    """`is_nested`: as for `Parser.add_target`."""
     add = parser.add_argument
     add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
     add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
@@ -23,8 +24,11 @@ def add_arguments(parser: Parser) -> None:
     dataplan.add_arguments(parser)
     add(ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed")
     add("--ignore-majority", action="store_true", help="update members of a replicated service, however few serve")
-    add("-y", "--yes", action="store_true", help="do not ask before a host name or port that works is taken away")
-    add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
+    add("-y", "--yes", action="store_true", help="do not ask before an address that works, or a commit, is taken away")
+    if can_detach:
+        add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
+    else:
+        parser.set_defaults(detach=False)
     add(
         "--timeout",
         type=int,
@@ -32,7 +36,7 @@ def add_arguments(parser: Parser) -> None:
         metavar="SECONDS",
         help=f"time limit for the rollout, and for each wait before it (default {TIMEOUT_S})",
     )
-    parser.add_target()
+    parser.add_target(nested=is_nested)
 
 
 def manager_info(client: Client, args: argparse.Namespace) -> SystemInfo:

@@ -5,23 +5,36 @@ from __future__ import annotations
 import argparse
 import socket
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from functools import cache, partial
+
+from msgspec.structs import replace
 
 from api.client.client import Client
 from api.rules import accesscontrol
 from api.types.network import Network
-from api.types.stacks import SetVariable, StackHistory
+from api.types.stacks import Origin, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
+from cli.swarm.common import git
 from cli.swarm.common.compose import Project, references_in
-from cli.swarm.deploy import selection
+from cli.swarm.deploy import origin, selection
 from cli.swarm.deploy.checks import assets, differences, grants, hostnetworks, usedports
 from cli.swarm.deploy.checks.variablecheck import check_variables
 from cli.swarm.deploy.lock import history_of
-from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, Workstation, service_name
+from cli.swarm.deploy.model import (
+    IMAGE,
+    IMAGE_ID,
+    Copy,
+    Stack,
+    StackService,
+    Workstation,
+    service_name,
+    with_default_tag,
+)
+from cli.swarm.deploy.notes import digest_note
 from cli.swarm.deploy.plan import counts, pruning
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.planner import Planner
@@ -32,8 +45,11 @@ from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
 from cli.swarm.deploy.translate.mounts import NOT_ON_NODES
+from cli.swarm.deploy.translate.promotion import Promotion, digest_arguments
 from cli.swarm.deploy.translate.stack import translate
 from cli.swarm.deploy.translate.versions import versioning_of
+from cli.swarm.deploy.values import hint
+from cli.swarm.deploy.values.reader import Reader
 
 RESTARTED = (
     'is restarted whenever it exits, unlike under Compose. Set restart: always, or restart: "no" if it should run once'
@@ -59,26 +75,39 @@ class FilePhases:
         config: Json,
         planner: Planner,
         args: argparse.Namespace,
+        reader: Reader | None = None,
     ) -> None:
+        """`reader`: has read the project, if the swarm stores the stack's values."""
         self._client = client
         self._info = info
         self._project = project
         self._config = config
         self._planner = planner
         self._args = args
+        self._reader = reader
+        self._promotion = None if args.images_from is None else Promotion(client, args.images_from)
+        self._variables: list[SetVariable] = []
+        self.revision = RevisionBody()
+        """What the phases have learned for the history."""
 
     def read(self, name: str) -> Stack:
         """Translates the selected services of the file into specs."""
-        workstation = _describe_workstation(self._client, self._project, self._info, name, self._args)
-        return _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
+        workstation = describe_workstation(self._client, self._project, self._info, name, self._args)
+        stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
+        if self._reader is not None:
+            self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
+            self._planner.notes += self._reader.notes
+        return stack
 
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
         """Refuses missing variables, missing grants and used ports before a build takes time. Returns the variables
         to store with the deployment."""
         current = services_of(self._client, stack.name)
+        allowed = [*self._args.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
         variables, notes = check_variables(
-            self._project, self._config, stack, current, history.variables, self._args.allow_unset
+            self._project, self._config, stack, current, history.variables, allowed, is_stored=history.has_values
         )
+        self._variables = variables
         self._planner.notes += notes
         grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._args.build_arg)
         self._planner.notes += usedports.check(self._client, stack, is_allowed=self._args.allow_used_ports)
@@ -86,6 +115,8 @@ class FilePhases:
 
     def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
         """Builds the images. Their private names, which the context manager returns, last as long as its block."""
+        if self._promotion is not None:
+            return nullcontext(self._promotion.choose_builds(stack, self._digest_arguments(stack)))
         flags = []
         if self._args.pull:
             flags.append("--pull")
@@ -99,6 +130,7 @@ class FilePhases:
         """Compares the specs with the swarm, and prints the plan."""
         current = services_of(self._client, stack.name)  # again, because a build may take minutes
         self._complete_specs(stack, current, builds)
+        self._record_origin(stack)
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
         self._planner.standing_notes += [
@@ -112,17 +144,84 @@ class FilePhases:
             output.note(differences.GENERAL)
         if stack.unselected:  # their warnings are not found again
             self._planner.warnings = sorted(self._planner.known_warnings)
-        return self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
+        if current:
+            self._planner.lost_commits = origin.list_lost_commits(
+                self._project.directory, history, self.revision.commit
+            )
+        changes = self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
+        if self._reader is None:
+            self._mention_stored_values(history)
+        return changes
+
+    def _record_origin(self, stack: Stack) -> None:
+        """Also prints it."""
+        project, revision = self._project, self.revision
+        root = project.directory if self._reader is None else self._reader.checkout.root
+        env_files = [] if self._reader is not None else [path for path in project.env_files() if path.exists()]
+        revision.commit = git.describe(project.directory)
+        revision.origin = Origin(
+            subject=git.subject(project.directory) if revision.commit else "",
+            files=origin.name_files(project.compose_files(), root),
+            env_files=origin.name_files(env_files, root),
+            has_stored_values=self._reader is not None,
+        )
+        if self._promotion is not None:
+            self._record_promotion(self._promotion)
+        if not self._args.no_build:
+            arguments = self._digest_arguments(stack)
+            for service in stack.services:
+                image = with_default_tag(service.spec.labels[IMAGE])
+                if image in arguments:
+                    revision.builds[_build_of(service.spec)] = arguments[image]
+        shell = sorted({variable.name for variable in self._variables if not variable.file})
+        rows = origin.describe(
+            revision.origin, revision.commit, self._reader.shell_variables if self._reader else shell
+        )
+        origin.print_heading(self._client.target.name, stack.name, rows)
+
+    def _record_promotion(self, promotion: Promotion) -> None:
+        """The code is that of the other stack's commit, and only the settings are from this checkout."""
+        source, own = promotion.find_revision(), self.revision.commit
+        commit, subject = ("", "") if source is None else (source.commit, source.origin.subject)
+        self.revision.commit = commit
+        self.revision.origin = replace(self.revision.origin, subject=subject, images_from=promotion.source)
+        self._planner.notes += promotion.notes
+        if source is None:
+            self._planner.notes.append(f"the images are not those of one revision of {promotion.source}")
+        if commit and own and commit != own:
+            self._planner.notes.append(
+                f"the images are from the commit {commit}, but this checkout, with the Compose file, is at {own}"
+            )
+
+    def _digest_arguments(self, stack: Stack) -> dict[str, dict[str, str]]:
+        entries = self._selected_entries(stack)
+        return digest_arguments(entries, stack.name, self._args.build_arg, self._client.environment)
+
+    def _mention_stored_values(self, history: StackHistory) -> None:
+        """Once for each stack. It is no warning, but its digest is kept with theirs."""
+        digest = digest_note(hint.HINT)
+        if digest not in history.warnings:
+            files = hint.list_private_files(self._project, self._config, self._variables)
+            if not files:
+                return
+            output.note(f"this deployment reads {', '.join(files)}. {hint.HINT}")
+        self._planner.warnings = sorted({*(self._planner.warnings or ()), digest})
 
     def _complete_specs(self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]) -> None:
         """Adds what depends on the images, the running services and the nodes."""
         entries = self._selected_entries(stack)
         self._planner.standing_notes += _check_references(self._client, stack.name, entries, self._config, current)
-        lookups = images.prefetch_digests(self._client, stack, current, builds, pull=self._args.pull)
+        promotion = self._promotion
+        taken = {
+            service.spec.name for service in stack.services if promotion and promotion.take_pulled_image(stack, service)
+        }
+        unpinned = replace(stack, services=[service for service in stack.services if service.spec.name not in taken])
+        lookups = images.prefetch_digests(self._client, unpinned, current, builds, pull=self._args.pull)
         last_specs = cache(partial(_last_specs, self._client, stack.name))
         for service in stack.services:
             before = current.get(service.spec.name)
-            self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._args.pull))
+            if service.spec.name not in taken:
+                self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._args.pull))
             self._planner.standing_notes += earlierdefaults.file_modes(service, before)
             earlierdefaults.selinux_options(service, before)
             with earlierdefaults.container_labels(service, before):
@@ -130,6 +229,7 @@ class FilePhases:
                     lookups, service, before, last_specs
                 )
                 is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
+                is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
@@ -150,7 +250,7 @@ class FilePhases:
         return {key: entry for key, entry in self._config["services"].items() if service_name(stack.name, key) in names}
 
     def _entries_to_build(self, stack: Stack) -> Json:
-        return {} if self._args.no_build else self._selected_entries(stack)
+        return {} if self._args.no_build or self._promotion is not None else self._selected_entries(stack)
 
 
 def _build_of(spec: ServiceSpec) -> str:
@@ -218,10 +318,9 @@ def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
     return sorted(others - {service_name(stack, key) for key in project.all_services()}) if others else []
 
 
-def _describe_workstation(
+def describe_workstation(
     client: Client, project: Project, info: SystemInfo, stack: str, args: argparse.Namespace
 ) -> Workstation:
-    assert info.swarm.cluster is not None
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not args.no_project_mounts
     specs = (service.spec for service in services_of(client, stack).values())
@@ -230,13 +329,18 @@ def _describe_workstation(
         read=project.read,
         variable=project.get_variable,
         is_project_path=project.is_project_path,
-        copy_of=copy_of,
+        copy_of=partial(_copy_from_project, project),
         is_manager=is_manager,
         copies_writable=args.copy_project_mounts,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
-        salt=info.swarm.cluster.id.encode(),
-        versioning=versioning_of(client, stack),
+        versioning=versioning_of(client, info, stack),
     )
+
+
+def _copy_from_project(project: Project, path: str) -> Copy | None:
+    """A stored file has no owner or mode of its own, so it gets those of a secret."""
+    data = project.copy_source(path)
+    return copy_of(path) if data is None else Copy(data=data or b"\n", mode=0o444, is_private=True)
 
 
 def _translate_selected(

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import InvalidArgument
@@ -10,17 +13,22 @@ from api.rules.references import VERSION_OF
 from api.types.labels import STACK_LABEL
 from api.types.stacks import RevisionBody
 from api.types.swarm_views import SpecView
+from api.types.values import ValuesBody
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
+from cli.swarm.deploy import origin
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import history_of, hold_lock
+from cli.swarm.deploy.model import File
 from cli.swarm.deploy.options import add_arguments, manager_info
 from cli.swarm.deploy.plan import passwords
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.plan.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
 from cli.swarm.deploy.swarm import services_of
+from cli.swarm.deploy.values import requests
+from cli.swarm.deploy.values.rollout import ValuesOfRollback
 
 
 def main(words: Sequence[str]) -> str:
@@ -45,13 +53,16 @@ def main(words: Sequence[str]) -> str:
         if len(numbers) > 1:
             raise InvalidArgument("name at most one revision")
         args.revision = numbers[0] if numbers else None
-        manager_info(client, args)
+        info = manager_info(client, args)
         with hold_lock(client, args.name, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
             history = history_of(client, args.name)
             target = target_of(args.name, history.revisions, args.revision)
             output.print_line(
                 f"revision {target.number}: {target.result}, {output.format_time(target.time)} {target.user}".rstrip()
             )
+            # It is no `shoal env set`, also if its target was one.
+            source = replace(target.origin, has_stored_values=history.has_values, changed_values=[])
+            origin.print_heading(client.target.name, args.name, origin.describe(source, target.commit))
             deployment = Deployment(client, args.name, lock, args)
             planner = deployment.planner
             planner.rollback_to = target.number
@@ -62,8 +73,16 @@ def main(words: Sequence[str]) -> str:
                 planner.notes += notes
             else:
                 planner.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
+            new_files: list[File] = []
+            if history.has_values:
+                values = ValuesOfRollback(client, info, args.name, history, target, specs)
+                specs, new_files = values.specs, values.new_files
+                planner.notes += values.notes
+                body = ValuesBody(values=values.returned)
+                if values.returned:
+                    deployment.store_values = partial(requests.write, client, args.name, lock, body)
             specs, notes = passwords.with_present_files(
-                specs, history.present, _fetch_secret_base_names(client, args.name), recorded
+                specs, history.present, _fetch_secret_base_names(client, args.name, new_files), recorded
             )
             planner.notes += notes
             if args.revision is None:
@@ -71,11 +90,12 @@ def main(words: Sequence[str]) -> str:
             keep_count = scaled_since(history, target)
             if args.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
-            changes = planner.plan_return(specs, services_of(client, args.name), keep_count)
-            return deployment.carry_out(changes, RevisionBody(commit=target.commit))
+            changes = planner.plan_return(specs, services_of(client, args.name), keep_count, new_files=new_files)
+            return deployment.carry_out(changes, RevisionBody(commit=target.commit, origin=source))
 
 
-def _fetch_secret_base_names(client: Client, stack: str) -> dict[str, str]:
+def _fetch_secret_base_names(client: Client, stack: str, new_files: Sequence[File]) -> dict[str, str]:
     """For each version of the stack's secrets, its name without the version."""
     secrets = client.get("/secrets", list[SpecView], filters={"label": [f"{STACK_LABEL}={stack}", VERSION_OF]})
-    return {secret.spec["Name"]: secret.spec["Labels"][VERSION_OF] for secret in secrets}
+    names = {secret.spec["Name"]: secret.spec["Labels"][VERSION_OF] for secret in secrets}
+    return names | {file.spec.name: file.spec.labels[VERSION_OF] for file in new_files if file.kind == "secret"}

@@ -14,6 +14,7 @@ from api.rules import confirmedplan
 from api.types.labels import STACK_LABEL
 from api.types.network import Network
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
+from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
 from base.text import human_size
@@ -23,6 +24,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import mounts_of
+from cli.swarm.deploy.values import requests
 from cli.swarm.nodes.swarm import confirm, wait
 
 TIMEOUT_S: Final = 600
@@ -37,13 +39,15 @@ class _Object(NamedTuple):
 def remove_stack(words: Sequence[str]) -> str:
     parser = Parser(
         "rm",
-        "Remove the services, networks, secrets and configs of a stack. Its volumes stay, unless you pass --volumes. "
-        "Backups always stay.",
+        "Remove the services, networks, secrets and configs of a stack. Its volumes and stored values stay, "
+        "unless you pass --volumes. Backups always stay.",
         ["shop", "preview-17 --volumes --yes"],
     )
     add = parser.add_argument
     add("name", metavar=STACK, help="the stack's name")
-    add("--volumes", action="store_true", help="also remove its volumes on all nodes, and its history")
+    add(
+        "--volumes", action="store_true", help="also remove its volumes on all nodes, its stored values and its history"
+    )
     add_consent(parser)
     add("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=f"for each wait (default {TIMEOUT_S})")
     parser.add_target()
@@ -60,10 +64,15 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
     objects = list(_list_objects(client, name))
     listing = client.get("/swarm/volumes", SwarmVolumes, size=int(args.volumes))
     services = {stack_object.name for stack_object in objects if stack_object.kind == "service"}
-    own, kept = volumes_of_stack(listing.volumes, name, services, _external_volumes(client, name))
+    history = history_of(client, name)
+    own, kept = volumes_of_stack(listing.volumes, name, services, _external_volumes(history))
+    # The values are the passwords of the data, so they stay for as long as any of it does.
+    deletes_values = history.has_values and args.volumes and not kept
     volumes = own if args.volumes else []
-    if not objects and not volumes:
+    if not objects and not volumes and not deletes_values:
         hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
+        if history.has_values and not own:
+            hint = f"{output.program} env clear --stack {name} removes the values that it has left"
         raise NotFound(f"stack {name} not found: {hint}")
     _require_confirmed(client, name)
     _check_removable(client, name, services)
@@ -74,7 +83,11 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
         plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
         plan += _other_copies(own, listing.volumes)
         output.warn(*listing.warnings)
-    args.yes = args.yes or not volumes  # only data needs consent
+    if deletes_values:
+        plan.append(f"delete the stored values of {name}, of which the swarm has no other copy")
+    elif history.has_values and args.volumes:
+        plan.append(f"keep the stored values, because a volume stays; {output.program} env clear removes them")
+    args.yes = args.yes or not (volumes or deletes_values)  # only data needs consent
     if not confirm(plan, args):
         return "dry run: nothing was removed"
     lock.confirm()
@@ -83,12 +96,15 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
         left.append("any volumes on the nodes that did not respond")
     if left:
         raise Conflict("\n  ".join([f"removed {name}, except for:", *left]))
+    if deletes_values:
+        requests.clear(client, name, lock)
     if args.volumes:
         # Otherwise the next deployment would look for the data that the history names.
         lock.release()  # the managers clear no history during a deployment
         call_with_retries(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
-    elif own:
-        return f"removed {name}. Its volumes stay: {output.program} rm {name} --volumes removes them"
+    elif own or history.has_values:
+        staying = " and ".join(filter(None, ["volumes" if own else "", "stored values" if history.has_values else ""]))
+        return f"removed {name}. Its {staying} stay: {output.program} rm {name} --volumes removes them"
     return f"removed {name}"
 
 
@@ -150,9 +166,8 @@ def _check_removable(client: Client, stack: str, services: set[str]) -> None:
         raise Conflict("\n  ".join(["nothing was removed:", *errors]))
 
 
-def _external_volumes(client: Client, name: str) -> set[str]:
+def _external_volumes(history: StackHistory) -> set[str]:
     """Those that the stack's file has declared external. The stack may have created one of them before that."""
-    history = history_of(client, name)
     specs = [*history.present, *(spec for revision in history.revisions[-1:] for spec in revision.services)]
     mounts = [mount for spec in specs for mount in mounts_of(spec) if mount.type == "volume"]
     return {

@@ -22,6 +22,13 @@ export function rollBack(stack, revision = 0) {
   });
 }
 
+/** The same facts as the first lines of a plan. */
+function describeOrigin({ Subject, Files, EnvFiles, HasStoredValues, ImagesFrom, ChangedValues }) {
+  const values = HasStoredValues ? "stored values" : EnvFiles?.join(", ");
+  return [Subject, ChangedValues && `sets ${ChangedValues.join(", ")}`, ImagesFrom && `images of ${ImagesFrom}`,
+    Files && `from ${Files.join(", ")}${values ? `, with ${values}` : ""}`].filter(Boolean);
+}
+
 /** Why a revision has failed, and the end of its tasks' log. Nothing for one that has no such record. */
 export function failureOf({ Failure: failure }) {
   const part = (title, lines) => lines?.length > 0 && [el("p.quiet", null, title), el("pre.plan", { tabindex: 0, "aria-label": title }, lines.join("\n"))];
@@ -61,7 +68,8 @@ export function deployments(context, stack) {
     const { Result: result, Changed: changed } = revision;
     fill(head, el("b", null, `Revision ${revision.Number}`), el(`span.badge.${TONES[result] ?? "busy"}`, null, result),
       revision.RollbackTo > 0 && el("span", null, `rollback to ${revision.RollbackTo}`), timeOf(revision.Time),
-      el("span", null, result === "found" ? "changed by other commands" : revision.User), revision.Commit && el("code", null, revision.Commit));
+      el("span", null, result === "found" ? "changed by other commands" : revision.User), revision.Commit && el("code", null, revision.Commit),
+      describeOrigin(revision.Origin ?? {}).map((text) => el("span", null, text)));
     const names = changed.slice(0, NAMES_MAX).map((name) => shortName(stack, name)).join(", ");
     fill(summary, `Changes: ${names || "none"}${changed.length > NAMES_MAX ? ` and ${changed.length - NAMES_MAX} more` : ""}`);
     if (revision.Failure && failure.hidden) { // only once, so that it stays as the user has left it

@@ -325,7 +325,7 @@ class Rollout:
         has_new_template = current is None or not is_same_template(
             view.spec["TaskTemplate"], before.spec["TaskTemplate"]
         )
-        if self._changes.stack.is_rollback and CANARY in spec.labels and has_new_template:
+        if not self._changes.stack.is_from_file and CANARY in spec.labels and has_new_template:
             with contextlib.suppress(Conflict):  # no canary waits
                 call_with_retries(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS
@@ -409,6 +409,8 @@ class Rollout:
         advice = "Deploy again to replace this change. To keep it, first add it to the Compose file"
         if stack.is_rollback:
             advice = "Roll back again to replace this change. To keep it, add it to the Compose file and deploy again"
+        if stack.is_patch:
+            advice = "Run the command again"
         lines = [
             f"the deployment of {stack.name} failed",
             f"{name}: failed, another command has changed it since the plan",

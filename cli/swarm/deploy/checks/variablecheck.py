@@ -8,7 +8,6 @@ from pathlib import Path
 
 from api.types.stacks import SetVariable
 from cli.swarm.common.compose import Project
-from cli.swarm.common.envfiles import read_names
 from cli.swarm.deploy.checks import unset, variables
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET, Comparison, Sources
 from cli.swarm.deploy.model import Stack, service_name
@@ -23,12 +22,15 @@ def check_variables(
     current: Mapping[str, Deployed],
     last: list[SetVariable] | None,
     allowed: Collection[str],
+    *,
+    is_stored: bool = False,
 ) -> tuple[list[SetVariable], list[str]]:
     """Returns the record for the new revision, and warnings. Raises InvalidArgument.
 
     Args:
         last: the record of the last deployment, if it has one.
         allowed: the variables that the user has unset on purpose.
+        is_stored: the swarm stores the stack's values.
     """
     deployed = {service.spec.name for service in stack.services}
     selected = {key for key in config["services"] if service_name(stack.name, key) in deployed}
@@ -49,7 +51,8 @@ def check_variables(
     refusals = [(name, text) for name, text in comparison.refusals if name not in allowed]
     if refusals:
         flags = " ".join(dict.fromkeys(f"{ALLOW_UNSET}={name}" for name, _ in refusals))
-        advice = f"Set each variable, or pass --env-file. To go on without them, pass {flags}"
+        remedy = "Store each variable with shoal env set" if is_stored else "Set each variable, or pass --env-file"
+        advice = f"{remedy}. To go on without them, pass {flags}"
         texts = dict.fromkeys(text for _, text in refusals)
         raise refusal(", because running services would lose values", texts, advice)
     return variables.record(sources, last or [], selected), comparison.notes
@@ -77,4 +80,4 @@ def _read_sources(project: Project, config: Json) -> Sources:
 
 def _read_files(project: Project, paths: list[Path]) -> dict[str, set[str]]:
     """Each checkout is in another directory, so a file is known by its path from the project."""
-    return {os.path.relpath(path, project.directory): read_names(path) for path in paths}
+    return {os.path.relpath(path, project.directory): project.read_names(path) for path in paths}

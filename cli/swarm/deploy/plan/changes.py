@@ -179,7 +179,7 @@ class Changes:
             lines.append(
                 f"{change.verb} {what}"
                 + (
-                    f": {_describe_effect(result, is_rollback=self.stack.is_rollback)}"
+                    f": {_describe_effect(result, skips_canary=not self.stack.is_from_file)}"
                     if change.verb == "update"
                     else ""
                 )
@@ -187,7 +187,7 @@ class Changes:
             lines += changed
             if change.kind == "services" and change.verb != "remove":
                 lines += self._format_details(result)
-        if not self.stack.is_rollback:
+        if self.stack.is_from_file:
             self.notes += unchanged_jobs(self.stack, self.changed)
             self.notes += notes_on_placement(self.stack, self.current)
         return refusals
@@ -200,7 +200,7 @@ class Changes:
         if not result.effect:
             return []
         nodes = self._get_nodes() if service.spec.mode.on_each_node else []
-        outage = plantext.describe_outage(result.before, service, nodes, advises=not self.stack.is_rollback)
+        outage = plantext.describe_outage(result.before, service, nodes, advises=self.stack.is_from_file)
         return [outage] if outage else []
 
     def _get_service(self, name: str) -> StackService:
@@ -225,7 +225,7 @@ class Changes:
     def _misspelled_labels(self, result: PlannedResult) -> list[str]:
         """Such a label has no effect, so the service would lack a route or its backups. Only a new one is refused: what
         has run must keep deploying."""
-        if self.stack.is_rollback or self.stack.allows_unknown_labels or not result.misspelled_labels:
+        if not self.stack.is_from_file or self.stack.allows_unknown_labels or not result.misspelled_labels:
             return []
         others = {spec.name for spec in (*(service.spec for service in self.stack.services), *self.stack.unselected)}
         others.discard(result.name)
@@ -373,7 +373,7 @@ def _is_network_different(wanted: NetworkCreate, existing: Network) -> bool:
     )
 
 
-def _describe_effect(result: PlannedResult, *, is_rollback: bool) -> str:
-    if is_rollback and result.effect and result.is_canary:  # the rollout promotes it at once
+def _describe_effect(result: PlannedResult, *, skips_canary: bool) -> str:
+    if skips_canary and result.effect and result.is_canary:  # the rollout promotes it at once
         return "its tasks will be replaced"
     return result.effect.replace("would", "will") or "its tasks stay"

@@ -16,8 +16,9 @@ from api.types.volumeviews import Images
 from cli import output
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
-from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
+from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import digest_note, group_notes
+from cli.swarm.deploy.origin import describe_lost_commits
 from cli.swarm.deploy.plan import dataplan, plantext, replacement, withdrawals
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.revert import Present, Revert, with_present_protection
@@ -36,6 +37,8 @@ class Planner:
         self._args = args
         self.rollback_to = 0
         """The revision to which it returns."""
+        self.declared_in = 0
+        """Without a file and a rollback: the revision whose file declares the services, for the checks of data."""
         self.data_request = DataRequest()
         self.notes: list[str] = []
         """About what this deployment does. Printed together with the next ones, before the plan."""
@@ -46,6 +49,8 @@ class Planner:
         self.warnings: list[str] | None = None
         """The digests to store with this one."""
         self.withdrawals: list[Withdrawal] = []
+        self.lost_commits: list[str] = []
+        """The live commits that the deployed one lacks."""
         self.locations: list[Location] = []
         """Those to which the services of the last plan refer."""
         self.successions: dict[str, replacement.Succession] = {}
@@ -90,6 +95,9 @@ class Planner:
                 present = {name: service.spec for name, service in current.items()}
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
                 changes.lines += [withdrawal.plan_line for withdrawal in self.withdrawals]
+                if not changes.lines:
+                    self.lost_commits = []
+                changes.lines += describe_lost_commits(self.lost_commits)
                 self._require_successor_images(current)
                 self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
@@ -121,7 +129,7 @@ class Planner:
             unselected=stack.unselected,
             leaving=leaving,
             removed=removed,
-            rollback_to=self.rollback_to,
+            rollback_to=self.rollback_to or self.declared_in,
             is_restore=is_restore,
             allow_empty=self._args.allow_empty_volumes,
             allow_empty_volumes=self._args.empty_volumes,
@@ -222,10 +230,12 @@ class Planner:
         exempt: Collection[str] = (),
         *,
         is_restore: bool = False,
+        new_files: Sequence[File] = (),
     ) -> Changes:
         """Plans the return to earlier specs of the whole stack.
 
-        `scaled`: see `revert.Present`. `exempt`: the services that keep their present specs.
+        `scaled`: see `revert.Present`. `exempt`: the services that keep their present specs. `new_files`: the
+        secrets and configs of the specs that may not exist yet.
         """
         tasks = {name: tasks_of(self._client, service.id) for name, service in current.items()}
         states = {name: [task.status.state for task in service_tasks] for name, service_tasks in tasks.items()}
@@ -243,7 +253,7 @@ class Planner:
         specs += [spec for name, spec in present.specs.items() if name in exempt]
         if is_restore:
             specs = with_present_protection(specs, present.specs)
-        revert = Revert(self._name, specs, present)
+        revert = Revert(self._name, specs, present, new_files)
         self.notes += revert.notes
         self._require_builds(revert.new_builds)
         return self.plan(revert.stack, current, revert.removed_first, revert.removed_last, is_restore=is_restore)

@@ -7,25 +7,24 @@ volumes.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotFound
+from api.errors import NotFound
 from api.rules import accesscontrol, httplabels, httppolicy, secretenv
 from api.rules.origin import inherit_origin
 from api.rules.specform import normal_task
 from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
-from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
-from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
+from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, mounts_of, written_sources_by_path
+from cli.swarm.deploy.model import File, mounts_of, written_sources_by_path
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
+from cli.swarm.deploy.plan.specstack import build_stack, dependencies_of
 from cli.swarm.deploy.selection import select_services
 
 _COUNTED_BY_THE_SWARM: Final = {SCALE, SCHEDULE}
@@ -220,7 +219,10 @@ class Present(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Revert:
-    def __init__(self, name: str, specs: Sequence[ServiceSpec], present: Present) -> None:
+    def __init__(
+        self, name: str, specs: Sequence[ServiceSpec], present: Present, new_files: Sequence[File] = ()
+    ) -> None:
+        """`new_files`: as for `build_stack`."""
         self._name, self._present = name, present
         self.notes: list[str] = []
         self._earlier = earlier = {spec.name: spec for spec in specs}
@@ -244,7 +246,8 @@ class Revert:
                 self.notes.append(f"{spec.name}: had no replicas then, and gets those of the service that it replaces")
             if BACKUP in now.labels and BACKUP not in spec.labels:
                 self.notes.append(f"{spec.name}: is no longer backed up, because that revision lacks {BACKUP}")
-        whole = self._build_stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
+        whole = build_stack(name, [*wanted, *(earlier[job] for job in sorted(self._jobs))], specs, new_files)
+        whole = replace(whole, is_rollback=True, running=set(present.running))
         differing = [spec.name for spec in wanted if spec != present.specs.get(spec.name)]
         self.stack = select_services(
             whole, [*differing, *(spec.name for spec in wanted if spec.name in present.changing)]
@@ -315,7 +318,7 @@ class Revert:
     def _without_waiting_for_jobs(self, spec: ServiceSpec) -> ServiceSpec:
         """Tasks would wait forever for a job that has failed or is gone."""
         unfinished = self._jobs - {*self._present.completed}
-        entries = _dependencies_of(spec)
+        entries = dependencies_of(spec)
         remaining = [entry for entry in entries if self._service_in(entry) not in unfinished]
         if remaining == entries:
             return spec
@@ -325,31 +328,6 @@ class Revert:
     def _service_in(self, entry: str) -> str:
         name = entry.partition(":")[0].strip()
         return name if name in self._jobs or name in self._present.specs else f"{self._name}_{name}"
-
-    def _build_stack(self, specs: Sequence[ServiceSpec], earlier: Mapping[str, ServiceSpec]) -> Stack:
-        named = {spec.name: spec for spec in specs}
-        after = {
-            name: [n for n in map(self._service_in, _dependencies_of(spec)) if n in named]
-            for name, spec in earlier.items()
-        }
-        try:
-            order = list(TopologicalSorter(after).static_order())
-        except CycleError as error:
-            raise InvalidArgument(f"cannot roll back: {AFTER} has a cycle: {' -> '.join(error.args[1])}") from None
-        tasks = [spec.task_template for spec in specs]
-        secrets = {secret.secret_name for task in tasks for secret in task.container_spec.secrets}
-        configs = {config.config_name for task in tasks for config in task.container_spec.configs}
-        return Stack(
-            name=self._name,
-            is_rollback=True,
-            running=set(self._present.running),
-            services=[_build_service(named[name], after[name]) for name in order],
-            external_networks=sorted({network.target for task in tasks for network in task.networks} - NODE_NETWORKS),
-            files=[
-                *(File("secret", DependencySpec(name=name), external=True) for name in sorted(secrets)),
-                *(File("config", DependencySpec(name=name), external=True) for name in sorted(configs)),
-            ],
-        )
 
 
 def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[ServiceSpec]:
@@ -381,18 +359,6 @@ def is_migration(spec: ServiceSpec) -> bool:
     return spec.mode.is_job and SCHEDULE not in spec.labels
 
 
-def _build_service(spec: ServiceSpec, after: list[str]) -> StackService:
-    """The label makes the manager pin that image, whatever its name stands for by now."""
-    task, container = spec.task_template, spec.task_template.container_spec
-    if task.pinned_image is not None:
-        container = replace(container, labels=container.labels | {IMAGE_ID: task.pinned_image.id})
-    return StackService(
-        spec=replace(spec, task_template=replace(task, container_spec=container, pinned_image=None)),
-        after=after,
-        build=task.pinned_image is not None,
-    )
-
-
 def _with_present_data(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
     """The data may have moved since, and the earlier spec may be one that did not keep it."""
     if VOLUMES not in now.labels:
@@ -422,10 +388,6 @@ def _with_location_of(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
     if LOCATION_LABEL in now.labels:
         labels[LOCATION_LABEL] = now.labels[LOCATION_LABEL]
     return replace(spec, labels=labels)
-
-
-def _dependencies_of(spec: ServiceSpec) -> list[str]:
-    return [entry for entry in spec.labels.get(AFTER, "").split(",") if entry.strip()]
 
 
 def _normalize_template(spec: ServiceSpec) -> object:

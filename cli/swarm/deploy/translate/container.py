@@ -18,6 +18,7 @@ from api.types.swarm import (
 from cli.swarm.deploy.model import Workstation
 from cli.swarm.deploy.translate.document import Section
 
+ESCAPED_BRACES: Final = '{{"{{"}}'
 _NOT_A_PLACEHOLDER: Final = re.compile(r"\{\{(?![^{}]*\.(?:Service|Node|Task)\.)")
 
 
@@ -38,7 +39,7 @@ def container_spec(service: Section, workstation: Workstation) -> tuple[Containe
         command=entrypoint,
         args=command,
         hostname=".".join(filter(None, (service.text("hostname"), service.text("domainname")))),
-        env=[f"{name}={_escape_templates(value)}" for name, value in sorted(service.get_pairs("environment").items())],
+        env=[f"{name}={escape_templates(value)}" for name, value in sorted(service.get_pairs("environment").items())],
         dir=service.text("working_dir"),
         user=service.text("user"),
         groups=service.get_texts("group_add"),
@@ -63,9 +64,9 @@ def container_spec(service: Section, workstation: Workstation) -> tuple[Containe
     return spec, _run_labels(service, security)
 
 
-def _escape_templates(value: str) -> str:
+def escape_templates(value: str) -> str:
     """A swarm expands `{{.Task.Slot}}` and the like. Other braces are the application's own, and are escaped."""
-    return _NOT_A_PLACEHOLDER.sub('{{"{{"}}', value)
+    return _NOT_A_PLACEHOLDER.sub(ESCAPED_BRACES, value)
 
 
 def _translate_healthcheck(check: Section) -> HealthCheck | None:

@@ -13,7 +13,7 @@ from api.rules import secretenv
 from api.rules.references import KEYED, compute_fingerprint
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
-from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Workstation
+from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Versioning, Workstation
 from cli.swarm.deploy.translate.document import Section
 
 VERSION_DIGITS: Final = 12
@@ -56,7 +56,8 @@ class Files:
         """The name of a secret or config with the content of a project's file or directory."""
         if (kind, path) not in self.used:
             name = f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
-            self.used[kind, path] = self._make_versioned_file(kind, name, copy.data, {}, "", copy.version)
+            spec = DependencySpec(name=name, data=copy.data)
+            self.used[kind, path] = make_version(self._stack, self._workstation.versioning, kind, spec, copy.version)
         return self.used[kind, path].spec.name
 
     def name_of_key(self, kind: Kind, key: str) -> str:
@@ -91,41 +92,36 @@ class Files:
                 f"it is empty, and a swarm stores no empty {kind}. If it is unused, give it any value, such as a "
                 "line break, or remove it from the service",
             )
-        return self._make_versioned_file(
-            kind, name, data, declared.get_pairs("labels"), declared.text("template_driver")
-        )
+        templating = Driver(name=driver) if (driver := declared.text("template_driver")) else None
+        spec = DependencySpec(name=name, labels=declared.get_pairs("labels"), data=data, templating=templating)
+        return make_version(self._stack, self._workstation.versioning, kind, spec)
 
-    def _make_versioned_file(
-        self, kind: Kind, name: str, data: bytes, labels: dict[str, str], templating: str, version: bytes = b""
-    ) -> File:
-        digest = hashlib.sha256(repr((name, sorted(labels.items()), templating)).encode() + (version or data)).digest()
-        labels = labels | {STACK: self._stack, SOURCE: name}
-        full_name = self._unkeyed_name(kind, name, digest)
-        if not full_name:
-            # Readers see the name. Without the key they cannot test a guess of the data against it.
-            full_name = _with_version(name, hmac.digest(self._workstation.versioning.key, digest, "sha256"))
-            labels[KEYED] = "true"
-        spec = DependencySpec(
-            name=full_name,
-            labels=labels,
-            data=data,
-            templating=Driver(name=templating) if templating else None,
-        )
-        versioning = self._workstation.versioning
-        return File(
-            kind, replace(spec, name=versioning.names.get(compute_fingerprint(versioning.key, kind, spec), full_name))
-        )
 
-    def _unkeyed_name(self, kind: Kind, name: str, digest: bytes) -> str:
-        """The name that 0.3.1 gives this data, if there is no key or such an object exists: a new name for the same
-        data would replace the tasks. Empty otherwise."""
-        versioning = self._workstation.versioning
-        if versioning.key and not versioning.unkeyed:
-            return ""
-        if kind == "secret":
-            digest = hashlib.scrypt(digest, salt=self._workstation.salt, n=1 << 14, r=8, p=1)
-        full_name = _with_version(name, digest)
-        return full_name if not versioning.key or (kind, full_name) in versioning.unkeyed else ""
+def make_version(stack: str, versioning: Versioning, kind: Kind, spec: DependencySpec, version: bytes = b"") -> File:
+    """Returns the object that stores `spec`, whose name has no version yet. `version`: as in `Copy`."""
+    name, templating = spec.name, spec.templating.name if spec.templating is not None else ""
+    description = repr((name, sorted(spec.labels.items()), templating)).encode()
+    digest = hashlib.sha256(description + (version or spec.data)).digest()
+    labels = spec.labels | {STACK: stack, SOURCE: name}
+    full_name = _unkeyed_name(versioning, kind, name, digest)
+    if not full_name:
+        # Readers see the name. Without the key they cannot test a guess of the data against it.
+        full_name = _with_version(name, hmac.digest(versioning.key, digest, "sha256"))
+        labels[KEYED] = "true"
+    spec = replace(spec, name=full_name, labels=labels)
+    known_name = versioning.names.get(compute_fingerprint(versioning.key, kind, spec), full_name)
+    return File(kind, replace(spec, name=known_name))
+
+
+def _unkeyed_name(versioning: Versioning, kind: Kind, name: str, digest: bytes) -> str:
+    """The name that 0.3.1 gives this data, if there is no key or such an object exists: a new name for the same data
+    would replace the tasks. Empty otherwise."""
+    if versioning.key and not versioning.unkeyed:
+        return ""
+    if kind == "secret":
+        digest = hashlib.scrypt(digest, salt=versioning.salt, n=1 << 14, r=8, p=1)
+    full_name = _with_version(name, digest)
+    return full_name if not versioning.key or (kind, full_name) in versioning.unkeyed else ""
 
 
 def _with_version(name: str, digest: bytes) -> str:

@@ -145,7 +145,7 @@ class Mounts:
         if not mount.read_only:
             entry.note("source", "is copied, so the service cannot write to it")
         self.copied.append(target)
-        if copy.mode & 0o004:
+        if copy.mode & 0o004 and not copy.is_private:
             self.configs.append(
                 ConfigReference(config_name=self._files.name_of_path("config", mount.source, copy), file=target)
             )

@@ -8,14 +8,18 @@ from api.client.client import Client
 from api.rules.references import unkeyed_names
 from api.types.access import VersionKey
 from api.types.swarm_views import SpecView
+from api.types.system import SystemInfo
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.model import SOURCE, Versioning
 
 
-def versioning_of(client: Client, stack: str) -> Versioning:
+def versioning_of(client: Client, info: SystemInfo, stack: str) -> Versioning:
+    assert info.swarm.cluster is not None
     response = call_with_retries(partial(client.post, "/swarm/version-key", VersionKey, stack=stack))
     unkeyed = set()
     for kind in ("secret", "config"):
         stored = call_with_retries(partial(client.get, f"/{kind}s", list[SpecView], filters={"label": [SOURCE]}))
         unkeyed |= {(kind, name) for name in unkeyed_names(stored)}
-    return Versioning(key=response.key, names=response.names, unkeyed=frozenset(unkeyed))
+    return Versioning(
+        key=response.key, names=response.names, unkeyed=frozenset(unkeyed), salt=info.swarm.cluster.id.encode()
+    )

@@ -21,8 +21,7 @@ def spec_of(kind, data, **versioning):
         is_project_path=lambda path: False,
         copy_of=lambda path: None,
         is_manager=False,
-        salt=b"swarm",
-        versioning=Versioning(**versioning),
+        versioning=Versioning(salt=b"swarm", **versioning),
     )
     service = {"image": "app", f"{kind}s": [{"source": "f"}]}
     config = {"services": {"a": service}, f"{kind}s": {"f": {"name": "shop_f", "file": "f"}}}

@@ -1,0 +1,67 @@
+"""Where a deployment comes from: its files, values and commit. A plan begins with that, and a revision keeps it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from api.types.stacks import Origin, Result, RevisionView, StackHistory
+from cli import output
+from cli.swarm.common import git
+
+COMMITS_MAX: Final = 10
+
+
+def name_files(paths: Sequence[str | Path], root: Path) -> list[str]:
+    """Readers see these names, so one outside the project does not give away the user's directories."""
+    names = [os.path.relpath(path, root) for path in paths]
+    return [os.path.basename(name) if name.startswith("..") else name for name in names]
+
+
+def describe(origin: Origin, commit: str, shell_variables: Sequence[str] = ()) -> list[tuple[str, str]]:
+    """Returns titles and texts. A revision of an earlier client has only its commit."""
+    sources = ["stored in the swarm"] if origin.has_stored_values else list(origin.env_files)
+    if shell_variables:
+        sources.append(f"{', '.join(shell_variables)} from the shell")
+    if origin.files and not sources:
+        sources = ["local"]
+    rows = {
+        "files": ", ".join(origin.files),
+        "values": "; ".join(sources),
+        "changes": ", ".join(origin.changed_values),
+        "images": origin.images_from and f"those of {origin.images_from}",
+        "commit": f"{commit} {origin.subject}".strip(),
+    }
+    return [(title, text) for title, text in rows.items() if text]
+
+
+def format_rows(rows: Sequence[tuple[str, str]]) -> list[str]:
+    return [f"{title + ':':<8} {text}" for title, text in rows]
+
+
+def print_heading(swarm: str, stack: str, rows: Sequence[tuple[str, str]]) -> None:
+    """To standard error, because programs compare the plan itself."""
+    for line in format_rows([("swarm", swarm), ("stack", stack), *rows]):
+        output.note(line)
+
+
+def find_live(history: StackHistory) -> RevisionView | None:
+    """Returns the revision whose code the stack runs. Other commands change no commit."""
+    deployed = [revision for revision in history.revisions if revision.result in (Result.SUCCEEDED, Result.SUBMITTED)]
+    return deployed[-1] if deployed else None
+
+
+def list_lost_commits(directory: Path, history: StackHistory, commit: str) -> list[str]:
+    """Returns the live commits that a deployment of `commit` takes away, as far as git knows them."""
+    live = find_live(history)
+    return [] if live is None else git.list_missing(directory, live.commit, commit)
+
+
+def describe_lost_commits(commits: Sequence[str]) -> list[str]:
+    """Returns lines of the plan."""
+    lines = [f"commit {commit} will no longer be deployed" for commit in commits[:COMMITS_MAX]]
+    if len(commits) > COMMITS_MAX:
+        lines.append(f"{len(commits) - COMMITS_MAX} earlier commits will no longer be deployed")
+    return lines

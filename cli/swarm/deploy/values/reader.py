@@ -1,0 +1,193 @@
+"""Reads the project of a stack with stored values, and refuses what would change a value by accident."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from api.errors import InvalidArgument
+from api.types.stacks import StackHistory
+from api.types.values import Field, Layout, ServiceUses
+from cli.swarm.common.compose import FILE_NAMES, Project
+from cli.swarm.deploy.model import Stack, Workstation
+from cli.swarm.deploy.refusals import refusal
+from cli.swarm.deploy.values import returns, templates, trust
+from cli.swarm.deploy.values.checkout import Checkout, list_secret_files
+from cli.swarm.deploy.values.fields import with_fields
+from cli.swarm.deploy.values.stored import Stored, is_compose_setting
+from cli.swarm.deploy.values.uses import find_uses
+
+CONFIRM: Final = "Check each one with shoal env get. To confirm it, an administrator stores it again with shoal env set"
+
+
+def find_root(layout: Layout, files: Sequence[str]) -> Path:
+    """Returns the directory to which the stored paths are relative. `files`: those of the command line."""
+    here = Path.cwd()
+    start = Path(os.path.abspath(files[0])).parent if files else here
+    for directory in (start, *start.parents):
+        if (directory / layout.files[0]).exists():
+            return directory
+        if any((directory / name).exists() for name in FILE_NAMES):  # the directories above are other projects
+            return directory
+    return here if start.is_relative_to(here) else start
+
+
+def list_recorded_files(stack: str, layout: Layout, root: Path) -> list[str]:
+    """Raises InvalidArgument. Without one of them, the stack would lose its settings."""
+    for file in layout.files:
+        if not (root / file).is_file():
+            raise InvalidArgument(
+                f"nothing was changed: {stack} is deployed from {', '.join(layout.files)}, and {root / file} is "
+                "missing. If the files have changed, name the new ones: shoal env import -f FILE"
+            )
+        if not (root / file).resolve().is_relative_to(root.resolve()) and layout.certificate:
+            raise InvalidArgument(f"nothing was changed: the recorded Compose file {file} leads out of the project")
+    return [str(root / file) for file in layout.files]
+
+
+class Reader:
+    def __init__(self, stack: str, environment: Mapping[str, str], stored: Stored, args: argparse.Namespace) -> None:
+        """Raises InvalidArgument."""
+        if args.env_file:
+            raise InvalidArgument(
+                f"nothing was deployed: the swarm stores the values of {stack}, so --env-file would replace them. "
+                "Change one with shoal env set, or name the stack that the file is for"
+            )
+        self.stored = stored
+        self.notes: list[str] = []
+        layout = stored.layout
+        root = find_root(layout, args.file)
+        if stored.is_admin:  # the managers check the grants of other clients
+            require_confirmed_layout(stack, stored, root, args)
+        files = args.file or list_recorded_files(stack, layout, root)
+        self.profiles = args.profile or layout.profiles
+        self.checkout = Checkout(stack, environment, stored, root=root, files=files, profiles=self.profiles)
+        sources = self.checkout.sources
+        refuse_untrusted(trust.find_local_choices(sources.references, stored, is_complete=sources.is_complete))
+        local = self._read_local_env_files(environment)
+        self._check_shell(local)
+        self.project, self.config = self.checkout.load(args.services)
+        self._note_ignored(local)
+        self._note_flags(args)
+
+    @property
+    def shell_variables(self) -> list[str]:
+        """Those that the Compose files use."""
+        return sorted(self.checkout.referenced & self.checkout.environment.keys())
+
+    @property
+    def unset_names(self) -> list[str]:
+        """The variables that `shoal env unset` has removed on purpose."""
+        return [value.name for value in self.stored.latest.values() if value.name and value.data is None]
+
+    def _read_local_env_files(self, environment: Mapping[str, str]) -> dict[Path, dict[str, str] | None]:
+        """Only to say that they are ignored. None for one that Compose cannot read."""
+        checkout = self.checkout
+        project = Project(checkout.stack, environment, files=checkout.files, env_files=[os.devnull])
+        private = checkout.find_private(checkout.env_files())
+        local = {}
+        for path in checkout.env_files():
+            stored = checkout.stored_variables(path)
+            if path.is_file() and (path in private or stored):
+                variables = project.read_env_file(path, checkout.sources.service_files.get(path, ""))
+                if variables is not None and path not in private:  # its other variables count
+                    variables = {name: value for name, value in variables.items() if name in stored}
+                local[path] = variables
+        return local
+
+    def _check_shell(self, local: Mapping[Path, dict[str, str] | None]) -> None:
+        """Compose prefers the shell's variables. Tools such as direnv export the local `.env`, which is ignored in that
+        form too."""
+        stored = self.stored.project_variables()
+        for path in self.checkout.sources.include_files:
+            stored = self.checkout.stored_variables(path) | stored
+        exported: dict[str, str] = {}
+        for path in (*self.checkout.sources.include_files, *self.checkout.variable_files):
+            exported |= local.get(path) or {}
+        contradicted = []
+        for name in self.shell_variables:
+            value = self.checkout.environment[name]
+            if value in (exported.get(name), stored.get(name)):
+                del self.checkout.environment[name]
+            elif name in stored and not is_compose_setting(name):
+                contradicted.append(name)
+        if contradicted:
+            raise refusal(
+                ", because the shell contradicts stored values",
+                [f"{name} has another value in the shell" for name in contradicted],
+                f"To change the stored value, run shoal env set {contradicted[0]}. To keep it, run unset "
+                f"{' '.join(contradicted)}",
+            )
+
+    def _note_ignored(self, local: Mapping[Path, dict[str, str] | None]) -> None:
+        checkout = self.checkout
+        differing = []
+        for path, variables in local.items():
+            stored = checkout.stored_variables(path)
+            names = [name for name, value in (variables or {}).items() if stored.get(name) != value]
+            if names or variables is None:
+                differing.append(f"{checkout.name_of(path)} ({', '.join(names) or 'unreadable'})")
+        for path, name in checkout.find_private(list_secret_files(self.config)).items():
+            if path not in local and _read_if_present(path) not in (None, self.stored.content_of(name)):
+                differing.append(name)
+        if differing:
+            self.notes.append(
+                f"these local values differ from the stored ones, and are ignored: {', '.join(differing)}. "
+                "shoal env set changes a stored value"
+            )
+        secret_files = list_secret_files(self.config)
+        for path in sorted(set(secret_files) - checkout.find_private(secret_files).keys()):
+            if checkout.name_of(path) in self.stored.secret_files():
+                self.notes.append(f"{checkout.name_of(path)}: git tracks it, so it replaces the stored file")
+
+    def _note_flags(self, args: argparse.Namespace) -> None:
+        layout = self.stored.layout
+        if [self.checkout.name_of(file) for file in self.checkout.files] != layout.files:
+            self.notes.append(f"-f replaces the recorded Compose files for this deployment: {', '.join(layout.files)}")
+        if args.profile and layout.profiles and sorted(args.profile) != sorted(layout.profiles):
+            self.notes.append(f"--profile replaces the recorded ones for this deployment: {', '.join(layout.profiles)}")
+
+    def find_uses(self, stack: Stack, workstation: Workstation, history: StackHistory) -> dict[str, ServiceUses]:
+        """Returns them for the revision, and completes the specs. Raises InvalidArgument if the deployment would harm a
+        value, or obey one that it cannot trust. `history`: with specs."""
+        uses = find_uses(self.checkout, self.project, self.config, stack, workstation)
+        for service in stack.services:  # the translation has taken a value's braces for the swarm's placeholders
+            variables = [use for use in uses[service.spec.name].fields if use.field is Field.ENV]
+            texts = {(use.field, use.key): templates.fill_text(use, self.stored) for use in variables}
+            service.spec = with_fields(service.spec, texts)
+        present = {spec.name: spec for spec in history.present}
+        references = self.checkout.sources.references
+        refuse_untrusted(trust.find_privilege_choices(references, self.stored, stack, uses, present))
+        if hand_set := list(returns.find_hand_set(stack, uses, history, self.stored)):
+            raise refusal(
+                ", because that would undo a value that another command has set",
+                [f"{service}: has another value of {name} than the stored one" for service, name in hand_set],
+                f"Store the right one with shoal env set {hand_set[0][1]}, and deploy again. shoal env get prints the "
+                "stored value, and docker service inspect the live one",
+            )
+        return uses
+
+
+def require_confirmed_layout(stack: str, stored: Stored, root: Path, args: argparse.Namespace) -> None:
+    """Raises InvalidArgument."""
+    default_file = next((name for name in FILE_NAMES if (root / name).exists()), "")
+    if flags := trust.list_unconfirmed_flags(stored, args, default_file):
+        raise InvalidArgument(
+            f"nothing was changed: the certificate {stored.layout.certificate} has chosen the files of {stack}. "
+            f"If they are right, confirm them: shoal env import --stack {stack} {' '.join(flags)}"
+        )
+
+
+def refuse_untrusted(findings: Iterable[str]) -> None:
+    if texts := list(dict.fromkeys(findings)):
+        raise refusal(", because a stack's certificate may not choose this for other clients", texts, CONFIRM)
+
+
+def _read_if_present(path: Path) -> bytes | None:
+    try:
+        return path.read_bytes() if path.is_file() else None
+    except OSError:
+        return None

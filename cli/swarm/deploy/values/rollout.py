@@ -1,0 +1,80 @@
+"""What `shoal env set` and `shoal rollback` need from the swarm to put values into specs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from functools import partial
+
+from api.client.client import Client
+from api.types import lenient
+from api.types.secret import DependencySpec
+from api.types.stacks import RevisionView, StackHistory
+from api.types.swarm import ServiceSpec
+from api.types.swarm_views import SpecView
+from api.types.system import SystemInfo
+from api.types.values import Value
+from base.clock import rfc3339nano
+from cli.swarm.common.retry import call_with_retries
+from cli.swarm.deploy.model import SOURCE, STACK, File
+from cli.swarm.deploy.plan.revert import is_migration
+from cli.swarm.deploy.translate.versions import versioning_of
+from cli.swarm.deploy.values import requests, returns
+from cli.swarm.deploy.values.patch import Patch, Versions, find_password_files
+from cli.swarm.deploy.values.stored import Stored, describe_key
+
+
+def fetch_versions(client: Client, info: SystemInfo, stack: str) -> Versions:
+    specs, ids = {}, {}
+    for kind in ("secret", "config"):
+        filters = {"label": [f"{STACK}={stack}", SOURCE]}
+        for view in call_with_retries(partial(client.get, f"/{kind}s", list[SpecView], filters=filters)):
+            spec = lenient.decode(json.dumps(view.spec).encode(), DependencySpec)
+            specs[kind, spec.name], ids[kind, spec.name] = spec, view.id
+    return Versions(stack=stack, versioning=versioning_of(client, info, stack), specs=specs, ids=ids)
+
+
+class ValuesOfRollback:
+    """The specs of an earlier revision, with the values that the stack has afterwards."""
+
+    def __init__(
+        self,
+        client: Client,
+        info: SystemInfo,
+        stack: str,
+        history: StackHistory,
+        target: RevisionView,
+        specs: Sequence[ServiceSpec],
+    ) -> None:
+        stored = requests.read(client, stack, revision=target.number)
+        undone = returns.find_undone_changes(history.revisions, target.number)
+        self.returned: list[Value] = returns.find_earlier_values(stored, undone, find_password_files(specs, stored))
+        """To be stored again."""
+        self.notes = [f"{describe_key(value.key)}: returns to its earlier value" for value in self.returned]
+        stored = stored.with_values(self.returned)
+        # No job runs again, so a job keeps its spec.
+        others = [spec for spec in specs if not is_migration(spec)]
+        patch = Patch(others, stored.latest, stored, fetch_versions(client, info, stack), history.present)
+        self.specs = [*patch.specs, *filter(is_migration, specs)]
+        self.new_files: list[File] = patch.new_files
+        self.notes += _describe_unapplied(patch, stored, target)
+
+
+def _describe_unapplied(patch: Patch, stored: Stored, target: RevisionView) -> list[str]:
+    notes = [
+        f"{service}: gets the values of revision {target.number}, because it is not known where it has stored ones"
+        for service in patch.unknown
+    ]
+    for key, services in sorted(patch.unapplied.items()):
+        if not _was_stored_before(stored.latest[key], target) or not target.origin.has_stored_values:
+            notes += [
+                f"{service}: gets the {describe_key(key)} of revision {target.number}, because the stored value cannot "
+                "be put into that revision. The next deployment applies it"
+                for service in sorted(services)
+            ]
+    return notes
+
+
+def _was_stored_before(value: Value, revision: RevisionView) -> bool:
+    return bool(value.time) and datetime.fromisoformat(rfc3339nano(value.time)) < datetime.fromisoformat(revision.time)

@@ -1,0 +1,199 @@
+"""`shoal env set` and `unset`: store values, and put them into the services that use them. No project is needed."""
+
+from __future__ import annotations
+
+import argparse
+import getpass
+import os
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from api.client.client import Client
+from api.errors import InvalidArgument, ShoalError
+from api.rules.values import FILE_BYTES_MAX, check_value
+from api.types.stacks import Origin, RevisionBody, StackHistory
+from api.types.swarm import ServiceSpec
+from api.types.system import SystemInfo
+from api.types.values import Value, ValuesBody
+from cli import output
+from cli.swarm.deploy import origin
+from cli.swarm.deploy.deployment import Deployment
+from cli.swarm.deploy.lock import Lock, history_of, hold_lock
+from cli.swarm.deploy.options import manager_info
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.revert import has_same_tasks, is_migration
+from cli.swarm.deploy.plan.specstack import build_stack
+from cli.swarm.deploy.selection import select_services
+from cli.swarm.deploy.swarm import services_of
+from cli.swarm.deploy.values import requests
+from cli.swarm.deploy.values.patch import Patch, find_password_files
+from cli.swarm.deploy.values.rollout import fetch_versions
+from cli.swarm.deploy.values.stored import Key, Stored, describe_key
+from cli.swarm.env import names
+from cli.swarm.env.reading import stack_of
+
+
+def set_values(client: Client, args: argparse.Namespace) -> str:
+    stack, info = stack_of(client, args), manager_info(client, args)
+    # A question at the terminal must not hold the lock.
+    given = _read_arguments(args.names, requests.read_names(client, stack))
+    with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+        stored = requests.read(client, stack)
+        wanted = {key: data for text, data in given for key in names.choose_keys(stored, text)}
+        return _Change(client, stack, lock, stored, wanted, args).carry_out(info)
+
+
+def unset_values(client: Client, args: argparse.Namespace) -> str:
+    stack, info = stack_of(client, args), manager_info(client, args)
+    with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
+        stored = requests.read(client, stack)
+        # One that is unset already counts, so that the command can complete an interrupted run.
+        keys = [key for text in args.names for key in names.require_keys(stored, text, with_unset=True)]
+        return _Change(client, stack, lock, stored, dict.fromkeys(keys), args).carry_out(info)
+
+
+def _read_arguments(words: Sequence[str], listed: Stored) -> list[tuple[str, bytes]]:
+    """Returns each name with its value. Raises InvalidArgument for a bad name, before it asks for anything."""
+    pairs = [word.partition("=") for word in words]
+    is_file = {name: not names.choose_keys(listed, name)[0][1] for name, _, _ in pairs}
+    if sum(not has_value for _, has_value, _ in pairs) > 1 and not sys.stdin.isatty():
+        raise InvalidArgument("only one value can come from the input: write the others as NAME=VALUE")
+    return [
+        (name, os.fsencode(value) if has_value else _read_input(name, is_file=is_file[name]))
+        for name, has_value, value in pairs
+    ]
+
+
+def _read_input(name: str, *, is_file: bool) -> bytes:
+    if sys.stdin.isatty():
+        try:
+            data = os.fsencode(getpass.getpass(f"{output.make_printable(name)}: "))
+        except EOFError:
+            data = b""
+    else:
+        data = sys.stdin.buffer.read(FILE_BYTES_MAX + 2)
+        # As with $(…): the line break that ends a program's output is no part of a variable.
+        data = data if is_file else data.removesuffix(b"\n")
+    if not data:  # as when the command before a pipe has failed
+        raise InvalidArgument(
+            f"nothing was changed: the input has no value for {name}. For an empty one, write {name}="
+        )
+    return data
+
+
+class _Change:
+    def __init__(
+        self,
+        client: Client,
+        stack: str,
+        lock: Lock,
+        stored: Stored,
+        wanted: Mapping[Key, bytes | None],
+        args: argparse.Namespace,
+    ) -> None:
+        self._client = client
+        self._stack = stack
+        self._lock = lock
+        self._before = stored
+        self._args = args
+        self._values = [Value(file=file, name=name, data=data) for (file, name), data in wanted.items()]
+        self._keys = list(wanted)
+
+    def carry_out(self, info: SystemInfo) -> str:
+        """Returns the last line for the user."""
+        for value in self._values:
+            check_value(value)
+        history = history_of(self._client, self._stack)
+        versions = fetch_versions(self._client, info, self._stack)
+        patch = Patch(history.present, self._keys, self._before.with_values(self._values), versions, history.present)
+        revision = self._describe_revision(history)
+        origin.print_heading(self._client.target.name, self._stack, origin.describe(revision.origin, revision.commit))
+        if patch.unknown:
+            output.warn(f"not changed, because the imported project lacks them: {', '.join(patch.unknown)}")
+        if patch.unapplied:
+            # Values that are set together may only work together, so none of them is applied.
+            services = sorted(set().union(*patch.unapplied.values()))
+            return self._store_only(f"{_list(patch.unapplied)} can reach {', '.join(services)} only from the project")
+        if not patch.users:
+            return self._store_only(f"no service uses {_list(self._keys)} yet")
+        used = set(map(describe_key, patch.users))
+        if unused := [key for key in self._keys if describe_key(key) not in used]:
+            output.note(f"no service uses {_list(unused)} yet, so that is only stored for the next deployment")
+        return self._roll_out(patch, history, revision)
+
+    def _describe_revision(self, history: StackHistory) -> RevisionBody:
+        """The code stays that of the live commit."""
+        live = origin.find_live(history)
+        source = replace(
+            Origin() if live is None else live.origin,
+            env_files=[],
+            has_stored_values=True,
+            changed_values=list(dict.fromkeys(map(describe_key, self._keys))),
+        )
+        return RevisionBody(commit="" if live is None else live.commit, origin=source)
+
+    def _store_only(self, reason: str) -> str:
+        if self._args.dry_run:
+            return f"dry run: this would be stored for the next deployment, because {reason}"
+        self._write(self._values)
+        return f"stored for the next deployment, because {reason}. No service was changed"
+
+    def _write(self, values: Sequence[Value]) -> None:
+        requests.write(self._client, self._stack, self._lock, ValuesBody(values=list(values)))
+
+    def _roll_out(self, patch: Patch, history: StackHistory, revision: RevisionBody) -> str:
+        current = services_of(self._client, self._stack)
+        changed = [spec for spec in patch.specs if spec not in history.present]
+        _refuse_waiting_canary(changed, history)
+        # A command that was interrupted has left the rollout of these services without a verdict.
+        users = set().union(*patch.users.values())
+        updating = {name for name in users if current[name].update_state == "updating"}
+        updating -= {spec.name for spec in history.promoted}
+        whole = replace(build_stack(self._stack, patch.specs, patch.specs, patch.new_files), is_patch=True)
+        stack = select_services(whole, {*(spec.name for spec in changed), *updating})
+        if not stack.services:
+            if not self._args.dry_run:
+                self._write(self._values)
+            return f"the services of {self._stack} already have these values"
+        deployment = Deployment(self._client, self._stack, self._lock, self._args)
+        deployment.planner.declared_in = history.revisions[-1].number if history.revisions else 1
+        deployment.store_values = partial(self._write, self._values)
+        deployment.restore_values = partial(self._restore, history.present)
+        return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
+
+    def _restore(self, present: Sequence[ServiceSpec], failed: Changes) -> list[str]:
+        """Returns a report. The new values become the previous ones, because a job may have used them."""
+        kept = find_password_files(present, self._before) & set(self._keys)
+        returning = [key for key in self._keys if key not in kept]
+        report = [f"{_list(kept)} keeps its new content, so that no revoked password becomes valid"] if kept else []
+        jobs = sorted(name for name, spec in failed.submitted.items() if is_migration(spec))
+        if jobs:
+            report.append(f"these jobs have already run with the new values: {', '.join(jobs)}")
+        try:
+            self._write([self._before.latest.get(key, Value(file=key[0], name=key[1])) for key in returning])
+        except ShoalError as error:
+            return [*report, f"the new {_list(returning)} is still stored: {error.message}"]
+        if returning:
+            report.append(
+                f"the earlier {_list(returning)} is stored again. shoal env get --previous prints the new one"
+            )
+        return report
+
+
+def _refuse_waiting_canary(changed: Sequence[ServiceSpec], history: StackHistory) -> None:
+    """New tasks would get the canary's version along with the value. A label reaches all tasks as they are."""
+    present = {spec.name: spec for spec in history.present}
+    waiting = {spec.name for spec in history.promoted}
+    for spec in changed:
+        if spec.name in waiting and not has_same_tasks(spec, present[spec.name]):
+            raise InvalidArgument(
+                f"nothing was changed, because the canary of {spec.name} waits. First run {output.program} promote "
+                f"{spec.name}, or docker service rollback {spec.name}"
+            )
+
+
+def _list(keys: Iterable[Key]) -> str:
+    return ", ".join(sorted(set(map(describe_key, keys))))

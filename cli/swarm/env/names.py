@@ -1,0 +1,65 @@
+"""What a name on the command line stands for: a variable, `FILE:VARIABLE`, or a stored file. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from api.errors import InvalidArgument, NotFound
+from cli.parser import suggest_similar
+from cli.swarm.deploy.values.stored import Key, Stored, describe_key, is_compose_setting
+
+_NEW_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+
+def find_keys(stored: Stored, text: str, *, with_unset: bool = False) -> list[Key]:
+    """Returns the stored values of that name, which are equal. Raises InvalidArgument if they differ."""
+    file, _, name = text.removeprefix("./").rpartition(":")
+    known = [key for key, value in stored.latest.items() if with_unset or value.data is not None]
+    if not file and (name, "") in known:
+        return [(name, "")]
+    keys = [key for key in known if name and key[1] == name and file in ("", key[0])]
+    keys = [key for key in keys if stored.data_of(key) is not None] or keys
+    if len({stored.data_of(key) for key in keys}) > 1:
+        choices = " or ".join(f"{key[0]}:{name}" for key in keys)
+        raise InvalidArgument(f"{name} has different values in several files: write {choices}")
+    return keys
+
+
+def require_keys(stored: Stored, text: str, *, with_unset: bool = False) -> list[Key]:
+    """As `find_keys`, but raises NotFound if there are none."""
+    keys = find_keys(stored, text, with_unset=with_unset)
+    if not keys:
+        similar = suggest_similar(text, map(describe_key, stored.latest))
+        raise NotFound(f"no value {text} is stored{similar or ': shoal env ls lists the names'}")
+    return keys
+
+
+def choose_keys(stored: Stored, text: str) -> list[Key]:
+    """Returns where `shoal env set` stores a name, which may be new. Raises InvalidArgument."""
+    if keys := find_keys(stored, text, with_unset=True):
+        return keys
+    file, _, name = text.removeprefix("./").rpartition(":")
+    if stored.is_env_file(name):
+        raise InvalidArgument(f"{name} is an env file: set one of its variables, or run shoal env import {name}")
+    if not _NEW_NAME.fullmatch(name):
+        raise InvalidArgument(
+            f"invalid name {name[:80]!r}: a variable has letters, digits and _, and begins with no digit. To store a "
+            "new file, run shoal env import"
+        )
+    if is_compose_setting(name):
+        raise InvalidArgument(f"cannot store {name}: a deployment takes no setting of Compose from the swarm")
+    if file and not stored.is_env_file(file) and file not in stored.layout.variable_files:
+        raise InvalidArgument(f"no env file {file} is stored: shoal env ls lists the files")
+    return [(file or _default_file(stored, name), name)]
+
+
+def _default_file(stored: Stored, name: str) -> str:
+    """A new variable is for the Compose file, unless the project has all of its variables in one other env file."""
+    file = stored.layout.variable_files[-1]
+    filled = [other for other in stored.view.env_files if stored.variables_of(other)]
+    is_referenced = any(
+        name in uses.deferred or any(part.name == name for use in uses.fields for part in use.parts)
+        for uses in stored.uses.values()
+    )
+    return filled[0] if len(filled) == 1 and not is_referenced else file
