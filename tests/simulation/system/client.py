@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import io
-import json
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +12,7 @@ from types import SimpleNamespace
 
 import yaml
 
+from tests.simulation.system import compose
 from tests.simulation.system.host import API_PORT
 from tests.simulation.system.loop import Process, Thread, current_process
 from tests.simulation.system.network import CLOSED
@@ -201,11 +201,11 @@ def compose_program(world):
     def run(words, **options):
         command, printed, code = _COMMAND.get(), "", 0
         if words[0] == "git":
-            printed = command.project.commit
+            printed = command.project.commit if words[1] == "describe" else ""
         elif "build" in words:
             code = _build(world, command, words)
         elif "--environment" not in words:  # release 0.3.1 asks for that
-            printed = json.dumps(command.project.compose_config(world.project_directory))
+            printed = compose.render(command.project, world.project_directory, words, options.get("input"))
         return subprocess.CompletedProcess(words, code, printed, "")
 
     return SimpleNamespace(**vars(subprocess) | {"run": run})

@@ -201,6 +201,7 @@ class Host(Computer):
             *volume.routes(engine.volumes),
             *swarm.routes(cluster),
             *swarm_volume.routes(volumes.api),
+            *_value_routes(cluster),
             *stacks.routes(lambda: cluster.manager().stacks, images),
             *alerts.routes(lambda: cluster.manager().alerts),
             *overview.routes(cluster),
@@ -227,3 +228,11 @@ class Host(Computer):
             level=LEVEL,
             wireguard=self.networks.wireguard_report(),
         )
+
+
+def _value_routes(cluster):
+    try:
+        from api.server.routers import values
+    except ImportError:  # release 0.3.1, against which the checkers are tried
+        return []
+    return values.routes(lambda: cluster.manager().values)

@@ -162,4 +162,8 @@ def _programs(world):
     diskerrors.refuses = lambda directory, size: ""
     cli.swarm.common.compose.docker_program = lambda: "docker"
     cli.swarm.common.compose.subprocess = client.compose_program(world)
+    with contextlib.suppress(ImportError):  # release 0.3.1 runs git from that module
+        from cli.swarm.common import git
+
+        git.subprocess = client.compose_program(world)
     sys.stdout = sys.stderr = client.Terminal()

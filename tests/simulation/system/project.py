@@ -212,6 +212,8 @@ class Project:
     password: int = 1
     """For /admin."""
     name: str = STACK
+    api_key: str = ""
+    """In `.env`, for the variable API_KEY of the web services. They then crash if the variable CRASH is set."""
 
     @property
     def commit(self):
@@ -235,9 +237,12 @@ class Project:
         """As `docker compose config --format json` prints it, which is also a valid Compose file."""
         keys = {service.volume for service in self.services if not service.volume.startswith("/")}
         volumes = sorted(keys - {"", ANONYMOUS})
+        entries = {service.name: service.compose_entry(directory, self.services) for service in self.services}
+        for service in self.with_role("web") if self.api_key else ():
+            entries[service.name]["environment"] |= {"API_KEY": "${API_KEY}", "BROKEN": "${CRASH:-}"}
         return {
             "name": STACK,
-            "services": {service.name: service.compose_entry(directory, self.services) for service in self.services},
+            "services": entries,
             "networks": {"default": {"name": f"{STACK}_default"}},
             "volumes": {key: _volume_entry(key) for key in volumes},
             "secrets": {
@@ -249,6 +254,7 @@ class Project:
         directory.mkdir(parents=True, exist_ok=True)
         files = {"Dockerfile": DOCKERFILE, "program": PROGRAM, "token": f"token {self.token}\n", "admins": self.users()}
         files["compose.yaml"] = json.dumps(self.compose_config("."), indent=1).replace(REPOSITORY, repository)
+        files[".env"] = f"API_KEY={self.api_key}\n" if self.api_key else ""
         for name, text in files.items():
             (directory / name).write_text(text)
 

@@ -372,4 +372,5 @@ def _count(containers, service):
 
 def _for_tasks(project):
     """What containers see of a project, or what decides where they run."""
-    return [vars(service) | {"note": 0} for service in project.services], project.token, project.password
+    services = [vars(service) | {"note": 0} for service in project.services]
+    return services, project.token, project.password, bool(project.api_key)

@@ -1,0 +1,63 @@
+"""Fixed cases with stored values. `valuesteps.py` has their checker."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import sys
+
+from tests.simulation.system import disasters
+from tests.simulation.system.cases import play_case
+from tests.simulation.system.user import CALM_S
+from tests.simulation.system.valuesteps import (
+    GUARANTEE,
+    accident_at,
+    check,
+    roll_back_code,
+    set_crashing,
+    set_value,
+    storing_values,
+)
+
+
+async def a_client_is_killed_at_each_request(user):
+    async with storing_values(user, accident_at("lose response", "/values")):
+        for target in ("/values", "/update", "/result"):
+            await set_value(user, f"at-{target[1:]}", accident_at("kill client", target))
+
+
+async def a_host_stays_down(user):
+    world = user.world
+    async with storing_values(user):
+        with_data = {container.host for container in world.containers() if container.mounts}
+        user.power_off(next(host for host in reversed(world.hosts.values()) if host not in with_data))
+        await world.sleep(CALM_S)
+        await set_value(user, "second")
+        await set_crashing(user, "second")
+        await roll_back_code(user, "second")
+
+
+async def all_hosts_are_lost(user):
+    async with storing_values(user):
+        await set_value(user, "second")
+        lost = user.world.default_manager()
+        with contextlib.chdir(user.world.directory):  # it has the credentials
+            await disasters.lose_all_hosts(user, random.Random(1))
+        user.require(user.world.default_manager() is not lost, GUARANTEE, "the hosts were not replaced")
+        await check(user, "second")
+        await set_value(user, "third")
+
+
+CASES = {case.__name__: case for case in (a_client_is_killed_at_each_request, a_host_stays_down, all_hosts_are_lost)}
+
+
+def main(case):
+    async def play(user):
+        await CASES[case](user)
+        user.deployed, user.had_trouble = None, True
+
+    return play_case(play)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))
