@@ -23,6 +23,7 @@ nav:
       - guides/availability.md
       - guides/canary-updates.md
       - guides/autoscaling.md
+      - guides/staging.md
       - guides/ci.md
   - Keep data:
       - guides/volumes.md
@@ -56,6 +57,7 @@ nav:
       - Deployments:
           - reference/compose.md
           - reference/deployments.md
+          - reference/values.md
           - reference/service-options.md
           - reference/images.md
           - reference/starts.md
@@ -110,5 +112,6 @@ nav:
           - design/replication.md
           - design/site.md
           - design/startup.md
+          - design/values.md
           - design/volumes.md
           - design/wireguard.md

@@ -97,6 +97,13 @@ SECTIONS: dict[str, list[Limit]] = {
             size,
         ),
         Limit("such a directory, unpacked", "api.types.swarm.DIRECTORY_BYTES_MAX", size),
+        Limit("a stored variable", "api.rules.values.VARIABLE_BYTES_MAX", size),
+        Limit("a stored secret file", "api.rules.values.FILE_BYTES_LIMIT", size),
+        Limit(
+            "the stored values of a stack, with their earlier versions",
+            "manager.stacks.values.versions.RECORD_BYTES_MAX",
+            size,
+        ),
     ],
     "Services": [
         Limit("characters in a service's name, with its stack", "manager.controlapi.validate.NAME_LENGTH_MAX", count),

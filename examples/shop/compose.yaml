@@ -16,6 +16,7 @@ services:
         shoal.http.host: ${SHOP_HOST:-shop.example.com}
         shoal.http.port: "8000"
         shoal.assets: /app/static # tabs that stay open still get the previous version's script
+        shoal.http.maintenance: ${MAINTENANCE:-false}
 
   # A volume ties its service to one host. So the uploads have a service of their own, and web can run anywhere.
   uploads:
@@ -34,6 +35,7 @@ services:
         shoal.http.host: ${SHOP_HOST:-shop.example.com}
         shoal.http.path: /uploads
         shoal.http.port: "8000"
+        shoal.http.maintenance: ${MAINTENANCE:-false}
         shoal.backup: "@daily"
 
   worker:
