@@ -170,7 +170,8 @@ def test_copies_of_one_file_are_files_of_their_own(images: Api, docker: Cli, hom
     steps = ["RUN mkdir -p /b/deep && echo former >/b/file", "COPY . /a", "COPY . /b"]
     changes = "cp /a/file /b/file && cp -a /b/deep/er/leaf /a/deep/er/leaf && echo more >>/a/file && cat /b/file"
     (home / "c/Dockerfile").write_text("\n".join(["FROM busybox", *steps, f"RUN {changes}"]))
-    assert docker.run_with_stderr("build", "-t", "own:1", str(home / "c"))[0] == 0
+    assert docker.run_with_stderr("build", "-t", "own:2", str(home / "c"))[0] == 0
+    docker("tag", "own:2", "own:1")  # only a build of the same name uses the kept files
     (home / "c/file").write_text("changed\n")
     assert docker.run_with_stderr("build", "-t", "own:2", str(home / "c"))[0] == 0
     for tag, word in (("1", "content"), ("2", "changed")):

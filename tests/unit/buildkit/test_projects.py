@@ -19,6 +19,8 @@ def test_different_projects_share_no_files() -> None:
     projects = [
         project("shop"),
         project("blog"),
+        project("all:shop"),
+        project("all:blog"),
         project("registry.example:5000/shop"),
         project("shop", "docker/web"),
         project("blog", "docker/web"),
@@ -33,8 +35,10 @@ def test_different_projects_share_no_files() -> None:
     assert len(set(projects) - {""}) == len(projects)
 
 
-def test_a_new_tag_is_the_same_project() -> None:
-    assert project("shop:1") == project("docker.io/library/shop:2, shop") != ""
+def test_a_new_tag_is_the_same_project_if_it_has_a_remote() -> None:
+    remote = "https://git.example/shop"
+    assert project("shop:1", git=remote) == project("docker.io/library/shop:2, shop", git=remote) != ""
+    assert project("shop") == project("docker.io/library/shop:latest") != ""
 
 
 def test_a_deployment_and_its_dry_run_are_the_same_project() -> None:

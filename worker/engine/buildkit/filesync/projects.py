@@ -29,22 +29,23 @@ def identify_project(labels: Mapping[str, str], exporters: Sequence[Exporter], o
     `labels`: of the image. `options`: of the frontend.
     """
     service = [labels.get(label, "") for label in _COMPOSE_LABELS]
-    repositories = _find_repositories(exporters)
-    if BUILD_REPOSITORY in repositories:
+    source, path = (options.get(option, "") for option in _GIT_OPTIONS)
+    names = _find_names(exporters)
+    # Many projects give each build a new tag. But without a remote, only the tag tells `apps:shop` from `apps:blog`.
+    images = {name.familiar_name if source else name.familiar() for name in names}
+    if any(name.familiar_name == BUILD_REPOSITORY for name in names):
         # This is `shoal deploy`, whose Compose project is the stack. Its dry run has none of the image's own names,
         # and the deployment should find the files of the dry run.
-        repositories = set()
-    source, path = (options.get(option, "") for option in _GIT_OPTIONS)
-    if not (any(service) or repositories or source):
+        images = set()
+    if not (any(service) or images or source):
         return ""
-    return json.dumps([service, sorted(repositories), source, path])
+    return json.dumps([service, sorted(images), source, path])
 
 
-def _find_repositories(exporters: Sequence[Exporter]) -> set[str]:
-    """The image's names without their tags, because many projects give each build a new tag."""
-    repositories = set()
+def _find_names(exporters: Sequence[Exporter]) -> list[references.Reference]:
+    names = []
     for exporter in exporters:
         for name in exporter.attributes.get("name", "").split(","):
             with contextlib.suppress(InvalidArgument):  # the exporter reports an invalid name
-                repositories.add(references.parse(name.strip()).familiar_name)
-    return repositories
+                names.append(references.parse(name.strip()).tagged())
+    return names
