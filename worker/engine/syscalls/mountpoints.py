@@ -30,7 +30,7 @@ _PATH_MAX: Final = 4096
 
 
 class MountPoints:
-    """Those of one container. Create it before the first mount is attached, in a thread that ends with the work."""
+    """A container's mount points. Create it before any mount is attached, in a thread that ends with the work."""
 
     def __init__(self, root: int, ids: IdMap, inner_pid: int) -> None:
         """`ids`: those of the container's user namespace. `inner_pid`: its process, as its own /proc names it."""
@@ -111,7 +111,7 @@ def _read_link(parent: int, name: str) -> str | None:
         if error.errno in (errno.EINVAL, errno.ENOENT):
             return None
         raise
-    # The kernel knows those: links such as /proc/1/root, whose text is no path in the container, and `nosymfollow`.
+    # The kernel refuses links such as /proc/1/root, whose text is no path in the container, and `nosymfollow`.
     try:
         os.close(open_beneath(parent, name, os.O_PATH))
     except OSError as error:

@@ -23,7 +23,7 @@ _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442  # the same on every arc
 _OPEN_TREE_CLONE, _AT_FDCWD, _AT_EMPTY_PATH, _MOVE_MOUNT_F_EMPTY_PATH = 1, -100, 0x1000, 0x04
 _MOUNT_ATTR_IDMAP = 0x00100000
 _PR_GET_SECUREBITS, _PR_SET_SECUREBITS, _NO_SETUID_FIXUP = 27, 28, 4
-_SETGROUPS = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206, "armv7l": 206, "i686": 206}
+_SETGROUPS = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206}
 _TIMEOUT_S = 10.0
 
 
@@ -130,5 +130,5 @@ def _leave_groups() -> None:
     machine = os.uname().machine
     if machine in _SETGROUPS:
         syscall("setgroups", _SETGROUPS[machine], 0, None)
-    if os.getgroups():  # the number is unknown, or means another call to a 32-bit Python on a 64-bit kernel
+    if os.getgroups():  # the number is not known for this machine
         raise OSError(errno.ENOSYS, f"setgroups is not supported on {machine}")

@@ -1,4 +1,4 @@
-"""Differences that are meant. Each function checks the case and all three values, and its docstring is the reason."""
+"""Intended differences. Each function has the condition for one, and its docstring is the reason."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ def _is_mode_of_a_mount_point(_case: Case, found: Difference) -> bool:
     return found.subject.startswith("host file ") and found.release == f"{of_crun} {owner}"
 
 
-def _is_private_as_ever(_case: Case, found: Difference) -> bool:
+def _is_private_as_on_0_5_0(case: Case, found: Difference) -> bool:
     """Volumes, and the mounts below a `private` bind, get no later mounts of the host. That is so on 0.5.0 too, which
     lacks the mount in this case."""
     values = (found.ours, found.dockerd, found.release)
-    return found.subject.startswith("propagation ") and values == ("private", "master", None)
+    propagating = [mount for mount in case.mounts if {"slave", "rslave", "shared", "rshared"} & set(mount.options)]
+    is_requested = any(found.subject.endswith(f" {mount.place}") for mount in propagating)
+    return found.subject.startswith("propagation ") and values == ("private", "master", None) and not is_requested
 
 
 def _is_kept_in_the_user_namespace(case: Case, found: Difference) -> bool:
@@ -61,12 +63,12 @@ def _covers_a_bound_device(case: Case, found: Difference) -> bool:
     """The container sees its mount at /dev/random. In a user namespace, the runtimes bind their device over it."""
     subjects = [f"sees {index}" for index, mount in enumerate(case.mounts) if str(mount.place) == "/dev/random"]
     is_device = found.dockerd == found.release == "character special file 1:8"
-    return case.is_remapped and found.subject in subjects and is_device
+    return case.is_remapped and found.subject in subjects and is_device and found.ours is not None
 
 
 ACCEPTED = (
     _is_mode_of_a_mount_point,
-    _is_private_as_ever,
+    _is_private_as_on_0_5_0,
     _is_kept_in_the_user_namespace,
     _would_uncover_files,
     _is_refused_for_two_reasons,

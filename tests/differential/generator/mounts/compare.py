@@ -10,7 +10,7 @@ from typing import NamedTuple
 from tests import releases
 from tests.differential.generator.mounts.accepted import is_accepted
 from tests.differential.generator.mounts.cases import Case
-from tests.differential.generator.mounts.judge import Observation, find_differences
+from tests.differential.generator.mounts.judge import Observation, find_differences, find_faults
 from tests.differential.generator.mounts.observe import observe
 
 
@@ -36,6 +36,10 @@ def report(cases: Sequence[Case], ours: Mapping[str, Observation], references: R
     texts = {}
     for case in cases:
         differences = find_differences(ours[case.name], references.dockerd[case.name], references.release[case.name])
-        if lines := [f"    {found}" for found in differences if not is_accepted(case, found)]:
+        findings = [
+            *find_faults(case, ours[case.name]),
+            *(found for found in differences if not is_accepted(case, found)),
+        ]
+        if lines := [f"    {found}" for found in findings]:
             texts[case.name] = "\n".join([str(case), *lines])
     return texts
