@@ -65,9 +65,18 @@ class Scope(NamedTuple):
     stacks: str
     """A stack's name, or the beginning of names and `*`."""
     grants: tuple[str, ...] = ()
+    includes_prefix: bool = False
+    """`shop*` also covers `shop`."""
+
+    @classmethod
+    def of_pattern(cls, stacks: str) -> Scope:
+        """Returns what a new certificate with this pattern covers."""
+        return cls("", stacks, includes_prefix=stacks.endswith("*") and stacks[-2:-1].isalnum())
 
     def covers(self, stack: str) -> bool:
         """`*` stands for no underscore, because that separates a stack's name from those of its objects."""
+        if self.includes_prefix and f"{stack}*" == self.stacks:
+            return True
         return bool(stack) and _matches_pattern(self.stacks, "[A-Za-z0-9.-]+", stack)
 
     def has(self, wanted: str) -> bool:

@@ -68,6 +68,8 @@ class ApiClient(Record, frozen=True, kw_only=True):
     suspended_expiry: int = 0
     """After a restore, until an administrator resumes the certificate: the `expires_at` that it then gets back. That
     field is 0 meanwhile, so earlier releases refuse the certificate too."""
+    includes_prefix: bool = False
+    """As in `Scope`. Certificates from before release 0.7.0 lack it, so that an upgrade gives them no further stack."""
 
 
 class ClientBody(Api, kw_only=True):

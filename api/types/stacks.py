@@ -137,6 +137,8 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """By service, where it has the stack's stored values. None if the stack stored none."""
     builds: dict[str, dict[str, str]] = {}
     """By the ID of each image that a deployment has built for these services, a digest of each build argument."""
+    other_commits: dict[str, str] = {}
+    """By service, its commit if that is not `commit`, as after a deployment of only some services."""
 
 
 class LockBody(Api, kw_only=True):
@@ -205,6 +207,10 @@ class RevisionView(Api, kw_only=True):
     addresses: dict[str, str] = {}
     failure: Failure | None = None
     origin: Origin = Origin()
+    other_commits: dict[str, str] = {}
+
+    def commit_of(self, service: str) -> str:
+        return self.other_commits.get(service, self.commit)
 
 
 class StackHistory(Api, kw_only=True):

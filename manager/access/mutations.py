@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.rules.grants import check_grant, check_stacks
+from api.rules.grants import Scope, check_grant, check_stacks
 from api.types.access import (
     ADMIN,
     READER,
@@ -114,6 +114,7 @@ def _add_client(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
             expires_at=batch.now + life_ns,
             address=body.address,
             stack=body.stack,
+            includes_prefix=Scope.of_pattern(body.stack).includes_prefix,
             grants=_validate_grants(body.grants),
         )
     )

@@ -140,6 +140,7 @@ class StackApi:
                     addresses=revision.addresses,
                     failure=revision.failure,
                     origin=revision.origin,
+                    other_commits=revision.other_commits,
                 )
             )
             if specs:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -13,7 +13,6 @@ from api.types.dataplan import DataRequest, DataService
 from api.types.datarecords import DataRecord
 from api.types.objects import Service
 from api.types.stacks import Result, StackLock, StackRevision
-from api.types.swarm import IMAGE_ID_LABEL
 from api.types.values import StackValues
 from manager import canary
 from manager import operations as ops
@@ -22,7 +21,7 @@ from manager.data import records
 from manager.data.plan import admit
 from manager.spec import updatestatus
 from manager.spec.versionkey import initial_key
-from manager.stacks import history, locks, outcome
+from manager.stacks import history, locks, sources
 from manager.stacks.values import revisions as value_revisions
 from manager.stacks.values import uses as value_uses
 from manager.store.store import Batch, Store
@@ -96,7 +95,8 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     touched = {*(spec.name for spec in operation.services), *operation.removed}
     revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
     revision = replace(revision, worked=operation.worked, origin=operation.origin)
-    revision = replace(revision, builds=_builds_of(revision, revisions, operation))
+    revision = replace(revision, builds=sources.list_builds(revision, revisions, operation))
+    revision = replace(revision, other_commits=sources.list_other_commits(revision, revisions, operation))
     if values is not None:
         revision = replace(revision, uses=value_revisions.uses_of_new(values, revisions, present, operation))
     added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
@@ -114,18 +114,6 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store_and_prune_revisions(batch, added)
     return number
-
-
-def _builds_of(
-    revision: StackRevision, earlier: Sequence[StackRevision], operation: ops.BeginRevision
-) -> dict[str, dict[str, str]]:
-    """An image can run for longer than the revision that has built it is kept."""
-    known: dict[str, dict[str, str]] = {}
-    for stored in earlier:
-        known |= stored.builds
-    known |= operation.builds
-    images = {spec.task_template.container_spec.labels.get(IMAGE_ID_LABEL) for spec in revision.services}
-    return outcome.limit_builds({image: arguments for image, arguments in known.items() if image in images})
 
 
 def _validate_revision(operation: ops.BeginRevision, batch: Batch) -> None:

@@ -123,14 +123,17 @@ class View:
 
     def scopes_of(self, stack: str) -> list[Scope]:
         """Of the certificates that may deploy the stack, apart from administrators'."""
-        scopes = (Scope(client.id, client.stack, tuple(client.grants)) for client in self.all(ApiClient))
+        scopes = (
+            Scope(client.id, client.stack, tuple(client.grants), client.includes_prefix)
+            for client in self.all(ApiClient)
+        )
         return [scope for scope in scopes if scope.covers(stack)]
 
     def confining_patterns(self, stack: str) -> frozenset[str]:
         """Those of `Cluster.confined_stacks` that cover the stack."""
         cluster = self.cluster()
         patterns = cluster.confined_stacks if cluster is not None else []
-        return frozenset(pattern for pattern in patterns if Scope("", pattern).covers(stack))
+        return frozenset(pattern for pattern in patterns if Scope.of_pattern(pattern).covers(stack))
 
     def service_named(self, name: str) -> Service | None:
         return next(self._tables.rows["services"].find("name", name.lower()), None)

@@ -112,7 +112,7 @@ def test_a_team_deploys_from_fresh_clones_and_changes_no_value_by_accident(owner
     assert "Coffee" in wait_served(lab, "m2", HOST, roots).body
     assert production(owner) == rotated
 
-    job = Member(owner, "ci", "--stack shop --yes")
+    job = Member(owner, "ci", "--stack 'shop*' --yes")
     assert "shop is deployed" in run_ci_job(job)
     assert production(owner)[1] == rotated[1]
 

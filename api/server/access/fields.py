@@ -234,7 +234,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.Origin": Fields("Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues"),
     "stacks.RevisionView": Fields(
-        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin",
+        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits",
         Addresses=mask_options,
         Worked=mask_options,
     ),

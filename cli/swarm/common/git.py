@@ -28,6 +28,23 @@ def find_tracked(directory: Path, paths: Collection[str]) -> set[str] | None:
     return None if listed is None else set(listed.split("\0")) & set(paths)
 
 
+def find_modified(directory: Path, paths: Collection[str]) -> list[str]:
+    """Returns those of these tracked paths that differ from the last commit."""
+    if not paths:
+        return []
+    words = (
+        "--literal-pathspecs",
+        "diff",
+        "--no-ext-diff",
+        "--name-only",
+        "--diff-filter=M",
+        "--relative",
+        "-z",
+        "HEAD",
+    )
+    return sorted(set((_run(directory, *words, "--", *paths) or "").split("\0")) & set(paths))
+
+
 def list_missing(directory: Path, live: str, deployed: str) -> list[str]:
     """Returns the commits of `live` that `deployed` lacks, each with its subject, and the newest first."""
     # A stack's certificate writes the history, so its text must not become an option or a revision expression.

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from api.client.client import Client, segment
-from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
+from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
@@ -34,12 +34,12 @@ def name_of(client: Client, project: Project) -> str:
 
 
 def stores_values(client: Client, stack: str) -> bool:
-    """False also if the client may not ask, or if a manager is too old to know."""
+    """False also if a manager is too old to know. Raises Forbidden for a stack that the client may not use."""
     try:
         return call_with_retries(
             lambda: client.get(f"/swarm/stacks/{segment(stack)}/revisions", StackHistory)
         ).has_values
-    except (Forbidden, NotFound, NotSupported):
+    except (NotFound, NotSupported):
         return False
 
 

@@ -67,6 +67,7 @@ def main(words: Sequence[str]) -> str:
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
     if not first:
         lines += origin.format_rows(origin.describe(last.origin, last.commit))
+        lines += [f"{name} stays at the commit {commit}" for name, commit in last.other_commits.items() if commit]
     for change in changes:
         lines += [f"{change.verb} service {change.service}", *(f"    {line}" for line in change.differences)]
     if not changes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -53,10 +53,13 @@ def find_live(history: StackHistory) -> RevisionView | None:
     return deployed[-1] if deployed else None
 
 
-def list_lost_commits(directory: Path, history: StackHistory, commit: str) -> list[str]:
-    """Returns the live commits that a deployment of `commit` takes away, as far as git knows them."""
+def list_lost_commits(directory: Path, history: StackHistory, commit: str, services: Collection[str]) -> list[str]:
+    """Returns the live commits that these services lose if they get `commit`, as far as git knows them."""
     live = find_live(history)
-    return [] if live is None else git.list_missing(directory, live.commit, commit)
+    if live is None:
+        return []
+    running = sorted({live.commit_of(service) for service in services})
+    return list(dict.fromkeys(line for other in running for line in git.list_missing(directory, other, commit)))
 
 
 def describe_lost_commits(commits: Sequence[str]) -> list[str]:

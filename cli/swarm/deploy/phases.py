@@ -144,10 +144,10 @@ class FilePhases:
             output.note(differences.GENERAL)
         if stack.unselected:  # their warnings are not found again
             self._planner.warnings = sorted(self._planner.known_warnings)
-        if current:
-            self._planner.lost_commits = origin.list_lost_commits(
-                self._project.directory, history, self.revision.commit
-            )
+        updated = current.keys() & {service.spec.name for service in stack.services}
+        self._planner.lost_commits = origin.list_lost_commits(
+            self._project.directory, history, self.revision.commit, updated
+        )
         changes = self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
         if self._reader is None:
             self._mention_stored_values(history)
@@ -181,13 +181,11 @@ class FilePhases:
 
     def _record_promotion(self, promotion: Promotion) -> None:
         """The code is that of the other stack's commit, and only the settings are from this checkout."""
-        source, own = promotion.find_revision(), self.revision.commit
-        commit, subject = ("", "") if source is None else (source.commit, source.origin.subject)
+        own = self.revision.commit
+        commit, subject = promotion.find_commit()
         self.revision.commit = commit
         self.revision.origin = replace(self.revision.origin, subject=subject, images_from=promotion.source)
         self._planner.notes += promotion.notes
-        if source is None:
-            self._planner.notes.append(f"the images are not those of one revision of {promotion.source}")
         if commit and own and commit != own:
             self._planner.notes.append(
                 f"the images are from the commit {commit}, but this checkout, with the Compose file, is at {own}"

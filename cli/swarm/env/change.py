@@ -17,7 +17,7 @@ from api.rules.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import Origin, RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
-from api.types.values import Value, ValuesBody
+from api.types.values import Field, Value, ValuesBody
 from cli import output
 from cli.swarm.deploy import origin
 from cli.swarm.deploy.deployment import Deployment
@@ -29,6 +29,7 @@ from cli.swarm.deploy.plan.specstack import build_stack
 from cli.swarm.deploy.selection import select_services
 from cli.swarm.deploy.swarm import services_of
 from cli.swarm.deploy.values import requests
+from cli.swarm.deploy.values.fields import read_fields
 from cli.swarm.deploy.values.patch import Patch, find_password_files
 from cli.swarm.deploy.values.rollout import fetch_versions
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
@@ -111,6 +112,7 @@ class _Change:
         patch = Patch(history.present, self._keys, self._before.with_values(self._values), versions, history.present)
         revision = self._describe_revision(history)
         origin.print_heading(self._client.target.name, self._stack, origin.describe(revision.origin, revision.commit))
+        output.warn(*names.find_copies(self._before, self._keys))
         if patch.unknown:
             output.warn(f"not changed, because the imported project lacks them: {', '.join(patch.unknown)}")
         if patch.unapplied:
@@ -118,10 +120,10 @@ class _Change:
             services = sorted(set().union(*patch.unapplied.values()))
             return self._store_only(f"{_list(patch.unapplied)} can reach {', '.join(services)} only from the project")
         if not patch.users:
-            return self._store_only(f"no service uses {_list(self._keys)} yet")
+            return self._store_only(_describe_unused(self._keys, history.present))
         used = set(map(describe_key, patch.users))
         if unused := [key for key in self._keys if describe_key(key) not in used]:
-            output.note(f"no service uses {_list(unused)} yet, so that is only stored for the next deployment")
+            output.note(f"only stored for the next deployment, because {_describe_unused(unused, history.present)}")
         return self._roll_out(patch, history, revision)
 
     def _describe_revision(self, history: StackHistory) -> RevisionBody:
@@ -130,6 +132,7 @@ class _Change:
         source = replace(
             Origin() if live is None else live.origin,
             env_files=[],
+            images_from="",
             has_stored_values=True,
             changed_values=list(dict.fromkeys(map(describe_key, self._keys))),
         )
@@ -193,6 +196,16 @@ def _refuse_waiting_canary(changed: Sequence[ServiceSpec], history: StackHistory
                 f"nothing was changed, because the canary of {spec.name} waits. First run {output.program} promote "
                 f"{spec.name}, or docker service rollback {spec.name}"
             )
+
+
+def _describe_unused(keys: Sequence[Key], present: Sequence[ServiceSpec]) -> str:
+    variables = {name for spec in present for field, name in read_fields(spec) if field is Field.ENV}
+    if others := [key for key in keys if key[1] in variables]:
+        return (
+            f"the services have {_list(others)} from the Compose file, or from an env file that git tracks "
+            "(to override that file, write FILE:NAME)"
+        )
+    return f"no service uses {_list(keys)} yet"
 
 
 def _list(keys: Iterable[Key]) -> str:

@@ -18,6 +18,7 @@ from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from api.types.values import UNKNOWN_USES, Layout, ServiceUses, Value, ValuesBody, ValuesView
 from cli import output
+from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.lock import history_of, hold_lock
 from cli.swarm.deploy.model import Stack, Workstation, service_name
@@ -232,11 +233,19 @@ class _Import:
     def _complete_layout(self, checkout: Checkout, config: Mapping[str, Any]) -> Layout:
         paths = [path for path in (*checkout.env_files(), *list_secret_files(config)) if checkout.name_of(path)]
         tracked = {checkout.name_of(path) or "" for path in paths if not checkout.find_private([path])}
+        if not self._named and (modified := git.find_modified(checkout.root, tracked)):
+            # It may have a placeholder in git, and the real password only here.
+            raise InvalidArgument(
+                f"nothing was stored: git tracks {', '.join(modified)}, so other clones would deploy the committed "
+                "content, and not your changes. Commit them, or make the file private with git rm --cached"
+            )
         return replace(self._choice.layout, tracked=sorted(tracked))
 
     def _report(self, layout: Layout) -> None:
         profiles = f", with the profiles {', '.join(layout.profiles)}" if layout.profiles else ""
-        output.print_line(f"deploy {self._stack} from {', '.join(layout.files)}{profiles}")
+        output.print_line(f"record that {self._stack} is deployed from {', '.join(layout.files)}{profiles}")
+        if layout.tracked:
+            output.print_line(f"leave to git: {', '.join(layout.tracked)}")
         for value in self._values:
             before = self._before.data_of(value.key)
             if before != value.data:
@@ -248,11 +257,10 @@ class _Import:
                 f"name: {self._stack} to the Compose file"
             )
         if self._kept:
-            files = " ".join(dict.fromkeys(file for file, _ in self._kept))
             kept = ", ".join(map(describe_key, self._kept))
             output.warn(
-                f"these local values differ from the stored ones, which stay: {kept}. "
-                f"To replace them, run shoal env set, or shoal env import {files}"
+                f"these local values differ from those of {self._stack}, which stay: {kept}. If they are for another "
+                "stack, pass --stack. shoal env set changes a stored value"
             )
 
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from api.errors import InvalidArgument, NotFound
 from cli.parser import suggest_similar
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key, is_compose_setting
 
+COPY_BYTES_MIN: Final = 6
+"""A shorter value occurs in others by chance."""
 _NEW_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -49,7 +52,7 @@ def choose_keys(stored: Stored, text: str) -> list[Key]:
         )
     if is_compose_setting(name):
         raise InvalidArgument(f"cannot store {name}: a deployment takes no setting of Compose from the swarm")
-    if file and not stored.is_env_file(file) and file not in stored.layout.variable_files:
+    if file and not stored.is_env_file(file) and file not in (*stored.layout.variable_files, *stored.layout.tracked):
         raise InvalidArgument(f"no env file {file} is stored: shoal env ls lists the files")
     return [(file or _default_file(stored, name), name)]
 
@@ -63,3 +66,14 @@ def _default_file(stored: Stored, name: str) -> str:
         for uses in stored.uses.values()
     )
     return filled[0] if len(filled) == 1 and not is_referenced else file
+
+
+def find_copies(stored: Stored, keys: Collection[Key]) -> Iterator[str]:
+    """Yields a warning for each other variable that contains one of these values, as a URL contains a password."""
+    for key in keys:
+        data = (stored.data_of(key) or b"").strip()
+        if len(data) < COPY_BYTES_MIN:
+            continue
+        for other in sorted(stored.latest.values(), key=lambda value: value.key):
+            if other.name and other.key not in keys and data in (other.data or b""):
+                yield f"{other.name} contains the earlier value of {describe_key(key)}, and does not change with it"

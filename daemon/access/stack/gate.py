@@ -148,7 +148,7 @@ class ScopeGate:
     async def required_grants(self, stacks: str) -> StackNeeds:
         """What the running stacks have beyond a scope without grants."""
         check_stacks(stacks)
-        owner = Ownership(await self._manager().current_view(), Scope("", stacks))
+        owner = Ownership(await self._manager().current_view(), Scope.of_pattern(stacks))
         images, collected = ScopedImages(lambda: owner, self._index, self._registries), StackNeeds()
         objects: list[Service | SwarmNetwork | Secret | Config] = [
             *owner.view.all(Service),

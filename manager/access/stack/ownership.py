@@ -79,7 +79,7 @@ class Ownership:
     def of_client(cls, view: View, name: str) -> Ownership:
         """Raises Forbidden."""
         client = client_of(view, name)
-        return cls(view, Scope(name, client.stack, tuple(client.grants)))
+        return cls(view, Scope(name, client.stack, tuple(client.grants), client.includes_prefix))
 
     def owns(self, labels: Mapping[str, str]) -> bool:
         return self.scope.covers(stack_of(labels))
@@ -143,7 +143,7 @@ class Ownership:
         # Another certificate's pattern may include this scope's stacks. Both clients then have them.
         if self.scope.covers(stack):
             return stack.lower() in self._other_stacks
-        return any(Scope("", other).covers(stack.lower()) for other in self._other_stacks)
+        return any(Scope.of_pattern(other).covers(stack.lower()) for other in self._other_stacks)
 
     def owns_volume(self, source: str) -> bool:
         """Stricter than `may_name`, because the volume may exist on a node, with data."""

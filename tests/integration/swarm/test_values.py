@@ -124,7 +124,7 @@ def test_a_failed_set_is_undone_and_a_rollback_keeps_the_present_values(shop):
     shop.command("rollback")
     variables = shop.variables("web")
     assert (variables["API_KEY"], variables["VERSION"], shop.env("get", "API_KEY")) == ("two", "2", "two\n")
-    shop.command("rollback", "1")
+    assert "stay as they are now, and not as in revision 1: API_KEY" in shop.command("rollback", "1")
     variables = shop.variables("web")
     assert (variables["API_KEY"], variables["VERSION"]) == ("two", "1")
 
@@ -154,7 +154,7 @@ def test_files_that_are_imported_one_by_one_use_the_stored_variables(ann):
     bob = ann.clone("bob")
     bob.write({".env": "PASSWORD=dev\n", "worker.env": "URL=db://${PASSWORD}\n"})
     assert "change" not in bob.env("import", "worker.env")
-    bob.env("set", "API_KEY=two")
+    assert "URL contains the earlier value of PASSWORD" in bob.env("set", "API_KEY=two", "PASSWORD=new")
     bob.deploy()
     assert (bob.variables("web")["API_KEY"], bob.variables("worker")["SLOT"]) == ("two", "1")
     assert bob.containers()["worker"] == before["worker"]
@@ -168,7 +168,10 @@ def test_bad_input_changes_nothing(ann):
     ann.write({"token.bin": "x" * 600_000})
     assert "larger than" in ann.env("import", status=1)
     assert "stores no values" in ann.env("ls", "--stack=shop", status=1)
+    ann.commit({"token.bin": "placeholder"})
     ann.write(PRIVATE)
+    assert "git tracks token.bin" in ann.env("import", status=1)
+    ann.git("rm", "-q", "--cached", "token.bin")
     ann.env("import")
     listed = ann.env("ls", "--json")
     refused = {
@@ -247,8 +250,9 @@ secrets: {{key: {{environment: KEY}}}}
     for pair in ("SIZE=10", "PORT=18481"):
         assert "stored for the next deployment" in bob.env("set", pair)
     assert bob.containers() == changed
-    bob.deploy()
-    assert bob.variables("cache")["SIZE"] == "10"
+    bob.env("set", "defaults.env:COLOR=blue")
+    assert "SIZE: bob@" in bob.deploy()
+    assert (bob.variables("cache")["SIZE"], bob.variables("web")["COLOR"]) == ("10", "blue")
     assert bob.api.ok("GET", "/services/shop_web")["Spec"]["EndpointSpec"]["Ports"][0]["PublishedPort"] == 18481
 
 
@@ -284,6 +288,7 @@ services:
     <<: *base
     build: {{context: ., args: [FLAVOR], secrets: [npm]}}
     environment: {{STAGE: "${{STAGE}}"}}
+  cache: {{<<: *base, image: busybox}}
 secrets: {{npm: {{file: npm.txt}}}}
 """
 DOCKERFILE = "FROM busybox\nARG FLAVOR\nRUN --mount=type=secret,id=npm cp /run/secrets/npm /npm\nCOPY page /page\n"
@@ -301,6 +306,8 @@ def test_staging_is_promoted_exactly_and_a_plan_names_the_commits_that_it_takes_
     bob.commit({"page": "3"})
     bob.deploy("shop-staging")
     bob.command("rollback", "shop-staging")
+    bob.replace("compose.yaml", "image: busybox}", "image: busybox, user: '1'}")
+    bob.deploy("shop-staging", "cache")
 
     assert f"the images are from the commit {second}" in bob.deploy("shop", "--images-from=shop-staging")
     assert (bob.read("web", "/page"), bob.variables("web")["STAGE"]) == (b"2", "production")
@@ -311,6 +318,8 @@ def test_staging_is_promoted_exactly_and_a_plan_names_the_commits_that_it_takes_
     ann.git("fetch", "-q", str(bob.directory))
     assert f"commit {second} Show page 2 will no longer be deployed" in ann.deploy("--dry-run")
     assert "no longer be deployed" not in bob.deploy("--dry-run")
+    ann.deploy("shop", "cache")
+    assert f"commit {second} Show page 2 will" in ann.deploy("--dry-run"), "web still has that commit"
 
     bob.env("set", "FLAVOR=mint")
     assert "built with another FLAVOR" in bob.deploy("shop", "--images-from=shop-staging", status=1)

@@ -41,6 +41,17 @@ def test_a_pattern_covers_previews_only():
     assert list(filter(Scope("ci", "shop-pr-*").covers, stacks)) == ["shop-pr-1"]
 
 
+async def test_only_a_new_certificate_also_covers_the_beginning_of_its_pattern(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.manager.access.add(
+            "both", ClientBody(role="stack", stack="shop*", request=new_key()[1], address="m")
+        )
+        scope = Ownership.of_client(world.manager.store.view(), "both").scope
+    assert list(filter(scope.covers, ["shop", "shop-staging", "sho", "shop_eu"])) == ["shop", "shop-staging"]
+    assert not Scope("earlier", "shop*").covers("shop")
+    assert not Scope.of_pattern("shop-pr-*").covers("shop-pr-")
+
+
 def test_a_grant_of_a_system_path_counts_as_root_access():
     paths = ["/", "/var", "/var/run/docker.sock:ro", "//etc", "/home/ann", "/srv/{{.Service.Labels.a}}"]
     assert all(equals_root(f"bind:{path}") for path in paths)

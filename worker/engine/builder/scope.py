@@ -76,6 +76,8 @@ def download_grant(address: str) -> str:
 def mark(scope: Scope) -> str:
     """Ends the recorded command of each step, and the key of each cache mount. So a scope shares no cache with others,
     and its images say whose they are."""
+    if scope.includes_prefix:  # it has one more stack than an earlier certificate with the same pattern
+        return f"#(stack {scope.stacks} {scope.stacks.removesuffix('*')})"
     return f"#(stack {scope.stacks})"
 
 

@@ -56,7 +56,8 @@ class Promotion:
         self._services = services_of(client, source)
         if not self._services:
             raise NotFound(f"nothing was deployed: {FLAG} names {source}, but the swarm has no such stack")
-        self._builds: set[str] = set()
+        self._builds: dict[str, str] = {}
+        """The chosen ones, by the other stack's service."""
         self.notes: list[str] = []
 
     def choose_builds(self, stack: Stack, arguments: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
@@ -74,24 +75,29 @@ class Promotion:
             reason = self._why_refused(other, arguments.get(image, {}))
             if not reason:
                 build = self._services[other].spec.task_template.container_spec.labels[IMAGE_ID]
+                self._builds[other] = build
                 if builds.setdefault(image, build) != build:
                     reason = f"shares the image {image} with a service that runs another build in {self.source}"
             if reason:
                 refusals.append(f"{service.spec.name}: {reason}")
         if refusals:
             raise refusal(f", because the images of {self.source} cannot be taken", refusals)
-        self._builds = set(builds.values())
         return builds
 
-    def find_revision(self) -> RevisionView | None:
-        """After `choose_builds`: the revision that has deployed all of them. After a failure there may be none."""
+    def find_commit(self) -> tuple[str, str]:
+        """After `choose_builds`: the commit of those images, and its subject. Both are empty if there are several."""
         deployed = [revision for revision in self.history.revisions if revision.result is not Result.FOUND]
-        # A failed revision also lists the builds that it has left alone.
-        for revision in sorted(deployed, key=lambda revision: (revision.result.is_good, revision.number), reverse=True):
-            labels = (spec.task_template.container_spec.labels for spec in revision.services)
-            if self._builds <= {container.get(IMAGE_ID) for container in labels}:
-                return revision
-        return None
+        # A failed revision also lists the builds that it has left alone, so a good one comes first.
+        deployed.sort(key=lambda revision: (revision.result.is_good, revision.number), reverse=True)
+        commits = {_find_commit_of(service, build, deployed) for service, build in self._builds.items()}
+        if not self._builds:
+            commits = {revision.commit for revision in deployed[:1]}
+        if len(commits) > 1:
+            listed = ", ".join(sorted(commit or "an unknown one" for commit in commits))
+            self.notes.append(f"the images of {self.source} are from several commits, so none is recorded: {listed}")
+            return "", ""
+        commit = next(iter(commits), "")
+        return commit, next((revision.origin.subject for revision in deployed if revision.commit == commit), "")
 
     def _counterpart(self, stack: Stack, service: StackService) -> str:
         return self.source + service.spec.name.removeprefix(stack.name)
@@ -140,6 +146,14 @@ class Promotion:
             service.spec, replace(container, image=running.image, labels=container.labels | build)
         )
         return True
+
+
+def _find_commit_of(service: str, build: str, revisions: Sequence[RevisionView]) -> str:
+    for revision in revisions:
+        for spec in revision.services:
+            if spec.name == service and spec.task_template.container_spec.labels.get(IMAGE_ID) == build:
+                return revision.commit_of(service)
+    return ""
 
 
 def _has_image_of_file(spec: ServiceSpec) -> bool:

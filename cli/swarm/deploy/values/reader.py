@@ -13,11 +13,12 @@ from api.types.stacks import StackHistory
 from api.types.values import Field, Layout, ServiceUses
 from cli.swarm.common.compose import FILE_NAMES, Project
 from cli.swarm.deploy.model import Stack, Workstation
+from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.values import returns, templates, trust
 from cli.swarm.deploy.values.checkout import Checkout, list_secret_files
 from cli.swarm.deploy.values.fields import with_fields
-from cli.swarm.deploy.values.stored import Stored, is_compose_setting
+from cli.swarm.deploy.values.stored import Stored, describe_key, is_compose_setting
 from cli.swarm.deploy.values.uses import find_uses
 
 CONFIRM: Final = "Check each one with shoal env get. To confirm it, an administrator stores it again with shoal env set"
@@ -168,7 +169,18 @@ class Reader:
                 f"Store the right one with shoal env set {hand_set[0][1]}, and deploy again. shoal env get prints the "
                 "stored value, and docker service inspect the live one",
             )
+        self._note_pending(history)
         return uses
+
+    def _note_pending(self, history: StackHistory) -> None:
+        """The plan hides values, so it could not show that a colleague has stored one for this deployment."""
+        live = find_live(history)
+        if live is None:
+            return
+        for key, value in sorted(self.stored.latest.items()):
+            is_change = len(self.stored.versions_of(key)) > 1 and not value.revision
+            if is_change and self.stored.was_stored_since(key, live.time):
+                self.notes.append(f"{describe_key(key)}: {value.user} has changed it since the last deployment")
 
 
 def require_confirmed_layout(stack: str, stored: Stored, root: Path, args: argparse.Namespace) -> None:

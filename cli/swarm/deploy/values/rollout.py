@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from datetime import datetime
 from functools import partial
 
 from api.client.client import Client
@@ -15,7 +14,6 @@ from api.types.swarm import ServiceSpec
 from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo
 from api.types.values import Value
-from base.clock import rfc3339nano
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.model import SOURCE, STACK, File
 from cli.swarm.deploy.plan.revert import is_migration
@@ -58,6 +56,16 @@ class ValuesOfRollback:
         patch = Patch(others, stored.latest, stored, fetch_versions(client, info, stack), history.present)
         self.specs = [*patch.specs, *filter(is_migration, specs)]
         self.new_files: list[File] = patch.new_files
+        changed = {spec.name for spec in patch.specs if spec not in others}
+        kept = [
+            key for key, users in patch.users.items() if users & changed and stored.was_stored_since(key, target.time)
+        ]
+        kept = sorted(set(kept) - patch.unapplied.keys() - {value.key for value in self.returned})
+        if names := [describe_key(key) for key in kept if len(stored.versions_of(key)) > 1]:
+            self.notes.append(
+                f"these values stay as they are now, and not as in revision {target.number}: {', '.join(names)}. "
+                "shoal env get NAME --previous prints an earlier one"
+            )
         self.notes += _describe_unapplied(patch, stored, target)
 
 
@@ -67,14 +75,10 @@ def _describe_unapplied(patch: Patch, stored: Stored, target: RevisionView) -> l
         for service in patch.unknown
     ]
     for key, services in sorted(patch.unapplied.items()):
-        if not _was_stored_before(stored.latest[key], target) or not target.origin.has_stored_values:
+        if stored.was_stored_since(key, target.time) or not target.origin.has_stored_values:
             notes += [
                 f"{service}: gets the {describe_key(key)} of revision {target.number}, because the stored value cannot "
                 "be put into that revision. The next deployment applies it"
                 for service in sorted(services)
             ]
     return notes
-
-
-def _was_stored_before(value: Value, revision: RevisionView) -> bool:
-    return bool(value.time) and datetime.fromisoformat(rfc3339nano(value.time)) < datetime.fromisoformat(revision.time)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.rules.values import check_layout, check_path, check_value, latest
 from api.types.values import Part, Use, Value, ValuesView
+from base.clock import rfc3339nano
 
 Key = tuple[str, str]
 """A file and a variable in it. The variable is empty for a secret's file."""
@@ -44,6 +46,11 @@ class Stored:
     def versions_of(self, key: Key) -> list[Value]:
         """The oldest first."""
         return [value for value in self.view.values if value.key == key]
+
+    def was_stored_since(self, key: Key, time: str) -> bool:
+        """`time`: of a revision."""
+        stored_at = self.latest[key].time
+        return not stored_at or datetime.fromisoformat(rfc3339nano(stored_at)) >= datetime.fromisoformat(time)
 
     def is_env_file(self, file: str) -> bool:
         return file in self.view.env_files
