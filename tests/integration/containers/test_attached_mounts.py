@@ -287,3 +287,10 @@ def test_a_mount_point_is_made_with_the_rights_of_the_containers_root(api, sourc
     else:
         assert "permission denied" in response.message
         assert set(visible.rglob("*")) == before
+
+
+def test_a_mount_at_a_link_does_not_hide_one_below_the_links_target(api, source):
+    path, visible = source
+    mounts = {"Binds": [f"{path}:/b/data"], "Tmpfs": {"/var/to-b": ""}}
+    assert run_with_links(api, {"var/to-b": "/b"}, "echo row >/b/data/row", **mounts) == ""
+    assert (visible / "row").read_text() == "row\n"
