@@ -54,12 +54,15 @@ def source(api, host):
     api.clear()
 
 
-def run_with_links(api, links, script, **host_config):
-    """Run a script in a container whose root has these symbolic links."""
+def image_with_links(api, links):
     plain = api.create("")
     api.ok("PUT", f"/containers/{plain}/archive", tar(("b/file", b""), *links.items()), path="/")
-    image = api.ok("POST", "/commit", container=plain)["Id"]
-    return api.output("sh", "-c", f"{{ {script}; }} 2>&1; true", Image=image, host=host_config)
+    return api.ok("POST", "/commit", container=plain)["Id"]
+
+
+def run_with_links(api, links, script, **host_config):
+    """Run a script in a container whose root has these symbolic links."""
+    return api.output("sh", "-c", f"{{ {script}; }} 2>&1; true", Image=image_with_links(api, links), host=host_config)
 
 
 def start_error(api, **host_config):
@@ -294,3 +297,13 @@ def test_a_mount_at_a_link_does_not_hide_one_below_the_links_target(api, source)
     mounts = {"Binds": [f"{path}:/b/data"], "Tmpfs": {"/var/to-b": ""}}
     assert run_with_links(api, {"var/to-b": "/b"}, "echo row >/b/data/row", **mounts) == ""
     assert (visible / "row").read_text() == "row\n"
+
+
+def test_a_copy_goes_to_the_mount_that_the_container_sees_behind_a_link(api, source):
+    path, visible = source
+    binds = [f"{path}:/b/data", "outer:/var/to-b"]
+    container = api.create("", "true", Image=image_with_links(api, {"var/to-b": "/b"}), host={"Binds": binds})
+    api.ok("POST", f"/containers/{container}/start")
+    api.ok("POST", f"/containers/{container}/wait")
+    api.ok("PUT", f"/containers/{container}/archive", tar(("row", b"copied")), path="/b/data")
+    assert (visible / "row").read_text() == "copied"

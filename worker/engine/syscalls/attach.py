@@ -9,14 +9,13 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import errno
-import itertools
 import os
 import posixpath
 import re
 import stat
 from collections.abc import Iterator, Sequence
 from functools import partial
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -26,6 +25,7 @@ from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.pathcalls import DISCONNECTED
 from worker.engine.idmap import IdMap
+from worker.engine.syscalls.mountorder import order_by_links
 from worker.engine.syscalls.mountpoints import MountPoints, read_inner_pid
 from worker.engine.syscalls.mounts import MountAttr, umount
 from worker.engine.syscalls.threads import run_in_new_thread
@@ -124,7 +124,8 @@ def attach_all(pid: int, root: str, attachments: Sequence[Attachment], devices: 
             host_proc = stack.enter_context(open_descriptor("/proc/self/fd", os.O_PATH))
             _enter_mount_namespace(pid)
             top = stack.enter_context(open_descriptor(root, os.O_PATH | os.O_DIRECTORY))
-            clones = _clone_sources(top, _order_by_links(top, attachments, host_proc), devices, stack)
+            ordered = order_by_links(top, attachments, lambda attachment: attachment.destination, host_proc)
+            clones = _clone_sources(top, ordered, devices, stack)
             _attach_clones(top, clones, MountPoints(top, ids, inner_pid), host_proc)
 
     run_in_new_thread("attach", enter_and_attach)
@@ -136,28 +137,6 @@ def _enter_mount_namespace(pid: int) -> None:
     with open_descriptor(f"/proc/{pid}/ns/mnt") as namespace:
         check(libc.setns(namespace, _CLONE_NEWNS), "setns")
     os.umask(0o022)
-
-
-def _order_by_links(top: int, attachments: Sequence[Attachment], host_proc: int) -> list[Attachment]:
-    """Among destinations of one depth, put those first that a link of the image leads upwards. Most images link
-    /var/run to /run, so a mount there would hide one at /run/postgresql."""
-    top_path = os.readlink(str(top), dir_fd=host_proc)
-
-    def find_real_depth(attachment: Attachment) -> int:
-        path = PurePosixPath(attachment.destination)
-        for missing, existing in enumerate((path, *path.parents)):
-            with contextlib.suppress(OSError), closing_fd(open_in_root(top, str(existing), os.O_PATH)) as found:
-                return _depth_of(os.readlink(str(found), dir_fd=host_proc).removeprefix(top_path)) + missing
-        return _depth_of(attachment.destination)
-
-    ordered = []
-    for _, peers in itertools.groupby(attachments, key=lambda attachment: _depth_of(attachment.destination)):
-        ordered += sorted(peers, key=find_real_depth)
-    return ordered
-
-
-def _depth_of(path: str) -> int:
-    return path.rstrip("/").count("/")
 
 
 def _clone_sources(

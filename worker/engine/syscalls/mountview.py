@@ -17,6 +17,7 @@ from base.libc import check, last_error, libc, syscall
 from worker.engine.files.descriptors import closing_fd, open_descriptor
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
+from worker.engine.syscalls.mountorder import order_by_links
 from worker.engine.syscalls.threads import run_in_new_thread
 
 CLONE_NEWNS = 0x00020000
@@ -69,7 +70,9 @@ def _build_view(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
         mounts.make_private(Path("/"), recursive=True)
         mounts.bind(root, root, recursive=False)
         with open_descriptor(root, os.O_PATH | os.O_DIRECTORY) as top:
-            mounted = frozenset(filter(None, [_attach_graft(top, graft) for graft in grafts]))
+            with open_descriptor("/proc/self/fd", os.O_PATH) as host_proc:
+                ordered = order_by_links(top, grafts, lambda graft: graft.target, host_proc)
+            mounted = frozenset(filter(None, [_attach_graft(top, graft) for graft in ordered]))
             if readonly:
                 mounts.make_readonly(top)
             _leave_the_rest(top)
