@@ -175,6 +175,27 @@ def test_a_task_on_standby_gets_only_second_tries_and_no_sticky_session(run: Run
     run(test)
 
 
+def test_a_second_try_does_not_return_a_task_on_standby_to_the_balancing(run: Run) -> None:
+    """HAProxy would also keep it there after its deletion, and crash."""
+
+    async def test(node: Node) -> None:
+        async with programs(node) as asked:
+            await node.apply(shop(11, 21))
+            pid = node.pid
+            await node.apply(shop(21, standby=(11,)))
+            assert await node.curl(f"{URL}/v1.js") == "11 200"
+            asked.clear()
+            assert await count_ok(node, f"{URL}/?[1-6]") == 6
+            for _ in ("disables the server", "deletes it"):
+                await node.apply(shop(21))
+                await node.proxy._reconcile(check=True)
+            assert await count_ok(node, f"{URL}/?[1-6]") == 6
+            assert asked == [21] * 12
+            assert node.pid == pid
+
+    run(test)
+
+
 def test_both_tries_pass_the_rules_of_the_route_and_count_once_for_its_limit(run: Run) -> None:
     async def test(node: Node) -> None:
         async with programs(node) as asked:

@@ -63,6 +63,11 @@ def test_second_tries_are_spread_over_the_newest_other_version() -> None:
     assert pair_servers(versions, {"c1": 3, "c2": 3}) == {}
 
 
+def test_two_canaries_ask_the_version_that_has_most_tasks() -> None:
+    versions = {"a1": 1, "a2": 1, "b1": 2, "c1": 3}
+    assert pair_servers(versions, versions) == {"a1": "c1", "a2": "c1", "b1": "a1", "c1": "a2"}
+
+
 def updating(labels: dict[str, str], template=V2) -> tuple[Service, list[Task]]:
     """Slot 2 has an old task, and since second 100 a new one. Slot 1 is done."""
     config, status = UpdateConfig(order="start-first", monitor=5 * NS), UpdateStatus(state="updating", started_at=NS)

@@ -23,8 +23,9 @@ MISSES: Final = "misses.map"
 """From the first try to the second: the server that lacked the file, by the ID of the request."""
 MARK: Final = "|versions"
 """Ends the value of a route whose service runs several versions."""
-NO_TRAFFIC: Final = "weight 0"
-"""For a server that only gets second tries."""
+NO_TRAFFIC: Final = "backup"
+"""For a server that only gets second tries. Not `weight 0`: with `leastconn`, HAProxy 2.6 and 3.0 balance over such an
+added server after its first request, and crash once it has been deleted."""
 
 DETOUR_RULE: Final = (
     f"  use_backend {NAME} if {{ var(txn.route) -m end {MARK} }} METH_GET {{ path -i -m end {' '.join(EXTENSIONS)} }}"
@@ -99,8 +100,9 @@ def pair_servers(versions: Mapping[str, int], reachable: Mapping[str, int]) -> d
         return {}
     pairs = {}
     for position, (server, version) in enumerate(versions.items()):
-        # With three versions, the two newest ones have served the most recent pages.
-        others = by_version[max(other for other in by_version if other != version)]
+        # With three versions, the one with the most tasks has served the most pages. A canary asks that one.
+        _, chosen = max((len(servers), other) for other, servers in by_version.items() if other != version)
+        others = by_version[chosen]
         pairs[server] = others[position % len(others)]
     return pairs
 
