@@ -84,6 +84,7 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     added = []
     if history.is_unrecorded(present, revisions):
         new_revision = history.with_services(history.new_revision(stack, number, now, Result.FOUND), present)
+        new_revision = replace(new_revision, other_commits=sources.list_found_commits(new_revision, revisions))
         if values is not None:
             new_revision = replace(new_revision, uses=value_uses.of_present(values, revisions, present))
         added.append(replace(new_revision, unpromoted=history.waiting_canaries(batch.view, stack)))

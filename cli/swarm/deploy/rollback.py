@@ -74,12 +74,14 @@ def main(words: Sequence[str]) -> str:
             else:
                 planner.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
             new_files: list[File] = []
+            returns_values = False
             if history.has_values:
                 values = ValuesOfRollback(client, info, args.name, history, target, specs)
                 specs, new_files = values.specs, values.new_files
                 planner.notes += values.notes
                 body = ValuesBody(values=values.returned)
-                if values.returned:
+                returns_values = bool(values.returned)
+                if returns_values:
                     deployment.store_values = partial(requests.write, client, args.name, lock, body)
             specs, notes = passwords.with_present_files(
                 specs, history.present, _fetch_secret_base_names(client, args.name, new_files), recorded
@@ -91,6 +93,15 @@ def main(words: Sequence[str]) -> str:
             if args.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
             changes = planner.plan_return(specs, services_of(client, args.name), keep_count, new_files=new_files)
+            last = history.revisions[-1]
+            undoes_nothing = not changes.lines and not returns_values
+            if args.revision is None and last.result.is_good and last.origin.changed_values and undoes_nothing:
+                # A rollback without a change leaves no revision, so a second one would not go further back.
+                raise InvalidArgument(
+                    f"nothing was rolled back: revision {last.number} has only set "
+                    f"{', '.join(last.origin.changed_values)}, which stays. To undo an earlier release, name a "
+                    f"revision of {output.program} history {args.name}"
+                )
             return deployment.carry_out(changes, RevisionBody(commit=target.commit, origin=source))
 
 

@@ -34,6 +34,7 @@ from cli.swarm.deploy.values.patch import Patch, find_password_files
 from cli.swarm.deploy.values.rollout import fetch_versions
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
 from cli.swarm.env import names
+from cli.swarm.env.jobs import with_waits_for_jobs
 from cli.swarm.env.reading import stack_of
 
 
@@ -149,13 +150,14 @@ class _Change:
 
     def _roll_out(self, patch: Patch, history: StackHistory, revision: RevisionBody) -> str:
         current = services_of(self._client, self._stack)
-        changed = [spec for spec in patch.specs if spec not in history.present]
+        specs = with_waits_for_jobs(self._stack, patch.specs, history)
+        changed = [spec for spec in specs if spec not in history.present]
         _refuse_waiting_canary(changed, history)
         # A command that was interrupted has left the rollout of these services without a verdict.
         users = set().union(*patch.users.values())
         updating = {name for name in users if current[name].update_state == "updating"}
         updating -= {spec.name for spec in history.promoted}
-        whole = replace(build_stack(self._stack, patch.specs, patch.specs, patch.new_files), is_patch=True)
+        whole = replace(build_stack(self._stack, specs, specs, patch.new_files), is_patch=True)
         stack = select_services(whole, {*(spec.name for spec in changed), *updating})
         if not stack.services:
             if not self._args.dry_run:
@@ -164,14 +166,19 @@ class _Change:
         deployment = Deployment(self._client, self._stack, self._lock, self._args)
         deployment.planner.declared_in = history.revisions[-1].number if history.revisions else 1
         deployment.store_values = partial(self._write, self._values)
-        deployment.restore_values = partial(self._restore, history.present)
+        deployment.restore_values = partial(self._restore, patch, history.present)
         return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
 
-    def _restore(self, present: Sequence[ServiceSpec], failed: Changes) -> list[str]:
+    def _restore(self, patch: Patch, present: Sequence[ServiceSpec], failed: Changes) -> list[str]:
         """Returns a report. The new values become the previous ones, because a job may have used them."""
-        kept = find_password_files(present, self._before) & set(self._keys)
+        passwords = find_password_files(present, self._before) & set(self._keys)
+        # A route keeps the passwords that it has got. A file that has reached none goes back like any other value.
+        kept = {key for key in passwords if patch.users.get(key, set()) & failed.submitted.keys()}
         returning = [key for key in self._keys if key not in kept]
         report = [f"{_list(kept)} keeps its new content, so that no revoked password becomes valid"] if kept else []
+        for key in sorted(passwords):
+            if unchanged := ", ".join(sorted(patch.users.get(key, set()) - failed.submitted.keys())):
+                report.append(f"the earlier passwords still work for {unchanged}: set {describe_key(key)} again")
         jobs = sorted(name for name, spec in failed.submitted.items() if is_migration(spec))
         if jobs:
             report.append(f"these jobs have already run with the new values: {', '.join(jobs)}")

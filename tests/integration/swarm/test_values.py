@@ -10,6 +10,7 @@ import pytest
 from tests.integration.shoald import running
 from tests.releases import START, V0_6_0, unpack
 from tests.support.team import Clone
+from tests.support.users import SHA512
 
 pytestmark = pytest.mark.root
 
@@ -132,6 +133,47 @@ def test_a_failed_set_is_undone_and_a_rollback_keeps_the_present_values(shop):
     assert "no earlier values" in shop.env("get", "API_KEY", "--previous", status=1)
     shop.env("set", "API_KEY=four")
     assert shop.variables("web")["API_KEY"] == "four"
+
+
+MIGRATED = f"""{BASE}
+services:
+  migrate:
+    image: busybox
+    command: [sh, -c, '[ "$$DB" != bad ] && [ "$$DB" != worse ]']
+    environment: {{DB: "${{DB}}"}}
+    deploy: {{mode: replicated-job, restart_policy: {{condition: none}}}}
+  web:
+    <<: *base
+    environment: {{DB: "${{DB}}"}}
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+    labels:
+      shoal.http.host: shop.test
+      shoal.http.port: "80"
+      shoal.http.tls: "off"
+      shoal.http.basic-auth: "secret:admins"
+      shoal.port-check: "false"
+secrets:
+  admins: {{file: admins.txt}}
+"""
+
+
+def test_a_failed_job_holds_back_each_set_and_passwords_are_reported_as_they_are(ann):
+    bob, eve = SHA512, SHA512.replace("bob:", "eve:")
+    ann.commit({"compose.yaml": MIGRATED})
+    ann.write({".env": "DB=one\n", "admins.txt": bob})
+    ann.env("import")
+    ann.deploy()
+    web = ann.containers()["web"]
+    ann.env("set", "DB=bad", status=1)
+    output = ann.env("set", "DB=worse", f"admins.txt={eve}", status=1)
+    assert ann.containers()["web"] == web
+    assert "the earlier passwords still work for shop_web" in output
+    assert ann.env("get", "admins.txt") == bob
+
+    ann.env("set", f"admins.txt={eve}")
+    assert "has only set admins.txt, which stays" in ann.command("rollback", status=1)
+    ann.command("history", "--clear")
+    ann.deploy("--dry-run")  # the job's spec still has the value that has failed
 
 
 def test_a_deployment_does_not_undo_a_value_that_was_set_by_hand(shop):
@@ -320,6 +362,10 @@ def test_staging_is_promoted_exactly_and_a_plan_names_the_commits_that_it_takes_
     assert "no longer be deployed" not in bob.deploy("--dry-run")
     ann.deploy("shop", "cache")
     assert f"commit {second} Show page 2 will" in ann.deploy("--dry-run"), "web still has that commit"
+    ann.docker("service", "update", "-d", "--label-add=hot=fix", "shop_cache")
+    ann.env("set", "STAGE=live")
+    assert ": found" in ann.command("rollback")
+    assert f"commit {second} Show page 2 will" in ann.deploy("--dry-run"), "also in a state that no deployment has made"
 
     bob.env("set", "FLAVOR=mint")
     assert "built with another FLAVOR" in bob.deploy("shop", "--images-from=shop-staging", status=1)

@@ -10,6 +10,7 @@ from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.values import ServiceUses, Value
 from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.values import templates
 from cli.swarm.deploy.values.fields import FILES, FieldKey, read_fields
 from cli.swarm.deploy.values.stored import Key, Stored
@@ -50,7 +51,8 @@ def find_hand_set(
 ) -> Iterator[tuple[str, str]]:
     """Yields each service and variable for which another command has set a value that the deployment would replace.
     That may be a new key, of which the swarm would keep no other copy."""
-    present = {spec.name: read_fields(spec) for spec in history.present}
+    # No job is rolled back, so its spec may have a value that has failed. It has no task that still needs one.
+    present = {spec.name: read_fields(spec) for spec in history.present if not is_migration(spec)}
     for service in stack.services:
         name = service.spec.name
         if name not in present:

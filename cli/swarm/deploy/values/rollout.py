@@ -60,6 +60,7 @@ class ValuesOfRollback:
         kept = [
             key for key, users in patch.users.items() if users & changed and stored.was_stored_since(key, target.time)
         ]
+        kept = [key for key in kept if stored.latest[key].revision != target.number]
         kept = sorted(set(kept) - patch.unapplied.keys() - {value.key for value in self.returned})
         if names := [describe_key(key) for key in kept if len(stored.versions_of(key)) > 1]:
             self.notes.append(
