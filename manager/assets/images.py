@@ -37,14 +37,14 @@ def _list_images(service: Service, tasks: Sequence[Task]) -> list[AssetImage]:
     # A canary of an earlier image is no rollback before its promotion.
     if present.key in keys and canary.promoted_spec(service) is None:
         return images[: keys.index(present.key) + 1]
-    serving = {image.key: image for image in (AssetImage.of(task.spec) for task in tasks if _is_serving(task))}
-    if len(serving) != 1 or not serving.keys().isdisjoint([present.key, *keys]):
+    # A task that is only starting counts too: it shows that an update has not reached its slot.
+    wanted = [task for task in tasks if task.wanted and not task.yields_to]
+    in_use = {image.key: image for image in (AssetImage.of(task.spec) for task in wanted)}
+    if len(in_use) != 1 or not in_use.keys().isdisjoint([present.key, *keys]):
         return images
-    return [*images, *serving.values()][-IMAGES_MAX:]
-
-
-def _is_serving(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.wanted and not task.yields_to
+    if not any(task.status.state is TaskState.RUNNING for task in wanted):
+        return images  # an image that cannot start must not displace the one whose pages are open
+    return [*images, *in_use.values()][-IMAGES_MAX:]
 
 
 def find_previous_image(service: Service) -> AssetImage | None:

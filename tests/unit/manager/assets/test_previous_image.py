@@ -116,6 +116,13 @@ def test_a_version_that_has_not_replaced_all_tasks_is_not_the_previous_one() -> 
     assert site.deploy("v4") == "v1"
 
 
+def test_a_task_that_is_starting_shows_that_an_update_has_not_replaced_all_tasks() -> None:
+    site = Site("v1")
+    site.deploy("v2", replaced=1)
+    site.tasks[1] = replace(site.tasks[1], status=replace(site.tasks[1].status, state=S.STARTING))
+    assert site.deploy("v3") == "v1"
+
+
 def test_a_canary_gets_the_promoted_image_and_the_other_tasks_keep_theirs() -> None:
     site = Site("v1")
     site.deploy("v2")
