@@ -33,10 +33,10 @@ from manager.orchestrator.slots import (
     Context,
     Slot,
     SlotPlan,
+    has_outdated_traffic,
     is_dirty,
     is_node_excluded,
     may_stay_on_node,
-    runs_outdated_task,
     slots_of,
     takes_each,
     with_desired_state,
@@ -181,8 +181,8 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
     free = homes.free_numbers(context.service, {*steady, *(slot.number for slot in slots.values())})
     wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(-surplus, 0))}
     first_slot = min((slot.number for slot in present.values()), default=0)
-    last_slot = max((slot.number for slot in present.values() if runs_outdated_task(context, slot)), default=0)
-    targets = targets_of(replace(context, first_slot=first_slot, last_slot=last_slot), wanted)
+    outdated_slots = frozenset(slot.number for slot in present.values() if has_outdated_traffic(context, slot))
+    targets = targets_of(replace(context, first_slot=first_slot, outdated_slots=outdated_slots), wanted)
     update = plan_update(targets, present)
     if not update.roll_back:
         targets, budget = _with_update_status(targets, update), budget_of(context, present, update.may_update)

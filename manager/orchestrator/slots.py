@@ -73,8 +73,8 @@ class Context(msgspec.Struct, frozen=True):
     ignores_majority: bool = False
     first_slot: int = 0
     """The number of the slot that an update replaces first. All slots of a global service have the number 0."""
-    last_slot: int = 0
-    """The highest number of a slot that still runs an outdated task."""
+    outdated_slots: frozenset[int] = frozenset()
+    """The numbers of the slots in which an outdated task has traffic. Empty for a global service."""
 
 
 class SlotPlan(msgspec.Struct):
@@ -292,8 +292,14 @@ def has_running_task(context: Context, slot: Slot) -> bool:
     return any(_runs_well(context, task) for task in slot.live)
 
 
-def runs_outdated_task(context: Context, slot: Slot) -> bool:
-    return any(_runs_well(context, task) and is_dirty(task, context.service) for task in slot.live)
+def has_outdated_traffic(context: Context, slot: Slot) -> bool:
+    """Whether an outdated task of the slot has traffic after this plan. It loses that with its successor's proof, so
+    two slots whose proofs end together do not rely on each other."""
+    running = [task for task in slot.live if _runs_well(context, task)]
+    successors = [task for task in running if not is_dirty(task, context.service)]
+    if len(successors) == len(running):
+        return False
+    return all(task.meta.updated_at + proof_ns(context.service) > context.now for task in successors)
 
 
 def _replaces_running(context: Context, slot: Slot) -> bool:
@@ -455,8 +461,8 @@ def _find_serving_task(context: Context, slot: Slot, task: Task | None, plan: Sl
 
 def _keep_without_traffic(context: Context, slot: Slot, old: Task, new: Task, plan: SlotPlan) -> bool:
     """Keeps the old task of the first slot while the update still watches the new one, so that a late crash causes no
-    outage. Keeps that of the last slot until browsers have the files of its last pages. One slot is enough for each,
-    and more would need room for all tasks twice. Returns whether it is kept."""
+    outage. One slot is enough for that, and more would need room for all tasks twice. Also keeps an old task for
+    `kept_for_pages_ns`. Returns whether it is kept."""
     service = context.service
     if is_dirty(new, service):
         return False
@@ -471,9 +477,10 @@ def _keep_without_traffic(context: Context, slot: Slot, old: Task, new: Task, pl
 
 
 def kept_for_pages_ns(context: Context, slot: Slot) -> int:
-    """With `start-first`: for how long after its successor's proof the slot's old task stays for static files."""
+    """With `start-first`: for how long after its successor's proof the slot's old task stays for static files.
+    While another slot has an outdated task with traffic, browsers get the files from that one."""
     running = [task for task in slot.live if _runs_well(context, task)]
-    if slot.number != context.last_slot or len(running) < 2:
+    if len(running) < 2 or context.outdated_slots - {slot.number}:
         return 0
     return last_pages_ns(context.service, running[-2], running[-1])
 

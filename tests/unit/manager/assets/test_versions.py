@@ -100,3 +100,25 @@ def test_no_task_stays_while_a_later_slot_runs_its_version() -> None:
     service, (old, _, new) = updating(ROUTE)
     tasks = [replace(old, slot=1), replace(new, slot=1), make.task(service, 2, spec=V1, version=1)]
     assert [replace(tasks[0], desired_state=S.SHUTDOWN)] in plan(service, tasks, now=105).groups
+
+
+@pytest.mark.parametrize("parallelism", [0, 2])
+@pytest.mark.parametrize(
+    ("started", "stopped"),
+    [((102, 100), {1: 110, 2: 105}), ((100, 102), {1: 105, 2: 110}), ((100, 100), {1: 108, 2: 108})],
+)
+def test_the_task_that_serves_the_last_old_page_stays_in_any_slot(parallelism, started, stopped) -> None:
+    service, _ = updating(ROUTE)
+    config = replace(service.spec.update_config, parallelism=parallelism)
+    service = replace(service, spec=replace(service.spec, update_config=config))
+    old = [make.task(service, slot, spec=V1, version=1) for slot in (1, 2)]
+    new = [make.task(service, slot, created=second) for slot, second in enumerate(started, start=1)]
+    tasks, stopped_at = {task.id: task for task in (*old, *new)}, {}
+    for now in range(104, 112):
+        found = plan(service, list(tasks.values()), now=now)
+        service = found.service or service
+        puts = [task for group in found.groups for task in group]
+        tasks |= {task.id: task for task in puts}
+        stopped_at |= {task.slot: now for task in puts if task.desired_state is S.SHUTDOWN}
+    assert stopped_at == stopped
+    assert service.update_status.completed_at == max(stopped.values()) * NS
