@@ -17,6 +17,7 @@ from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState, UpdateStatus
 from api.types.swarm import PinnedImage, Placement, ServiceSpec
 from manager import canary
+from manager.assets.images import is_rolled_back_by_client, record_rollback
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
@@ -53,6 +54,8 @@ def apply_update(view: View, service: Service, spec: ServiceSpec, now: int) -> S
     )
     after = replace(after, schedule=runs.status_after_update(view, service, after, now))
     after = replace(after, newest_build=newest_build(service, spec))
+    if is_rolled_back_by_client(view, service, now):
+        after = record_rollback(service, after)
     after = _with_rollback_target(service, after, tasks)
     if after.previous_spec is not None:
         after = replace(after, previous_spec=with_present_constraints(view, after.previous_spec, spec))
@@ -238,6 +241,7 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
     tasks = view.tasks_of_service(service.id)
     after = homes.with_dropped_volumes(after, tasks, now, view.all(Node), location_of(view, spec.labels))
     after = protection.record_relabelings(service, after, tasks)
+    after = record_rollback(service, after)
     status = UpdateStatus(state=updatestatus.ROLLING_BACK, started_at=now, message="manually requested rollback")
     return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)
 

@@ -1,8 +1,9 @@
 """`shoal.assets`: the image whose static files a new task gets beside its own. Pure.
 
 `Service.asset_images` lists the images that all tasks of the service have run, the oldest first. An image is added when
-the next one arrives. So an image whose update has failed, or whose canary was not promoted, is never on the list. A
-return to an image on the list is a rollback, whichever command makes it, and removes the later ones.
+the next one arrives. So an image whose update has not reached all tasks, or whose canary was not promoted, is not added.
+A return to an image on the list is a rollback, whichever command makes it, and removes the later ones. Whatever rolls a
+service back also puts its target on the list (`record_rollback`).
 """
 
 from __future__ import annotations
@@ -14,8 +15,11 @@ from msgspec.structs import replace
 
 from api.rules.staticfiles import directories_of
 from api.types.assets import AssetImage
+from api.types.labels import STACK_LABEL
 from api.types.objects import Service, Task, TaskState
+from api.types.stacks import StackLock, StackRevision
 from manager import canary
+from manager.store.view import View
 
 IMAGES_MAX: Final = 12
 """More than the revisions to which a stack can return."""
@@ -25,6 +29,32 @@ def record_images(service: Service, tasks: Sequence[Task]) -> Service:
     """Returns the service with its list. The orchestrator calls it before it replaces a task."""
     images = _list_images(service, tasks) if _has_label(service) else []
     return service if images == service.asset_images else replace(service, asset_images=images)
+
+
+def record_rollback(before: Service, after: Service) -> Service:
+    """Returns `after` with its image on the list. That may be missing because its tasks were not running when the next
+    one arrived, or because an earlier rollback has removed it."""
+    left, target = AssetImage.of(before.spec.task_template), AssetImage.of(after.spec.task_template)
+    if not _has_label(after) or target.key in {left.key, *(image.key for image in after.asset_images)}:
+        return after
+    # Any image on the list may be newer than the target, so the target counts as the oldest one.
+    return replace(after, asset_images=[target, *after.asset_images[1 - IMAGES_MAX :]])
+
+
+def is_rolled_back_by_client(view: View, service: Service, now: int) -> bool:
+    """Whether an update of the service's image is a rollback by the holder of its stack's lock. `shoal rollback` and
+    the recovery from a failed deployment send ordinary updates."""
+    lock = view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
+    if lock is None or not lock.is_live(now):
+        return False
+    revision = view.get(StackRevision, f"{lock.id}/{lock.revision}")
+    if revision is None or service.spec.name not in revision.planned:
+        return False
+    if revision.rollback_to:
+        return True
+    # A deployment replaces the image of its own revision only to restore the earlier one.
+    deployed = (AssetImage.of(spec.task_template).key for spec in revision.services if spec.name == service.spec.name)
+    return AssetImage.of(service.spec.task_template).key in deployed
 
 
 def _has_label(service: Service) -> bool:

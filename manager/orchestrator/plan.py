@@ -20,7 +20,7 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
 from manager import canary, fencing, revisions
-from manager.assets.images import record_images
+from manager.assets.images import record_images, record_rollback
 from manager.cron import runs
 from manager.data import homes, hostnames
 from manager.data.places import replicas_of
@@ -231,7 +231,8 @@ def _add_update_status(service: Service, plan: ServicePlan, update: UpdatePlan) 
         if update.roll_back:
             spec = revisions.spec_after_failure(service)
             status = canary.status_after_end(service) or canary.initial_status(spec)
-            plan.service = replace(plan.service, spec=spec, previous_spec=None, canary=status)
+            restored = replace(plan.service, spec=spec, previous_spec=None, canary=status)
+            plan.service = record_rollback(service, restored)
 
 
 def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:

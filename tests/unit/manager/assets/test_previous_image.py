@@ -9,11 +9,15 @@ from api.errors import InvalidArgument, NotSupported
 from api.rules.staticfiles import directories_of
 from api.types.assets import AssetImage
 from api.types.imagetransfer import NeededImagesRequest, WantedImage
+from api.types.labels import STACK_LABEL
 from api.types.labelstate import CanaryStatus
 from api.types.levels import ASSETS_LEVEL
 from api.types.objects import NodeState, Service, Task
+from api.types.stacks import StackLock, StackRevision
 from api.types.swarm import PinnedImage, UpdateConfig
+from base.clock import NS
 from manager import operations as ops
+from manager import revisions
 from manager.assets.images import IMAGES_MAX
 from manager.images import placement
 from manager.labels.validate import check_labels, required_level
@@ -107,6 +111,74 @@ def test_a_version_that_was_rolled_back_is_not_the_previous_one() -> None:
     assert site.deploy("v2") == "v1"
     assert site.deploy("v5") == "v2"
     assert site.deploy("v1") is None
+
+
+class Stack:
+    """A service with one replica, which gets its specs as from the control API."""
+
+    NOW = 10_000 * NS
+
+    def __init__(self, image: str) -> None:
+        service = make.service(task=make.template(image), update=UpdateConfig(failure_action="rollback"))
+        self.service = replace(service, spec=replace(service.spec, labels=LABEL | {STACK_LABEL: "shop"}))
+        self.task = make.task(self.service)
+        self.store, _ = new_store()
+
+    def deploy(self, image: str, *, rollback_to: int = 0, force: int = 0) -> str | None:
+        """Begins a revision. Returns the previous image of the new task."""
+        wanted = replace(self.service.spec, task_template=replace(make.template(image), force_update=force))
+        revision = StackRevision(
+            id="shop/9", stack="shop", number=9, rollback_to=rollback_to, services=[wanted], planned=["web"]
+        )
+        rows = self.store._memory.rows
+        rows["stack_revisions"].put(revision)
+        rows["stack_locks"].put(StackLock(id="shop", token="t", expires_at=self.NOW + NS, revision=9))
+        return self.run(revisions.apply_update(self.store.view(), self.service, wanted, self.NOW))
+
+    def restore(self) -> str | None:
+        """As `--atomic` does, within the failed revision."""
+        return self.run(revisions.apply_update(self.store.view(), self.service, self.service.previous_spec, self.NOW))
+
+    def roll_back(self) -> str | None:
+        return self.run(revisions.rolled_back(self.store.view(), self.service, self.NOW))
+
+    def fail(self) -> str | None:
+        """The new task ends, and the orchestrator rolls back. Its successor of the same version runs."""
+        failed = make.task(self.service, state=S.FAILED, desired=S.SHUTDOWN, created=10_000)
+        return self.run(plan(self.service, [failed, self.task]).service)
+
+    def run(self, service: Service) -> str | None:
+        service = replace(service, spec_version=service.spec_version + 1)
+        found = plan(service, [self.task])
+        self.service, self.task = found.service or service, make.task(service)
+        (new,) = [task for group in found.groups for task in group if task.id.startswith("new")]
+        return new.previous_image and new.previous_image.reference
+
+
+@pytest.mark.parametrize(
+    "go_back", [Stack.roll_back, Stack.restore, Stack.fail, lambda stack: stack.deploy("v1", rollback_to=1)]
+)
+def test_a_rollback_to_an_image_that_was_not_running_gets_no_later_files(go_back) -> None:
+    stack = Stack("v1")
+    stack.task = make.task(stack.service, state=S.STARTING)
+    stack.deploy("v2")
+    assert go_back(stack) is None
+    assert stack.deploy("v3") == "v1"
+
+
+def test_a_rollback_to_an_image_that_an_earlier_rollback_has_left_gets_no_later_files() -> None:
+    stack = Stack("v1")
+    assert [stack.deploy(image) for image in ("v2", "v3")] == ["v1", "v2"]
+    assert stack.deploy("v1", rollback_to=1) is None
+    assert stack.deploy("v4") == "v1"
+    assert stack.deploy("v3", rollback_to=3) is None
+    assert stack.deploy("v4") == "v3"
+
+
+def test_a_rollback_keeps_the_files_of_the_same_or_a_listed_image() -> None:
+    stack = Stack("v1")
+    assert [stack.deploy("v2"), stack.deploy("v2", force=1), stack.roll_back()] == ["v1"] * 3
+    assert [stack.deploy("v3"), stack.roll_back()] == ["v2", "v1"]
 
 
 def test_a_version_that_has_not_replaced_all_tasks_is_not_the_previous_one() -> None:
