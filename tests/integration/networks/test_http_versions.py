@@ -22,6 +22,7 @@ from tests.support.proxynode import Node, Run, certificate, runner, service
 from tests.support.users import SHA512
 from tests.support.waiting import eventually
 from worker.engine.networks.httpproxy import secondtry
+from worker.engine.networks.httpproxy.runtimeapi import RuntimeApi
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
 pytestmark = pytest.mark.root
@@ -76,6 +77,19 @@ async def count_ok(node: Node, url: str, *options: str) -> int:
     return (await node.curl(url, "-w", "<%{http_code}>", *options)).count("<200>")
 
 
+async def ask_proxy(node: Node, command: str) -> str:
+    """Over a connection of its own, because the supervisor uses the other one at any time."""
+    with contextlib.closing(await RuntimeApi.connect(node.directory, node.pid)) as api:
+        return await api.request(command)
+
+
+async def logged_statuses(node: Node) -> list[int]:
+    """Of all requests so far."""
+    await node.curl(f"{URL}/last")
+    await eventually(lambda: any(entry.path == "/last" for entry in node.access_log.read(AccessQuery()).entries))
+    return [entry.status for entry in node.access_log.read(AccessQuery()).entries if entry.path != "/last"]
+
+
 def test_a_static_file_comes_from_the_other_version(run: Run) -> None:
     async def test(node: Node) -> None:
         async with programs(node) as asked:
@@ -87,13 +101,13 @@ def test_a_static_file_comes_from_the_other_version(run: Run) -> None:
                     asked.clear()
                     assert await count_ok(node, URL + "/{v1.js,v2.CSS}?padding=200000&n=[1-20]", *options) == 40
                     assert 40 < len(asked) <= 80
+                assert not await ask_proxy(node, f"show map {secondtry.MISSES}")
             for tasks in ((11,), (21, 22)):
                 await node.apply(shop(*tasks))
                 asked.clear()
                 assert await node.status(f"{URL}/missing.js") == 404
                 assert len(asked) == 1
             assert node.pid == pid
-            assert not await node.proxy._current.api.request(f"show map {secondtry.MISSES}")
 
     run(test)
 
@@ -211,5 +225,36 @@ def test_both_tries_pass_the_rules_of_the_route_and_count_once_for_its_limit(run
             await node.apply(shop(21, standby=(11,), paths=["/app/"], policy=policy))
             output = await node.curl(f"{URL}/app/v1.js?[1-7]", "-w", "<%{http_code} %header{x-shop}>")
             assert re.findall(r"<(\d+) yes>", output) == ["200"] * 5 + ["429"] * 2
+
+    run(test)
+
+
+def test_a_request_with_a_body_has_one_try_and_is_logged(run: Run) -> None:
+    async def test(node: Node) -> None:
+        async with programs(node) as asked:
+            await node.apply(shop(21, standby=(11,)))
+            for protocol in ("--http1.1", "--http2"):
+                for length in ((), ("-HTransfer-Encoding: chunked",)):
+                    output = await node.curl(f"{URL}/v1.js?[1-5]", protocol, "-XGET", "-d", "a=1", *length)
+                    assert output == "not here 404" * 5
+            assert asked == [21] * 20
+            assert not await ask_proxy(node, f"show map {secondtry.MISSES}")
+            assert await logged_statuses(node) == [404] * 20
+            assert await node.curl(f"{URL}/v1.js", "-HContent-Length: 0") == "11 200"
+
+    run(test)
+
+
+def test_the_notes_of_clients_that_have_left_are_dropped_while_two_versions_run(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(secondtry, "MISSES_MAX", 2)
+
+    async def test(node: Node) -> None:
+        await node.apply(shop(11, 21))
+        for request in range(3):
+            assert not await ask_proxy(node, f"add map {secondtry.MISSES} request{request} server")
+        await node.proxy._reconcile(check=True)
+        assert not await ask_proxy(node, f"show map {secondtry.MISSES}")
 
     run(test)

@@ -304,6 +304,15 @@ class HaproxyProcess:
         self._has_second_tries = bool(desired.second_tries)
         return desired.servers.keys() <= backends.keys()
 
+    async def limit_misses(self) -> None:
+        """Two versions can run for days, as with a canary. A request that is between its tries just then gets its
+        second one on any task, so a small map is left alone."""
+        if not self._has_second_tries:
+            return
+        entries = await self.api.request(f"show map {secondtry.MISSES}")
+        if len(entries.splitlines()) > secondtry.MISSES_MAX:
+            await self.api.request(f"clear map {secondtry.MISSES}")
+
     async def _begin_second_tries(self, desired: Desired, routes: Mapping[str, str]) -> None:
         """Before the first task of a new version gets a request, which may be for a file of the old one."""
         for key, value in secondtry.map_entries(desired.second_tries).items():

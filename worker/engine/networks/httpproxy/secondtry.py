@@ -8,6 +8,9 @@ take a detour, which leaves the balancing and the retries of their route's backe
 
 Both tries pass the rules of the route. The first one notes the task that lacked the file, and the route map names a
 task of another version for it. So only the route map changes during an update, and no new process is needed.
+
+Only the inner frontend knows whether a 404 may be repeated. It asks for the second try by changing the status to 425,
+"Too Early", which by its definition allows a repetition. No client sees that status in place of the 404.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ NAME: Final = "static"
 """Of the backend, the frontend, and its table, which counts the second tries in each route's backend."""
 MISSES: Final = "misses.map"
 """From the first try to the second: the server that lacked the file, by the ID of the request."""
+MISSES_MAX: Final = 1000
+"""A client that leaves between the two tries leaves an entry. The node empties a map that has more."""
 MARK: Final = "|versions"
 """Ends the value of a route whose service runs several versions."""
 NO_TRAFFIC: Final = "backup"
@@ -32,20 +37,25 @@ DETOUR_RULE: Final = (
 )
 
 # A retry goes to the only server with a weight. The header is set, so a client cannot choose it.
+# If HAProxy could not keep the request for a retry, the client gets the 404, which the inner frontend has not logged.
 BACKEND: Final = f"""
 backend {NAME}
   http-request set-header X-Shoal-Request %[uuid]
-  http-response set-log-level silent
+  acl not_repeated res.hdr(x-shoal-missed) -m found
+  http-response set-log-level silent unless not_repeated
+  http-response set-status 404 if not_repeated
+  http-response del-header x-shoal-missed
   option http-server-close
   http-reuse never
   retries 1
-  retry-on conn-failure 404
+  retry-on conn-failure 425
   timeout connect 10s
   use-server first if TRUE
   server first unix@/first.sock weight 0
   server second unix@/second.sock
 """
 
+# HAProxy cannot repeat a request whose body is still arriving. Here each body has one of the two headers of HTTP/1.
 _FRONTEND: Final = """
 frontend {name}
   bind unix@{chroot}/first.sock name first uid {user} mode 600
@@ -58,8 +68,15 @@ frontend {name}
   http-request del-header x-shoal-request
   http-request set-var(txn.missed_by) var(txn.request),map({misses}) if !first_try
   http-request del-map({misses}) %[var(txn.request)] if repeated
-  http-response set-map({misses}) %[var(txn.request)] %[srv_name] if first_try {{ status 404 }}
-  http-response set-log-level silent if first_try {{ status 404 }}
+  acl has_body req.hdr_val(content-length) gt 0
+  acl has_body req.hdr(transfer-encoding) -m found
+  acl missed var(res.missed) -m bool
+  http-request set-var(txn.may_repeat) bool(true) if first_try !has_body
+  http-response set-var(res.missed) var(txn.may_repeat) if {{ status 404 }}
+  http-response set-map({misses}) %[var(txn.request)] %[srv_name] if missed
+  http-response set-log-level silent if missed
+  http-response set-header X-Shoal-Missed 1 if missed
+  http-response set-status 425 if missed
 {count_rule}
   http-request set-var-fmt(req.key) ~%[var(txn.missed_by)]/ if repeated
   http-request set-var(txn.task) var(req.key),map_beg({routes}),field(2,|) if repeated

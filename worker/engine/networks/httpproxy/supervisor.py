@@ -248,6 +248,7 @@ class HttpProxy:
                 await self._check_code()
                 await self._apply_assignment(self._assignment)
                 if check and self._current is not None:
+                    await self._current.limit_misses()
                     await self._read_counts(self._current)
             except (ShoalError, OSError) as error:
                 if str(error) != self._error:
