@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from api.types.accesslog import AccessQuery
 from api.types.dataplane import OverlayService
-from api.types.httpproxy import HttpPolicy, HttpUsers, RateLimit
+from api.types.httpproxy import ForwardAuth, HttpPolicy, HttpUsers, RateLimit
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from tests.support.proxynode import Node, Run, certificate, runner, service
 from tests.support.users import SHA512
@@ -256,5 +256,30 @@ def test_the_notes_of_clients_that_have_left_are_dropped_while_two_versions_run(
             assert not await ask_proxy(node, f"add map {secondtry.MISSES} request{request} server")
         await node.proxy._reconcile(check=True)
         assert not await ask_proxy(node, f"show map {secondtry.MISSES}")
+
+    run(test)
+
+
+def test_forward_authentication_keeps_its_new_cookie_and_its_refusal(run: Run) -> None:
+    sessions: list[str] = []
+
+    async def authenticate(request: web.BaseRequest) -> web.Response:
+        session = request.cookies["session"]
+        sessions.append(session)
+        if session == "expiring":
+            return web.Response(headers={"Set-Cookie": "session=renewed"})
+        return web.Response(status=200 if session == "valid" else 404)
+
+    async def test(node: Node) -> None:
+        async with programs(node) as asked, node.serving(40, authenticate):
+            policy = HttpPolicy(forward_auth=ForwardAuth(service="auth", path="/"))
+            assert not await node.apply(shop(21, standby=(11,), policy=policy), service("auth", "auth.test", 40))
+            output = await node.curl(f"{URL}/v1.js", "-i", "-b", "session=expiring")
+            assert "session=renewed" in output
+            assert output.endswith("not here 404")
+            assert await node.status(f"{URL}/v1.js", "-b", "session=unknown") == 404
+            assert await node.curl(f"{URL}/v1.js", "-b", "session=valid") == "11 200"
+            assert (sessions, asked) == (["expiring", "unknown", "valid", "valid"], [21, 21, 11])
+            assert await logged_statuses(node) == [404, 404, 200]
 
     run(test)

@@ -56,6 +56,8 @@ backend {NAME}
 """
 
 # HAProxy cannot repeat a request whose body is still arriving. Here each body has one of the two headers of HTTP/1.
+# A second try would lose a cookie from forward authentication, and ask again with the one that it has replaced.
+# A refusal by that service passes no `http-response` rule, so it is never repeated.
 _FRONTEND: Final = """
 frontend {name}
   bind unix@{chroot}/first.sock name first uid {user} mode 600
@@ -70,9 +72,10 @@ frontend {name}
   http-request del-map({misses}) %[var(txn.request)] if repeated
   acl has_body req.hdr_val(content-length) gt 0
   acl has_body req.hdr(transfer-encoding) -m found
+  acl has_new_cookie var(txn.auth_cookie1) -m found
   acl missed var(res.missed) -m bool
   http-request set-var(txn.may_repeat) bool(true) if first_try !has_body
-  http-response set-var(res.missed) var(txn.may_repeat) if {{ status 404 }}
+  http-response set-var(res.missed) var(txn.may_repeat) if {{ status 404 }} !has_new_cookie
   http-response set-map({misses}) %[var(txn.request)] %[srv_name] if missed
   http-response set-log-level silent if missed
   http-response set-header X-Shoal-Missed 1 if missed
