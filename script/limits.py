@@ -117,7 +117,8 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("the delay of other restarts (`restart_policy.delay`)", "api.types.swarm.RESTART_DELAY_NS", nanoseconds),
         Limit("directories in `shoal.assets`", "api.rules.staticfiles.DIRECTORIES_MAX", count),
         Limit("the wait for the previous image (`shoal.assets`)", "worker.exec.assets.FETCH_S", seconds),
-        Limit("the files that a task gets from it", "worker.engine.containers.assets.copying.BYTES_MAX", size),
+        Limit("the pause before a node asks again for one that has not arrived", "worker.exec.assets.RETRY_S", seconds),
+        Limit("the files that a task gets from that image", "worker.engine.containers.assets.copying.BYTES_MAX", size),
         Limit("entries in its directories", "worker.engine.containers.assets.copying.ENTRIES_MAX", count),
         Limit("the longest `shoal.stop-delay`", "manager.labels.stopdelay.MAX_NS", nanoseconds),
         Limit(

@@ -175,6 +175,7 @@ class EngineAdapter:
         self.reach = reach
         self._containers = containers
         self._images = TaskImages(images)
+        self._fetcher = assets.ImageFetcher(self._images)
         self._volumes = volumes
         self._networks = networks
         self.dependencies = DependencyStore()
@@ -288,8 +289,7 @@ class EngineAdapter:
         await self._networks.require_encryption(endpoints)
         if endpoints:  # a node's first such container waits for the DNS process, which can start during the pull
             self._networks.expect_dns()
-        image_id = await self._images.ensure_for_task(task)
-        previous_image = await assets.fetch_previous_image(self._images, task)
+        image_id, previous_image = await self._fetcher.fetch(task)
         # Whole or not at all, also when the task is told to end meanwhile.
         await to_its_end(self._create(task, body, image_id, previous_image))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import create_autospec
@@ -9,11 +10,12 @@ from unittest.mock import create_autospec
 import pytest
 
 from api.errors import NotFound
+from api.types.assets import AssetImage
 from api.types.container import TASK_ID_LABEL
 from api.types.objects import NetworkAttachment, Task
-from api.types.swarm import ContainerSpec, TaskSpec
-from worker.exec.adapter import EngineAdapter, NetworkApi
-from worker.exec.images import TaskImages
+from api.types.swarm import ContainerSpec, PinnedImage, TaskSpec
+from worker.exec.adapter import ContainerApi, EngineAdapter, NetworkApi
+from worker.exec.images import ImageApi, TaskImages
 
 
 class Containers:
@@ -55,3 +57,50 @@ async def test_the_dns_process_starts_before_the_pull_if_the_task_needs_it(
     with pytest.raises(NotFound, match="no such image"):
         await EngineAdapter(unused, unused, unused, networks, unused).prepare(task)
     assert networks.expect_dns.called == attached
+
+
+class Starts:
+    """Prepares tasks with `shoal.assets`, whose two images take these times to arrive."""
+
+    def __init__(self, own_s: float, previous_s: float) -> None:
+        async def fetch_own(*_: object) -> str:
+            await asyncio.sleep(own_s)
+            return "sha256:new"
+
+        async def fetch_previous(_: PinnedImage) -> str:
+            await asyncio.sleep(previous_s)
+            return "sha256:old"
+
+        self.images = create_autospec(ImageApi, instance=True)
+        self.images.ensure_pinned.side_effect, self.images.ensure_build.side_effect = fetch_own, fetch_previous
+        self.containers = create_autospec(ContainerApi, instance=True)
+        unused, networks = cast(Any, None), create_autospec(NetworkApi, instance=True)
+        self.adapter = EngineAdapter(self.containers, self.images, unused, networks, unused)
+
+    async def prepare(self) -> tuple[int, bool]:
+        """Returns the seconds that it takes, and whether the task has got the previous files."""
+        spec = TaskSpec(container_spec=ContainerSpec(image="app"), pinned_image=PinnedImage(id="sha256:new"))
+        previous = AssetImage(reference="app", pin=PinnedImage(id="sha256:old"))
+        self.containers.reset_mock()
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        await self.adapter.prepare(Task(id="t1", service_id="s1", spec=spec, previous_image=previous))
+        return round(loop.time() - began_s), self.containers.add_static_files.called
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("own_s", "previous_s", "outcome"),
+    [(10, 15, (15, True)), (60, 50, (60, True)), (10, 999, (20, False)), (60, 999, (60, False))],
+)
+async def test_the_previous_image_is_fetched_beside_the_tasks_own(own_s, previous_s, outcome) -> None:
+    assert await Starts(own_s, previous_s).prepare() == outcome
+
+
+@pytest.mark.virtual_time
+async def test_a_previous_image_that_has_not_arrived_delays_no_restart_for_some_minutes() -> None:
+    starts = Starts(0, 999)
+    assert [await starts.prepare(), await starts.prepare()] == [(20, False), (0, False)]
+    await asyncio.sleep(300)
+    starts.images.ensure_build.side_effect = ["sha256:old"]
+    assert await starts.prepare() == (0, True)

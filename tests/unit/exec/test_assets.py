@@ -27,7 +27,7 @@ async def test_a_missing_or_slow_image_is_given_up() -> None:
     source = create_autospec(ImageApi, instance=True)
     for failure in (NotFound("no node has it"), hang):
         source.ensure_build.side_effect = failure
-        assert await assets.fetch_previous_image(TaskImages(source), BUILT) == ""
+        assert await assets.ImageFetcher(TaskImages(source)).fetch(BUILT) == ("", "")
 
 
 async def test_a_full_disk_does_not_fail_the_task(caplog: pytest.LogCaptureFixture) -> None:
@@ -47,6 +47,6 @@ async def test_a_login_goes_only_to_its_own_registry(previous: str, user: str | 
         registry_auth=base64.urlsafe_b64encode(b'{"username": "ann", "password": "secret"}').decode(),
         previous_image=AssetImage(reference=previous),
     )
-    assert await assets.fetch_previous_image(TaskImages(source), task) == previous
-    reference, login = source.pull_missing.call_args.args
-    assert (reference, login and login.username) == (previous, user)
+    assert await assets.ImageFetcher(TaskImages(source)).fetch(task) == ("", previous)
+    login = dict(call.args for call in source.pull_missing.call_args_list)[previous]
+    assert (login and login.username) == user
