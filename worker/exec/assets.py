@@ -7,12 +7,13 @@ import logging
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from api.errors import ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.rules.staticfiles import directories_of
 from api.types.assets import AssetImage
 from api.types.auth import decode_auth
 from api.types.objects import Task
 from base.supervise import run_alongside
+from worker.engine.images import reference
 from worker.exec.images import TaskImages
 
 log = logging.getLogger(__name__)
@@ -58,13 +59,17 @@ class ImageFetcher:
 
     async def _fetch_previous(self, task: Task, previous: AssetImage) -> str:
         # The task's login is for the registry of its own image.
-        is_same_registry = _first_component(previous.reference) == _first_component(task.spec.container_spec.image)
-        auth = decode_auth(task.registry_auth) if is_same_registry else None
+        registry = _registry_of(task.spec.container_spec.image)
+        auth = decode_auth(task.registry_auth) if registry and registry == _registry_of(previous.reference) else None
         return await self._images.ensure_previous(previous, auth)
 
 
-def _first_component(reference: str) -> str:
-    return reference.partition("/")[0]
+def _registry_of(image: str) -> str:
+    """Empty for an ID, which names no registry."""
+    try:
+        return "" if reference.is_digest(image) else reference.parse(image).domain
+    except InvalidArgument:
+        return ""
 
 
 async def add_previous_files(containers: StaticFilesApi, task: Task, container_id: str, image: str) -> None:

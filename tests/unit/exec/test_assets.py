@@ -37,13 +37,23 @@ async def test_a_full_disk_does_not_fail_the_task(caplog: pytest.LogCaptureFixtu
     assert "No space left" in caplog.text
 
 
-@pytest.mark.parametrize(("previous", "user"), [("one.test/app:1", "ann"), ("other.test/app:1", None)])
-async def test_a_login_goes_only_to_its_own_registry(previous: str, user: str | None) -> None:
+@pytest.mark.parametrize(
+    ("own", "previous", "user"),
+    [
+        ("one.test/app:2", "one.test/app:1", "ann"),
+        ("one.test/app:2", "other.test/app:1", None),
+        ("app:2", "app:1", "ann"),
+        ("docker.io/ann/app:2", "ann/app:1", "ann"),
+        ("sha256:" + "a" * 64, "app:1", None),
+        ("a" * 64, "app:1", None),
+    ],
+)
+async def test_a_login_goes_only_to_its_own_registry(own: str, previous: str, user: str | None) -> None:
     source = create_autospec(ImageApi, instance=True)
     source.resolve.side_effect = NotFound("no such image")
     task = Task(
         id="t1",
-        spec=TaskSpec(container_spec=ContainerSpec(image="one.test/app:2")),
+        spec=TaskSpec(container_spec=ContainerSpec(image=own)),
         registry_auth=base64.urlsafe_b64encode(b'{"username": "ann", "password": "secret"}').decode(),
         previous_image=AssetImage(reference=previous),
     )
