@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.errors import NotFound, NotSupported
+from api.errors import Forbidden, NotFound, NotSupported
 from api.rules.staticfiles import directories_of
 from api.types.image import MissingDirectories
 from api.types.labels import ASSETS
@@ -14,13 +14,18 @@ from cli.swarm.deploy.translate.lookups import ImageLookups
 def find_warnings(lookups: ImageLookups, spec: ServiceSpec) -> list[str]:
     """`spec`: with its pinned image. An image that only a registry has is not pulled for this."""
     directories = directories_of(spec.labels)
-    if not directories or (image := lookups.find_local_image(pinned_image(spec))) is None:
+    if not directories:
         return []
     try:
+        image = lookups.find_local_image(pinned_image(spec))
+        if image is None:
+            return []
         missing = lookups.client.get(
             f"/images/{image.id}/missing-directories", MissingDirectories, paths=",".join(directories)
         )
     except (NotFound, NotSupported):  # a manager of release 0.6.0 does not know the label either
+        return []
+    except Forbidden:  # a user may deploy an image without the right to look into it
         return []
     return [
         f"{spec.name}: label {ASSETS} names {path}, but the image has no such directory, so no files are kept there"
