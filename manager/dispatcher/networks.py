@@ -269,7 +269,7 @@ def _network_relevant_state(task: Task) -> object:
     return (
         task.node_id,
         is_on_node(task),
-        _is_serving(task),
+        _is_running(task),
         _is_starting(task),
         bool(task.status.port_check),
         task.yields_to,
@@ -293,7 +293,7 @@ def _ingress_endpoints_of(node: Node | None) -> list[tuple[str, NetworkAttachmen
     return [(underlay_address_of(node), attachment) for attachment in node.attachments] if node is not None else []
 
 
-def _is_serving(task: Task) -> bool:
+def _is_running(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.RUNNING
 
 
@@ -312,7 +312,7 @@ def _is_named_single(view: View, task: Task) -> bool:
 
 def _choose_serving(view: View, tasks: Sequence[Task], network_id: str) -> set[str]:
     """Returns the IDs of the tasks that get new connections. `tasks`: those on nodes that are up."""
-    running = {task.id for task in tasks if _is_serving(task)}
+    running = {task.id for task in tasks if _is_running(task)}
     if running:
         return {task.id for task in tasks if task.id in running and task.yields_to not in running}
     # Some programs open their routed port, or become healthy, only after their peers have reached them. No request is
@@ -438,7 +438,7 @@ def _list_overlay_tasks(
     serving = _choose_serving(view, [task for task in tasks if task.node_id in up], network_id)
     served = {task.slot for task in tasks if task.slot and task.id in serving}
     versions = (
-        number_versions([task for task in tasks if task.node_id in up and _is_serving(task)]) if is_routed else {}
+        number_versions([task for task in tasks if task.node_id in up and _is_running(task)]) if is_routed else {}
     )
     for task in tasks:
         node = nodes.get(task.node_id)

@@ -53,7 +53,7 @@ def add_static_files(layers: Sequence[str], root: Root, directories: Sequence[st
                 target = open_directory(top, path)
             except OSError as error:
                 if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
-                    continue  # the plan has named it
+                    continue  # the new image lacks this directory, which `shoal deploy` warns about
                 raise
             with closing_fd(target):
                 copier.copy_directory(source.path, target, 0)

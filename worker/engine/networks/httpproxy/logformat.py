@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from api.types.accesslog import AccessEntry
+from worker.engine.networks.httpproxy import secondtry
 
 LINE_BYTES_MAX: Final = 4096
 _TIME: Final = "%[date(0,us)]"
@@ -25,9 +26,9 @@ CONNECTION: Final = r"\t".join((_TIME, "-", "%ci", "%ST", "0", "0", "%ts", "-", 
 """For what fails before it is a request: a TLS handshake, or invalid HTTP."""
 
 _SERVER: Final = re.compile(rb"\t[0-9a-f]{16}\t")
-_CLOSED_TWICE: Final = re.compile(rb"^(?:[^\t\n]*\t){6}[Cc].\t(?:once|first|second)\t.*\n", re.MULTILINE)
+_INNER_SERVERS: Final = tuple(f"\t{name}\t".encode() for name in ("once", secondtry.FIRST, secondtry.SECOND))
+_CLOSED_TWICE: Final = re.compile(rb"^(?:[^\t\n]*\t){6}[Cc].(?:%s).*\n" % b"|".join(_INNER_SERVERS), re.MULTILINE)
 """The first frontend logs a request that gets no response from an inner one. If the client has left, both log it."""
-_INNER_SERVERS: Final = (b"\tonce\t", b"\tfirst\t", b"\tsecond\t")
 _REASONS: Final = {
     "route": "no route for this host and path",
     "path": "the path is ambiguous, or has a .. segment",

@@ -226,7 +226,8 @@ class HaproxyProcess:
     async def counters(self) -> dict[str, Counters]:
         """By pool, for those that have had a request."""
         counts = await self.api.counters()
-        # A request with two tries counts once. They are read last, so the difference is never too high.
+        # A request with two tries counts once, so the second tries are subtracted. They are read after the requests:
+        # otherwise one that came between the two readings would count as a request of its own.
         for name, repeated in (await self.api.second_tries()).items():
             if name in counts:
                 # A counter must not fall, as it would if a second try came between the two readings.

@@ -22,6 +22,9 @@ from api.rules.staticfiles import EXTENSIONS
 
 NAME: Final = "static"
 """Of the backend, the frontend, and its table, which counts the second tries in each route's backend."""
+FIRST: Final = "first"
+SECOND: Final = "second"
+"""The names of each try's server in the backend, and of its socket in the frontend."""
 MISSES: Final = "misses.map"
 """From the first try to the second: the server that lacked the file, by the ID of the request."""
 MISSES_MAX: Final = 1000
@@ -50,9 +53,9 @@ backend {NAME}
   retries 1
   retry-on conn-failure 425
   timeout connect 10s
-  use-server first if TRUE
-  server first unix@/first.sock weight 0
-  server second unix@/second.sock
+  use-server {FIRST} if TRUE
+  server {FIRST} unix@/{FIRST}.sock weight 0
+  server {SECOND} unix@/{SECOND}.sock
 """
 
 # HAProxy cannot repeat a request whose body is still arriving. Here each body has one of the two headers of HTTP/1.
@@ -60,11 +63,11 @@ backend {NAME}
 # A refusal by that service passes no `http-response` rule, so it is never repeated.
 _FRONTEND: Final = """
 frontend {name}
-  bind unix@{chroot}/first.sock name first uid {user} mode 600
-  bind unix@{chroot}/second.sock name second uid {user} mode 600
+  bind unix@{chroot}/{first}.sock name {first} uid {user} mode 600
+  bind unix@{chroot}/{second}.sock name {second} uid {user} mode 600
   stick-table type string len 200 size 100k store http_req_cnt
 {find_route}
-  acl first_try so_name -m str first
+  acl first_try so_name -m str {first}
   acl repeated var(txn.missed_by) -m found
   http-request set-var(txn.request) req.fhdr(x-shoal-request)
   http-request del-header x-shoal-request
@@ -95,6 +98,8 @@ def render_frontend(*, chroot: str, user: int, routes: str, find_route: str, use
     """`find_route` and `use_route`: the rules that all inner frontends have."""
     return _FRONTEND.format(
         name=NAME,
+        first=FIRST,
+        second=SECOND,
         chroot=chroot,
         user=user,
         routes=routes,
