@@ -1,9 +1,9 @@
 """`shoal.assets`: the image whose static files a new task gets beside its own. Pure.
 
 `Service.asset_images` lists the images that all tasks of the service have run, the oldest first. An image is added when
-the next one arrives. So an image whose update has not reached all tasks, or whose canary was not promoted, is not added.
-A return to an image on the list is a rollback, whichever command makes it, and removes the later ones. Whatever rolls a
-service back also puts its target on the list (`record_rollback`).
+the next one arrives. So an image whose update has not reached all tasks, or whose canary was not promoted, is left
+out. A return to an image on the list is a rollback, whichever command makes it, and removes the later ones. Whatever
+rolls a service back also puts its target on the list (`record_rollback`).
 """
 
 from __future__ import annotations
