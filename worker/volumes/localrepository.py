@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import os
 import re
-from contextlib import closing
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -67,6 +69,24 @@ def check_data_is_present(location: str) -> None:
     # A mount point need not be empty: it may still have the directories that `restic init` has made.
     if _has_complete_file(snapshots) and not any(map(_has_complete_file, directories)):
         raise InvalidArgument(f"{data} has no data files, although the repository has snapshots. {_MISSING_DATA_HINT}")
+
+
+@contextmanager
+def hide_snapshots(location: str, parent: Path) -> Iterator[Path]:
+    """Yield a directory in `parent` that is the same repository without any snapshots. It does not touch `location`."""
+    with tempfile.TemporaryDirectory(prefix="index-check-", dir=parent) as name:
+        view = Path(name)
+        for part in ("config", *_DIRECTORIES):
+            if part == "snapshots":
+                (view / part).mkdir()
+            else:
+                (view / part).symlink_to(Path(location, part))
+        yield view
+
+
+def is_plain_data_file(location: str, name: str) -> bool:
+    """Whether a data file exists, and is not a link. `name` may be the beginning of its name."""
+    return any(not path.is_symlink() for path in Path(location, "data", name[:2]).glob(f"{name}*") if path.is_file())
 
 
 def _has_complete_file(directory: Path) -> bool:

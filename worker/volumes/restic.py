@@ -47,7 +47,10 @@ _DAMAGED = re.compile(
     re.IGNORECASE,
 )
 """restic also says "repository contains errors" if it could not download a file. These reasons show damage."""
-_MISSING_PACK = re.compile(r"pack (\w+): does not exist")
+_WRONG_SIZE = re.compile(r"(?:pack (\w+): )?unexpected file size.*")
+_CHECK_FINISHED = "repository contains errors"
+REPAIR = "run restic repair index (before restic 0.16, rebuild-index), and back up again"
+"""restic stores nothing that its index has. This removes lost files from the index, so their content is stored anew."""
 _MISSING = "Is there a repository at the following location?"
 _ABSENT = re.compile(
     r"no such file or directory|(?:file|repository|specified key|specified bucket) does not exist"
@@ -113,8 +116,8 @@ class Restic:
         self._other_credentials = backups.other_readings(repository.credentials)
         self._cache = cache
         self._show = waiting
-        self._check_failure = ""
-        """Why the check after this object's last backup did not pass."""
+        self.unchecked = ""
+        """Why the check after this object's last backup could not cover all data files."""
 
     async def open(self) -> None:
         """Raises Upstream with restic's reason."""
@@ -193,26 +196,45 @@ class Restic:
         return summary
 
     async def _check_index(self, snapshot: str) -> None:
-        """Raise Damaged if the repository lacks a data file that its index names.
+        """Compare the index with the names and sizes of the data files. Raises Damaged, or Upstream for other failures.
 
-        restic stores nothing that its index has, so a new snapshot can depend on any such file. Any other failure of
-        the check only prevents the removal of snapshots, because linked data files cause one although they restore.
+        restic stores nothing that its index has, so a new snapshot can depend on any file that the index names.
         """
-        all_errors = ""
+        self.unchecked, errors = "", ""
         # A lock would wait for other nodes. Without one, their backups and prunes can fail a check, so it is repeated.
         for _ in range(2):
-            code, _data, errors = await self._run_once(["check", "--quiet", "--no-lock", "--with-cache"], None)
+            # restic would also read the listings of all snapshots, which takes longer with each backup.
+            with localrepository.hide_snapshots(self._location, self._cache) as view:
+                words = ["check", "--quiet", "--no-lock", "--with-cache", f"--repo={view}"]
+                code, _data, output = await self._run_once(words, None)
             if not code:
-                self._check_failure = ""
                 return
-            all_errors += errors
-        self._check_failure = programs.first_lines(all_errors) or f"exit code {code}"
-        if missing := _MISSING_PACK.search(all_errors):
+            errors += output
+        has_links, errors = await pathcalls.run(self._location, functools.partial(self._drop_errors_of_links, errors))
+        if damage := programs.first_lines("\n".join(filter(_DAMAGED.search, errors.splitlines())), 1):
             raise Damaged(
-                f"the repository is damaged: the data file {missing[1][:8]} is missing from {self._location}/data, so "
-                f"snapshot {snapshot} may not restore. Mount its disk, and copy to it the files that its mount point "
-                "hides. If the file is lost, back up to a new repository in an empty directory"
+                f"the repository is damaged, so snapshot {snapshot} may not restore: {damage}. "
+                f"If {self._location}/data is a mount point, mount its disk, and copy to it the files that its mount "
+                f"point hides. If the file is lost, {REPAIR}"
             )
+        if not has_links or _CHECK_FINISHED not in errors:
+            reason = programs.first_lines(errors) or f"exit code {code}"
+            raise Upstream(f"snapshot {snapshot} may not restore, because restic check failed: {reason}")
+        self.unchecked = f"restic cannot check the symbolic links below {self._location}/data"
+
+    def _drop_errors_of_links(self, errors: str) -> tuple[bool, str]:
+        """restic takes the size of a link for that of its data file, although such a file restores. Blocking.
+
+        Returns whether there were such errors, and the other ones. Long output is cut, so a line may name no file.
+        """
+        has_links, others = False, []
+        for line in errors.splitlines():
+            wrong_size = _WRONG_SIZE.search(line)
+            if wrong_size and not localrepository.is_plain_data_file(self._location, wrong_size[1] or ""):
+                has_links = True
+            else:
+                others.append(line)
+        return has_links, "\n".join(others)
 
     async def forget(self, name: str, owner: str, data: str, keep: Mapping[str, int]) -> None:
         """Only snapshots of the same owner and the same volumes: those of empty volumes must not displace the ones with
@@ -250,8 +272,8 @@ class Restic:
         self, words: Sequence[str], directory: Path | None = None, wait_s: float = LOCK_WAIT_S
     ) -> bytes:
         """`wait_s`: for another lock."""
-        if words[0] == "forget" and self._check_failure:  # the older snapshots may be the only good ones
-            raise Upstream(f"restic check failed: {self._check_failure}")
+        if words[0] == "forget" and self.unchecked:  # the older snapshots may be the only good ones
+            raise Upstream(self.unchecked)
         loop = asyncio.get_running_loop()
         deadline, lock = loop.time() + wait_s, ""
         code, data, errors = await self._run_once(words, directory)

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 
-from api.errors import Internal, NotFound
+from api.errors import Internal, NotFound, Upstream
 from api.rules.volumenames import is_bind_name, old_copy_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import Repository
 from api.types.volumepeers import RestoreOrder, Snapshot
 from base import faultpoint
+from base.clock import NS
 from base.ids import swarm_id
 from base.supervise import to_its_end
 from worker.engine.files.root import Root
@@ -22,7 +24,7 @@ from worker.volumes.filesystems import flush, require_space
 from worker.volumes.indexes import Index
 from worker.volumes.local import LocalVolumes
 from worker.volumes.relay import ignore_size
-from worker.volumes.restic import Restic
+from worker.volumes.restic import REPAIR, Restic
 from worker.volumes.watchdog import Watchdog
 
 SNAPSHOT_LABEL = "shoal.backup.snapshot"
@@ -61,18 +63,40 @@ class Restores:
 
 async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None, directory: Path) -> None:
     """Restore volumes, by default all, and compare them with the checksums from the time of the backup."""
-    snapshot = next((snapshot for snapshot in await restic.snapshots() if snapshot.id == snapshot_id), None)
+    snapshots = await restic.snapshots()
+    snapshot = next((snapshot for snapshot in snapshots if snapshot.id == snapshot_id), None)
     if snapshot is None:
         raise NotFound(f"the repository has no snapshot {snapshot_id}")
     names = snapshot.volumes if names is None else names
     require_space(directory, snapshot.size if snapshot.size >= 0 else await restic.size(snapshot_id))
-    await Watchdog(directory).run(restic.restore(snapshot_id, names, directory), stall_s=float("inf"))
+    try:
+        await Watchdog(directory).run(restic.restore(snapshot_id, names, directory), stall_s=float("inf"))
+    except Upstream as error:
+        raise Upstream(
+            f"snapshot {snapshot_id} did not restore: {error.message}. {describe_previous(snapshots, snapshot)}. "
+            f"If the repository has lost a file, later backups are affected too until you {REPAIR}"
+        ) from None
     for name in names:
         if not Root(directory).has_directory(name):
             raise NotFound(f"snapshot {snapshot_id} has no volume {name}")
         expected = snapshot.digests.get(name)
         if expected and (await Index(directory / name, directory.parent).check(ignore_size)).digest != expected:
-            raise Internal(f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up")
+            raise Internal(
+                f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up. "
+                f"{describe_previous(snapshots, snapshot)}"
+            )
+
+
+def describe_previous(snapshots: Sequence[Snapshot], failed: Snapshot) -> str:
+    """Name the snapshot to try next. `snapshots`: oldest first.
+
+    It must be of the same volumes, because `--snapshot` also restores other data that only has the same name.
+    """
+    for snapshot in reversed(snapshots[: snapshots.index(failed)]):
+        if (snapshot.name, snapshot.owner, snapshot.data) == (failed.name, failed.owner, failed.data):
+            taken = datetime.fromtimestamp(snapshot.time // NS, UTC)
+            return f"To restore the one before it, of {taken:%Y-%m-%d %H:%M} UTC, pass --snapshot {snapshot.id}"
+    return "These volumes have no earlier snapshot; shoal volume backups lists all others"
 
 
 async def replace_volumes(local: LocalVolumes, restored: dict[str, str], generation: int) -> list[str]:

@@ -130,7 +130,8 @@ def _select_candidates(
     matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(body.snapshot[:8])]
     if not matching:
         wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
-        raise NotFound(f"the repository has no {wanted} of {body.name}; shoal volume backups lists them")
+        owner = f"replica {body.slot} of {body.name}" if body.slot else body.name
+        raise NotFound(f"the repository has no {wanted} of {owner}; shoal volume backups lists them")
     if body.snapshot and len(matching) > 1:
         raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
     own = [

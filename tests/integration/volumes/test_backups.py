@@ -1,6 +1,7 @@
 """Backups, restores and checks by the real restic."""
 
 import asyncio
+import contextlib
 import json
 import os
 import shutil
@@ -237,7 +238,9 @@ async def test_a_repository_whose_files_are_links_to_another_disk(node, location
     await node.backups.run(order(location))
     disk = (location / "data").rename(tmp_path / "disk")
     shutil.copytree(disk, location / "data", copy_function=os.symlink)
-    made = await node.backups.run(order(location))
+    made = await node.backups.run(order(location, keep={"last": 1}))
+    assert "cannot check the symbolic links" in made.notice
+    assert len(await snapshots(node, location)) == 2
     file.unlink()
     await restore(node, location, made.snapshot)
     assert (node.local.store.data("data") / "file").read_text() == "content"
@@ -270,7 +273,7 @@ async def test_a_backup_with_some_data_files_missing_fails_and_removes_no_snapsh
     disk = data.rename(tmp_path / "disk")
     below_mount_point.rename(data)
     (directory / "third").write_text("third")
-    with pytest.raises(Damaged, match="Mount its disk"):
+    with pytest.raises(Damaged, match="mount its disk"):
         await node.backups.run(order(location, keep={"last": 1}))
 
     # The disk hides what the failed backup has written.
@@ -300,9 +303,47 @@ async def test_snapshots_are_removed_only_after_a_check_has_passed(
         return await run_program(argv, *arguments, **options)
 
     monkeypatch.setattr(programs, "output", output)
-    made = await node.backups.run(order(location, keep={"last": 1}))
+    failure = pytest.raises(Upstream, match="may not restore, because restic check failed: exit code 137")
+    with failure if killed_checks == 2 else contextlib.nullcontext():
+        await node.backups.run(order(location, keep={"last": 1}))
     assert len(await snapshots(node, location)) == snapshots_left
-    assert ("restic check failed: exit code 137" in made.error) == (snapshots_left == 2)
+
+
+async def test_an_emptied_data_file_fails_backups_and_restores_whose_advice_then_works(node, location):
+    file = (await volume(node)) / "file"
+    file.write_text("first")
+    first = await node.backups.run(order(location))
+    file.write_bytes(content := os.urandom(100_000))
+    second = await node.backups.run(order(location))
+    max((location / "data").glob("*/*"), key=lambda path: path.stat().st_size).write_bytes(b"")
+    with pytest.raises(Damaged, match=r"unexpected file size.*restic repair index"):
+        await node.backups.run(order(location))
+
+    # The repair comes first here, because restic would retry the short file for minutes.
+    plain_restic(location, "rebuild-index")
+    advice = f"snapshot {second.snapshot} did not restore.*--snapshot {first.snapshot}.*restic repair index"
+    with pytest.raises(Upstream, match=advice):
+        await restore(node, location, second.snapshot)
+    await restore(node, location, first.snapshot)
+    file = node.local.store.data("data") / "file"
+    assert file.read_text() == "first"
+
+    file.write_bytes(content)
+    repaired = await node.backups.run(order(location))
+    assert plain_restic(location, "dump", repaired.snapshot, "/data/file") == content
+
+
+async def test_the_check_after_a_backup_reads_no_earlier_snapshot(node, location):
+    """Otherwise it would take longer with each one. A whole check fails for a snapshot whose listing is gone."""
+    ((await volume(node)) / "file").write_text("data")
+    await node.backups.run(order(location))
+    for path in [*location.glob("data/*/*"), *location.glob("index/*")]:
+        path.unlink()
+    store(location / "data/00", b"")  # a repository without any data file counts as not mounted
+    ((await volume(node, "other")) / "file").write_text("other")
+    assert (await node.backups.run(order(location, volumes=["other"]))).snapshot
+    with pytest.raises(Upstream):
+        await Restic(order(location).repository, node.backups._cache).check()
 
 
 async def test_a_lock_names_a_process_of_the_host_and_an_interrupted_restic_removes_it(node, location):

@@ -206,6 +206,14 @@ async def test_a_check_that_cannot_read_the_state_is_a_fault_and_removes_nothing
     assert len(listed(location)) == 2
 
 
+async def test_a_backup_to_a_repository_that_has_lost_a_data_file_fails_and_removes_nothing(sites, location):
+    site = await sites("site")
+    await site.set(location, keep="last=1")
+    min(location.glob("data/*/*")).unlink()
+    assert "the repository is damaged" in (await site.back_up()).error
+    assert len(listed(location)) == 2
+
+
 async def test_a_build_that_no_node_has_is_a_fault_of_the_backup_and_of_the_restore(sites, location):
     old, new = await sites("old"), await sites("new")
     spec = service_spec()

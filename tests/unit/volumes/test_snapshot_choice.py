@@ -5,14 +5,16 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
-from api.errors import InvalidArgument
+from api.errors import InvalidArgument, NotFound
 from api.types.labelstate import SlotStatus
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
 from daemon.features.volumes.snapshotchoice import MANUAL, choose
+from worker.volumes.restores import describe_previous
 
 SLOTS = {1: SlotStatus(created_at=1), 2: SlotStatus(created_at=2, removed_at=3)}
 
@@ -41,3 +43,18 @@ def test_a_manual_snapshot_is_not_skipped_for_an_older_scheduled_one() -> None:
 def test_snapshots_of_this_swarm_come_before_those_of_another() -> None:
     assert chosen(("db.2", "ours"), ("db.1", "theirs")) == 0
     assert chosen(("db", MANUAL), ("db.1", "theirs")) == 0
+
+
+def test_a_replica_without_snapshots_is_named_because_others_may_have_some() -> None:
+    with pytest.raises(NotFound, match="no snapshot of replica 3 of db"):
+        choose(None, [], BackupBody(name="db", slot=3), "w1")
+
+
+def test_a_failed_restore_names_the_previous_snapshot_of_the_same_data_only() -> None:
+    def snapshot(name: str, **others: str) -> Snapshot:
+        return Snapshot(id=name, time=0, volumes=[], **{"name": "db.1", "owner": "ours", "data": "a"} | others)
+
+    others = [snapshot("x", data="b"), snapshot("y", owner="theirs"), replace(snapshot("z"), name="db.2")]
+    first, second, failed = map(snapshot, ("first", "second", "failed"))
+    assert describe_previous([first, second, *others, failed, snapshot("later")], failed).endswith("--snapshot second")
+    assert "no earlier snapshot" in describe_previous([*others, failed], failed)
