@@ -34,7 +34,7 @@ exec "$0" -D -e -f "$1/sshd_config"
 class SshHost:
     """What `docker -H ssh://` needs on both sides."""
 
-    def __init__(self, api: Api, directory: Path) -> None:
+    def __init__(self, api: Api, directory: Path, *server_settings: str) -> None:
         self.api = api
         self._directory = directory
         self._enter = ["nsenter", "-t", str(api.pid), "--net"]
@@ -51,6 +51,7 @@ class SshHost:
             f"AuthorizedKeysFile {directory}/user.pub",
             "StrictModes no",  # the keys lie below /tmp
             "Subsystem sftp internal-sftp",
+            *server_settings,
             "SetEnv " + " ".join(f"{name}={value}" for name, value in remote.items()),
         )
         self._write(

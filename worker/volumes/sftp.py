@@ -46,6 +46,8 @@ async def serve_sessions(login: str, port: int, credentials: Credentials) -> Asy
             return f"/proc/{os.getpid()}/fd/{descriptor}"
 
         ssh = ["ssh", "-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=15", f"-p{port}"]
+        # A failure is reported with its first lines, which must not be a server's banner or a warning of ssh.
+        ssh.append("-oLogLevel=ERROR")
         if credentials.ssh_key:
             ssh += ["-oIdentitiesOnly=yes", f"-i{store(credentials.ssh_key)}"]
         if credentials.known_hosts:
@@ -66,7 +68,9 @@ async def _serve_sessions(requests: socket.socket, ssh: list[str], errors: list[
         try:
             if len(descriptors) == _DESCRIPTORS:
                 async with programs.run_child(ssh, stdin=descriptors[0], stdout=descriptors[1], cwd="/") as child:
-                    errors.append((await child.result())[1])
+                    code, output = await child.result()
+                    if code:
+                        errors.append(output)
         except OSError as error:
             errors.append(f"ssh cannot be started: {error}\n")
         finally:

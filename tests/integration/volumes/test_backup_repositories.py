@@ -64,10 +64,14 @@ def test_a_volume_of_a_stopped_container_is_replaced_and_stays_in_use(tmp_path):
 @pytest.mark.skipif(not SSHD.exists(), reason="openssh-server is not in .tools: run script/bootstrap --test")
 def test_backup_to_an_sftp_repository(tmp_path):
     repository, credentials = f"sftp://root@localhost:{PORT}/{tmp_path}/repository", tmp_path / "backup.env"
-    with running() as api, SshHost(api, tmp_path).serving():
+    (tmp_path / "banner").write_text("Welcome.\nThis server is for backups.\n")
+    with running() as api, SshHost(api, tmp_path, f"Banner {tmp_path}/banner").serving():
         key, known = (tmp_path / "user").read_text(), (tmp_path / "known").read_text()
         credentials.write_text(f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={known}{key}")
         check_round_trip(api, repository, credentials)
+        credentials.write_text(f"RESTIC_PASSWORD=other\nSSH_KNOWN_HOSTS={known}{key}")
+        refused = volume(api, "backups", "--repository", repository, "--credentials", credentials)
+        assert "wrong password" in refused.stderr
         another = f"[localhost]:{PORT} {(tmp_path / 'user.pub').read_text()}"
         credentials.write_text(f"RESTIC_PASSWORD=secret\nSSH_KNOWN_HOSTS={another}{key}")
         refused = volume(api, "backups", "--repository", repository, "--credentials", credentials)
