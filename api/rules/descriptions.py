@@ -77,7 +77,7 @@ _PLACEMENT: Final = (
     "fewer than {n} tasks {...}|its replacement has no node|its replacement failed",
     "its replacement is not running and healthy yet",
     "waiting for other members|fewer than {n} members would serve after a further stop",
-    "shoal node reboot is about to stop member {n}",
+    "shoal node reboot is about to stop member {n}|the member waits until that node returns or is removed",
     "has not been brought back by shoal site restore|was on a node that has left the swarm",
     "each member needs a node of its own|waiting for the start of replica {n}, which has the data",
     "no member serves, so none is known to have the present data",

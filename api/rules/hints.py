@@ -12,7 +12,7 @@ from typing import Final
 from api.rules import publishing
 from api.rules.taskerrors import INSUFFICIENT_RESOURCES, WAITING_FOR_SERVICE
 from api.types.auth import LOGIN_REFUSED
-from api.types.labels import AFTER, BACKUP, PORT_CHECK, STACK_LABEL, STANDBY
+from api.types.labels import AFTER, BACKUP, PORT_CHECK, REPLICATED, STACK_LABEL, STANDBY, VOLUMES
 from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
 from api.types.swarm import Resources
@@ -39,6 +39,9 @@ def _add_node_suffix(task: Task) -> str:
 
 def _unavailable_hint(task: Task) -> str:
     text = "start a down node, or run docker node update --availability active on a drained one (see docker node ls)"
+    # A restore would take all members back to the backup, although the others have the present data.
+    if task.labels.get(VOLUMES) == REPLICATED:
+        return f"{text}. If it is lost for good, run shoal node remove: the member then copies the data from the others"
     service = task.service_name if task.slot <= 1 else f"{task.service_name} --slot {task.slot}"
     commands = []
     if STANDBY in task.labels:

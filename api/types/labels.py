@@ -56,6 +56,8 @@ VOLUMES: Final = "shoal.volumes"
 """On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
 and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks;
 `move`: as `stay`, but a drain or a constraint moves the volumes (`manager.volumes`)."""
+REPLICATED: Final = "replicated"
+"""A value of `VOLUMES`: the replicas are copies of each other, which their program keeps in step."""
 
 SSH: Final = "shoal.ssh"
 """On a node: how `shoal node` logs in to its host. The command's other labels begin with this name."""

@@ -9,14 +9,14 @@ from typing import Final, NamedTuple, TypeVar
 from api.errors import InvalidArgument
 from api.rules import backups, httplabels, templates
 from api.rules.volumenames import bind_name
-from api.types.labels import BACKUP, BACKUP_COMMAND, BACKUP_REPOSITORY, BACKUP_SECRET, STANDBY, VOLUMES
+from api.types.labels import BACKUP, BACKUP_COMMAND, BACKUP_REPOSITORY, BACKUP_SECRET, REPLICATED, STANDBY, VOLUMES
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL
 from base.clock import NS
 from manager.cron import schedule as cron
-from manager.labels.definitions import MOVE, REPLICATED, is_replicated, parse_bounded_duration, stays_with_data
+from manager.labels.definitions import MOVE, is_replicated, parse_bounded_duration, stays_with_data
 from manager.store.view import View
 
 T = TypeVar("T")

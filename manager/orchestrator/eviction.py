@@ -46,6 +46,7 @@ from manager.orchestrator.slots import (
 from manager.spec import updatestatus
 
 NODE_DOWN: Final = "its node is down: the task keeps running if the node returns before it is replaced"
+MEMBER_NODE_DOWN: Final = "its node is down: the member waits until that node returns or is removed"
 VOLUMES_FIRST: Final = "its volumes are copied first; see shoal volume ls"
 
 
@@ -306,7 +307,7 @@ def _hold_back_successors(context: Context, puts: list[Task], rest: Slot, task: 
 
 def _waiting_reason(context: Context, cause: EvictionCause, rest: Slot, *, beside: bool) -> str:
     if cause is EvictionCause.NODE_DOWN:
-        return NODE_DOWN
+        return MEMBER_NODE_DOWN if is_replicated(context.service.spec.labels) else NODE_DOWN
     if not beside and context.start_wait:
         return f"its replacement has no node: {context.start_wait}"
     if not beside:

@@ -37,7 +37,7 @@ def find_warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
         services = ", ".join(sorted({service for row in rows for service in row.services}))
         names = ", ".join(dict.fromkeys(row.name for row in rows))
         if state == SCHEDULED:
-            yield f"the data of {services} has not had its first backup yet ({names})", hint
+            yield f"the data of {services} has no recorded backup yet ({names})", hint
         else:
             paths = {path for row in rows for path in row.paths}
             path = paths.pop() if len(paths) == 1 else "PATH"

@@ -54,3 +54,14 @@ def test_a_healthy_task_gets_no_hint() -> None:
     assert hint_for_task(saying("")) == ""
     assert task_view(saying("")).hint is msgspec.UNSET
     assert task_view(saying("task: unhealthy container")).hint
+
+
+@pytest.mark.parametrize(("policy", "told"), [("stay", "shoal volume restore"), ("replicated", "shoal node remove")])
+def test_only_a_task_with_the_only_copy_of_its_data_gets_the_hint_to_restore(policy: str, told: str) -> None:
+    task = msgspec.structs.replace(
+        saying("no suitable node (1 node not available for new tasks)"),
+        spec=make.template(driver="local"),
+        labels={"shoal.volumes": policy, "shoal.backup": "@daily"},
+    )
+    assert told in hint_for_task(task)
+    assert ("restore" in hint_for_task(task)) == (policy == "stay")

@@ -70,6 +70,15 @@ def test_a_drain_waits_for_the_majority_unless_the_label_allows_less():
     assert plan_stops(make_service(labels={"shoal.min-available": "0"}), nodes, starting=[1]) == [3]
 
 
+def test_a_member_on_a_node_that_is_down_is_not_said_to_be_replaced():
+    service = make_service()
+    tasks = [make.task(service, slot, on=f"n{slot}") for slot in (1, 2, 3)]
+    context = make.context(service, make.node("n1"), make.node("n2"), make.node("n3", state=NodeState.DOWN))
+    written = [task for group in plan_service(context, tasks).groups for task in group]
+    (reason,) = (task.eviction.reason for task in written if task.eviction is not None)
+    assert "the member waits" in reason
+
+
 def test_a_member_on_a_node_that_is_down_does_not_count():
     service = make_service()
     tasks = [make.task(service, slot, on=f"n{slot}") for slot in (1, 2)]

@@ -107,7 +107,7 @@ def test_a_service_that_has_the_label_is_not_told_to_add_it():
             "the data of cache has no backup (volume data)",
             "add the label shoal.backup=@daily. If it may be lost, add the label shoal.disposable=/data",
         ),
-        ("the data of db has not had its first backup yet (volume data)", "shoal volume backup db makes it now"),
+        ("the data of db has no recorded backup yet (volume data)", "shoal volume backup db makes it now"),
     ]
 
 
