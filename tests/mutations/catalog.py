@@ -205,6 +205,15 @@ MUTATIONS = (
         fails_with="Extra items in the right set",
     ),
     Mutation(
+        name="a-failed-check-passes",
+        file="worker/volumes/restic.py",
+        old="if not has_links or _CHECK_FINISHED not in errors:",
+        new="if False:",
+        loses="the data of a snapshot that was reported as good, but does not restore",
+        test="tests/integration/volumes/test_backups.py::test_snapshots_are_removed_only_after_a_check_has_passed[2-2]",
+        fails_with="DID NOT RAISE",
+    ),
+    Mutation(
         name="restore-ignores-the-checksum",
         file="worker/volumes/restores.py",
         old="expected = snapshot.digests.get(name)",
