@@ -28,6 +28,7 @@ nav:
   - Keep data:
       - guides/volumes.md
       - guides/postgres-ha.md
+      - guides/undo.md
       - guides/disasters.md
   - Operate:
       - guides/production.md
@@ -69,6 +70,7 @@ nav:
           - reference/data.md
           - reference/volume-rules.md
           - reference/replicated.md
+          - reference/postgres-ha.md
           - reference/site-backup.md
       - Monitoring and access:
           - reference/faults.md

@@ -31,6 +31,32 @@ services:
     deploy:
       mode: replicated-job
 
+  # Members are healthy without a primary too. This service is down, and so is sent as an alert, while commits fail.
+  writes:
+    build: .
+    command: sleep infinity
+    init: true
+    secrets: [app_password]
+    depends_on:
+      setup: {condition: service_completed_successfully}
+    healthcheck: # a failover takes less time than these retries
+      test: [CMD, check-writes]
+      interval: 10s
+      timeout: 15s
+      retries: 6
+
+  # Fails if the database writes more WAL between two backups than it keeps.
+  check-wal:
+    build: .
+    command: check-wal
+    secrets: [admin_password]
+    depends_on:
+      setup: {condition: service_completed_successfully}
+    deploy:
+      mode: replicated-job
+      labels:
+        shoal.schedule: "@hourly"
+
   # Patroni elects the primary in etcd.
   etcd:
     build: .

@@ -18,14 +18,20 @@ bootstrap:
     # A write is acknowledged only once a standby has it. Strict: writes wait while there is no standby.
     synchronous_mode: true
     synchronous_mode_strict: true
+    # The synchronous standby has every acknowledged write, however far a bulk write has left it behind. With the
+    # default of 1 MB, it would refuse to take over.
+    maximum_lag_on_failover: 1099511627776
+    # A primary that has crashed hands over at once. Its restart may take long, or fail again, as on a full disk.
+    primary_start_timeout: 0
     # While etcd is unavailable, a primary that reaches all other members keeps serving.
     failsafe_mode: true
     postgresql:
       # A former primary drops the writes that it never acknowledged, and becomes a standby.
       use_pg_rewind: true
       parameters:
-        # A member can catch up after missing this much. One that is stuck cannot fill the primary's disk.
-        wal_keep_size: 1GB
+        # Each member keeps this much WAL, with which another one catches up, or you undo a mistake.
+        wal_keep_size: 2GB
+        # A member that is stuck cannot fill the primary's disk.
         max_slot_wal_keep_size: 4GB
         # Until this timeout, a standby whose host has died still counts as connected. The default is a minute.
         wal_sender_timeout: 15s
@@ -38,6 +44,7 @@ postgresql:
   use_unix_socket_repl: true
   parameters:
     unix_socket_directories: /var/run/postgresql
+    restart_after_crash: "off" # otherwise Patroni does not learn of a crash, and cannot fail over
   callbacks: {on_start: set-admin-password, on_role_change: set-admin-password}
   bin_name: {pg_rewind: rewind-member, pg_basebackup: copy-member} # see bin/leave-before-repair
   basebackup:

@@ -13,22 +13,44 @@ from lab import swarm
 from lab.paths import ROOT
 from tests.failures import LimitExceeded
 from tests.site.owner import HOSTS, prepare_example, read_commands
-from tests.site.patroni import GUIDE, Cluster
+from tests.site.patroni import GUIDE, RECOVERY_DEADLINE_S, Cluster
+from tests.site.undo import undo_mistake
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(2400)]
 TTL_S = yaml.safe_load((ROOT / "examples/postgres-ha/patroni.yml").read_text())["bootstrap"]["dcs"]["ttl"]
 PAUSE_LIMIT_S = TTL_S + 20
+VOLUMES = "/var/lib/shoal/volumes"
+
+
+def deploy(owner):
+    for commands in read_commands(GUIDE, "Deploy it"):
+        assert "warning" not in owner.run(commands)
+    cluster = Cluster(owner)
+    cluster.start_writers()
+    return cluster
 
 
 @pytest.fixture
-def cluster(tmp_path):
+def owner(tmp_path):
     with prepare_example("postgres-ha", tmp_path) as owner:
-        for commands in read_commands(GUIDE, "Deploy it"):
-            assert "warning" not in owner.run(commands)
-        cluster = Cluster(owner)
-        cluster.start_writers()
-        yield cluster
+        yield owner
+
+
+@pytest.fixture
+def cluster(owner):
+    return deploy(owner)
+
+
+def run_on_host(lab, host, script):
+    result = lab.run(host, "sh", "-ec", script)
+    assert result.returncode == 0, result.stderr
+
+
+def make_disks_small(lab):
+    """They are in memory, so they do not survive a power loss."""
+    for host in HOSTS:
+        run_on_host(lab, host, f"mount -t tmpfs -o size=1g,mode=701 volumes {VOLUMES}")
 
 
 def cut_the_power_of_the_primary(cluster, primary):
@@ -45,6 +67,55 @@ def partition_the_primary(cluster, primary):
     cluster.lab.heal()
     cluster.wait_for_all_members()
     assert cluster.find_container(primary) != container, "it was rewound in a task that counted as serving"
+
+
+def cut_the_power_during_a_bulk_write(cluster, primary):
+    """The primary's link is slower than its WAL, so the synchronous standby falls far behind."""
+    lab = cluster.lab
+    run_on_host(lab, primary, "tc qdisc add dev eth0 root tbf rate 20mbit burst 256k latency 50ms")
+    bulk = "CREATE TABLE bulk AS SELECT i, repeat('x', 1900) FROM generate_series(1, 100000) i"
+    lab.docker(primary, "exec", "-d", cluster.find_container(primary), "psql", "app", "-c", bulk)
+    # Patroni compares with the position that the primary has published, and not with its present one.
+    published = "curl -s http://127.0.0.1:8008/cluster"
+
+    def is_far_behind():
+        members = json.loads(lab.docker(primary, "exec", cluster.find_container(primary), *published.split()))
+        lags = [member.get("lag") for member in members["members"] if member["role"] == "sync_standby"]
+        return any(isinstance(lag, int) and lag > 100 << 20 for lag in lags)
+
+    until(is_far_behind, what="the synchronous standby to be 100 MB behind", interval_s=1)
+    cut_the_power_of_the_primary(cluster, primary)
+
+
+def fill_the_disk_of_the_primary(cluster, primary):
+    """PostgreSQL keeps running until it needs a new WAL file. The member of etcd has the same disk."""
+    run_on_host(cluster.lab, primary, f"! cat /dev/zero >{VOLUMES}/filler")
+    free_the_disk_after_the_failover(cluster, primary)
+
+
+def fill_the_disk_of_the_primary_with_wal(cluster, primary):
+    """Each switch needs a new file, so PostgreSQL crashes, usually before its health check finds the disk full."""
+    run_on_host(cluster.lab, primary, f"! cat /dev/zero >{VOLUMES}/filler; truncate -s -40M {VOLUMES}/filler")
+    switches = "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal() FROM generate_series(1, 20)"
+    assert cluster.query(primary, switches) is None
+    free_the_disk_after_the_failover(cluster, primary)
+
+
+def free_the_disk_after_the_failover(cluster, primary):
+    until(
+        lambda: any(cluster.query(host, "SELECT pg_is_in_recovery()") == ["f"] for host in set(HOSTS) - {primary}),
+        what="another primary",
+        interval_s=1,
+    )
+    cluster.wait_for_writes()
+    run_on_host(cluster.lab, primary, f"rm {VOLUMES}/filler")
+
+
+def crash_the_primary(cluster, primary):
+    """A killed server process stands for a PANIC, as when no further WAL file fits on the disk."""
+    cluster.lab.docker(primary, "exec", cluster.find_container(primary), "pkill", "-KILL", "-f", "walwriter")
+    cluster.wait_for_writes()
+    assert cluster.wait_for_all_members() != primary
 
 
 def update_while_a_member_is_down(cluster, primary):
@@ -119,6 +190,59 @@ def apply_faults(cluster, capsys, *faults):
 
 def test_writes_resume_after_the_primary_loses_its_power_network_or_host(cluster, capsys):
     apply_faults(cluster, capsys, cut_the_power_of_the_primary, partition_the_primary, replace_the_host_of_the_primary)
+
+
+def test_writes_resume_after_a_power_loss_during_a_bulk_write(cluster, capsys):
+    apply_faults(cluster, capsys, cut_the_power_during_a_bulk_write)
+
+
+def test_a_mistake_is_undone_with_a_backup_from_before_a_full_disk_and_a_crash(owner, capsys):
+    make_disks_small(owner.lab)
+    cluster = deploy(owner)
+    owner.run("shoal volume backup pg_db")
+    apply_faults(
+        cluster, capsys, fill_the_disk_of_the_primary, fill_the_disk_of_the_primary_with_wal, crash_the_primary
+    )
+    delete_rows_and_undo_it(cluster)
+
+
+def delete_rows_and_undo_it(cluster):
+    owner = cluster.owner
+    before = set(cluster.read_acknowledged())
+    moment = time.time()
+    cluster.wait_for_writes()
+    primary = cluster.wait_for_all_members()
+    # The writers' rows since that moment are in no copy, so the mistake must spare them.
+    rows = ", ".join(f"'{row}'" for row in before)
+    assert cluster.query(primary, f"DELETE FROM entries WHERE id IN ({rows})") == ["DELETE", str(len(before))]
+    cluster.wait_for_writes()
+    undo_mistake(owner, moment, service="pg_db", table="entries")
+    cluster.assert_stored(cluster.read_acknowledged())
+
+    owner.run("docker service update --detach --force pg_check-wal")
+    until(lambda: "% of wal_keep_size" in owner.run("shoal logs pg_check-wal"), what="the job", interval_s=1)
+
+
+def test_a_database_without_a_primary_is_an_outage(cluster, capsys):
+    owner, primary = cluster.owner, cluster.wait_for_all_members()
+
+    def find_outages():
+        problems = json.loads(owner.run("shoal alerts --json || true"))["Problems"]
+        return [
+            problem["What"] for problem in problems if (problem["Severity"], problem.get("Level")) == ("fault", "down")
+        ]
+
+    assert find_outages() == []
+    owner.run("shoal exec pg_db -- patronictl pause --wait")
+    cluster.lab.docker(primary, "exec", cluster.find_container(primary), "pg_ctl", "stop", "-D", "/data/postgres")
+    start = time.time()
+    (outage,) = until(lambda: find_outages() or None, what="an outage", timeout_s=RECOVERY_DEADLINE_S, interval_s=5)
+    assert "pg_writes" in outage
+    with capsys.disabled():
+        print(f"\n{outage}: after {time.time() - start:.0f} s")
+    owner.run("shoal exec pg_db -- patronictl resume")
+    cluster.wait_for_writes()
+    until(lambda: not find_outages(), what="the end of the outage", timeout_s=RECOVERY_DEADLINE_S, interval_s=5)
 
 
 def test_an_update_and_reboots_keep_a_majority_of_the_members(cluster, capsys):
