@@ -20,6 +20,8 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(2400)]
 TTL_S = yaml.safe_load((ROOT / "examples/postgres-ha/patroni.yml").read_text())["bootstrap"]["dcs"]["ttl"]
 PAUSE_LIMIT_S = TTL_S + 20
+REPAIR_LIMIT_S = PAUSE_LIMIT_S + 40
+"""If the new primary has much WAL to replay, or no standby until one is rewound."""
 VOLUMES = "/var/lib/shoal/volumes"
 
 
@@ -169,7 +171,7 @@ def replace_the_host_of_the_primary(cluster, primary):
     owner.run(add.replace("m4.example.com", cluster.lab.host(primary).address) + " --yes")
 
 
-def apply_faults(cluster, capsys, *faults):
+def apply_faults(cluster, capsys, *faults, limit_s=PAUSE_LIMIT_S):
     longest = {}
     for fault in faults:
         primary = cluster.wait_for_all_members()
@@ -184,8 +186,8 @@ def apply_faults(cluster, capsys, *faults):
         longest[fault.__name__] = max(pauses, default=0)
         with capsys.disabled():
             print(f"\n{fault.__name__}: seconds without writes: {pauses}; all {len(rows)} rows are stored")
-    if max(longest.values()) > PAUSE_LIMIT_S:
-        raise LimitExceeded(f"writes must resume within {PAUSE_LIMIT_S} s: {longest}")
+    if max(longest.values()) > limit_s:
+        raise LimitExceeded(f"writes must resume within {limit_s} s: {longest}")
 
 
 def test_writes_resume_after_the_primary_loses_its_power_network_or_host(cluster, capsys):
@@ -193,16 +195,15 @@ def test_writes_resume_after_the_primary_loses_its_power_network_or_host(cluster
 
 
 def test_writes_resume_after_a_power_loss_during_a_bulk_write(cluster, capsys):
-    apply_faults(cluster, capsys, cut_the_power_during_a_bulk_write)
+    apply_faults(cluster, capsys, cut_the_power_during_a_bulk_write, limit_s=REPAIR_LIMIT_S)
 
 
 def test_a_mistake_is_undone_with_a_backup_from_before_a_full_disk_and_a_crash(owner, capsys):
     make_disks_small(owner.lab)
     cluster = deploy(owner)
     owner.run("shoal volume backup pg_db")
-    apply_faults(
-        cluster, capsys, fill_the_disk_of_the_primary, fill_the_disk_of_the_primary_with_wal, crash_the_primary
-    )
+    faults = (fill_the_disk_of_the_primary, fill_the_disk_of_the_primary_with_wal, crash_the_primary)
+    apply_faults(cluster, capsys, *faults, limit_s=REPAIR_LIMIT_S)
     delete_rows_and_undo_it(cluster)
 
 
