@@ -67,8 +67,21 @@ services:
         shoal.schedule: "0 3 * * *"
         shoal.schedule.zone: Europe/Berlin
 
+  # Fails if the database writes more WAL between two backups than it keeps.
+  check-wal:
+    build: .
+    command: [python3, manage.py, check-wal]
+    secrets: [db_password]
+    depends_on:
+      db: {condition: service_healthy}
+    deploy:
+      mode: replicated-job
+      labels:
+        shoal.schedule: "@hourly"
+
   db:
     image: postgres:17
+    command: postgres -c wal_keep_size=2GB # the changes with which you can undo a mistake
     restart: always
     environment: {POSTGRES_PASSWORD_FILE: /run/secrets/db_password}
     secrets: [db_password]
@@ -82,7 +95,7 @@ services:
         shoal.volumes: move # the volume follows when the task has to leave its node
         shoal.volumes.standby: 5m # refresh a copy on a second node this often
         shoal.backup: "0 3 * * *" # every night, in UTC
-        shoal.backup.keep: daily=7,weekly=4
+        shoal.backup.keep: last=5,daily=7,weekly=4 # without `last`, a manual backup removes that of the night
 
 secrets:
   admin_password: {file: admin_password.txt}

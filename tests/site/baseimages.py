@@ -40,6 +40,7 @@ PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 POSTGRES_DATA = "/var/lib/postgresql/data"
 POSTGRES_START = """\
 set -eu
+[ "$1" = postgres ] || exec "$@"
 install -d -m 700 -o postgres "$PGDATA" /run/postgresql
 as_postgres="setpriv --reuid postgres --regid postgres --init-groups"
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
@@ -47,11 +48,12 @@ if [ ! -e "$PGDATA/PG_VERSION" ]; then
     echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
     sync "$PGDATA/pg_hba.conf"
 fi
-exec $as_postgres postgres -c 'listen_addresses=*'
+exec $as_postgres "$@" -c 'listen_addresses=*'
 """
 POSTGRES_CONFIG = {
     "Env": [PATH.replace("=", "=/usr/lib/postgresql/17/bin:"), f"PGDATA={POSTGRES_DATA}", "LANG=C.UTF-8"],
-    "Cmd": ["sh", "-c", POSTGRES_START],
+    "Entrypoint": ["sh", "-c", POSTGRES_START, "start"],
+    "Cmd": ["postgres"],
     "ExposedPorts": {"5432/tcp": {}},
     "Volumes": {POSTGRES_DATA: {}},
     "StopSignal": "SIGINT",

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 
 from tests.site.owner import prepare_example, read_commands
+from tests.site.undo import undo_mistake
 from tests.support.https import Pebble, get, no_failed_request, wait_served
 from tests.support.waiting import until
 
@@ -72,6 +74,21 @@ def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(
         follow_readme(owner, "Change it")
     assert "Cocoa" in read_page("/")
     assert old_script not in read_page("/")
+
+    # The backup of "Try it" is from before order 2.
+    order = f"curl -fsSL -d product=1 https://{HOST}/orders"
+    assert "Order 2 is" in owner.run(order)
+    until(lambda: read_page("/orders/2") == "Order 2 is confirmed.\n", what="the worker", interval_s=1)
+    moment = time.time()
+    assert "DELETE 2" in owner.run("shoal exec shop_db -- psql -U postgres -c 'DELETE FROM orders'")
+    assert "Order 3 is" in owner.run(order)
+    with no_failed_request(lab, ["m2"], HOST, roots, method="GET", interval_s=0.5):
+        undo_mistake(owner, moment, service="shop_db", table="orders")
+    assert [read_page(f"/orders/{number}") for number in (1, 2, 3)] == [
+        f"Order {number} is confirmed.\n" for number in (1, 2, 3)
+    ]
+    owner.run("docker service update --detach --force shop_check-wal")
+    until(lambda: "% of wal_keep_size" in owner.run("shoal logs shop_check-wal"), what="the job", interval_s=1)
 
     owner.run("shoal volume backup shop_db; shoal site backup")
     owner.restore_on_new_hosts()

@@ -1,6 +1,7 @@
-"""The shop's background work: the migration, the worker and the nightly report."""
+"""The shop's background work: the migration, the worker, the nightly report and the check of the WAL."""
 
 import argparse
+import sys
 import time
 from pathlib import Path
 
@@ -47,8 +48,21 @@ def report() -> None:
         print(f"orders in the last 24 hours: {cursor.fetchone()[0]}")
 
 
+def check_wal() -> None:
+    """A mistake can be undone only while the database has all WAL since a backup. See docs/guides/undo.md."""
+    with transaction() as cursor:
+        cursor.execute(
+            "SELECT div(100 * coalesce(sum(size), 0), pg_size_bytes(current_setting('wal_keep_size'))) "
+            "FROM pg_ls_waldir() WHERE modification > now() - interval '25 hours'"
+        )
+        percent = cursor.fetchone()[0]
+    print(f"the WAL of the last 25 hours takes {percent}% of wal_keep_size")
+    if percent >= 75:
+        sys.exit(1)
+
+
 if __name__ == "__main__":
-    commands = {"migrate": migrate, "work": work, "report": report}
+    commands = {"migrate": migrate, "work": work, "report": report, "check-wal": check_wal}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("command", choices=commands)
     commands[parser.parse_args().command]()

@@ -1,0 +1,110 @@
+"""The decisions in the examples' database scripts, with stand-ins for the programs that they call.
+
+tests/site runs the same scripts with PostgreSQL and Patroni.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+import pytest
+import yaml
+
+from lab.paths import ROOT
+
+EXAMPLE = ROOT / "examples/postgres-ha"
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Runs a script with its files in `tmp_path`. Each keyword is a program, and the shell code in its place."""
+    for name in ("bin", "tmp", "dev/shm", "run/secrets", "data"):
+        (tmp_path / name).mkdir(parents=True)
+    for name in ("admin_password", "app_password", "password"):
+        (tmp_path / "run/secrets" / name).write_text("secret\n")
+
+    def run(script, *arguments, **programs):
+        for name, code in programs.items():
+            (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{code}\n")
+            (tmp_path / "bin" / name).chmod(0o755)
+        text = (EXAMPLE / script).read_text()
+        for directory in ("/tmp/", "/dev/shm/", "/run/secrets/"):
+            text = text.replace(directory, f"{tmp_path}{directory}")
+        environment = {"PATH": f"{tmp_path}/bin:{os.defpath}", "PGHOST": "/unused", "PGDATA": f"{tmp_path}/data"}
+        environment |= {"PGPASSFILE": f"{tmp_path}/pgpass", "TZ": "UTC"}
+        command = ["sh", "-c", text, script, *arguments]
+        return subprocess.run(command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    return run
+
+
+def test_no_setting_keeps_the_synchronous_standby_from_taking_over():
+    patroni = yaml.safe_load((EXAMPLE / "patroni.yml").read_text())
+    settings = patroni["bootstrap"]["dcs"]
+    assert settings["maximum_lag_on_failover"] >= 1 << 40
+    assert settings["primary_start_timeout"] == 0
+    assert patroni["postgresql"]["parameters"]["restart_after_crash"] == "off"
+    # Without these, the settings above would promote a member that lacks acknowledged writes.
+    assert settings["synchronous_mode"] is settings["synchronous_mode_strict"] is True
+
+
+def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
+    def hands_over(free_kb, *, is_primary=True, is_accepted=True):
+        curl = f"""case "$*" in
+            */primary) exit {0 if is_primary else 22};;
+            */switchover) echo switchover; exit {0 if is_accepted else 22};;
+        esac"""
+        return "switchover" in run("bin/hand-over-if-full", df=f"echo Avail; echo ' {free_kb}'", curl=curl).stdout
+
+    assert not hands_over(100_000)
+    assert not hands_over(0, is_primary=False)
+    assert hands_over(0, is_accepted=False)
+    assert hands_over(0)
+    assert not hands_over(0)
+    assert not hands_over(100_000)
+    assert hands_over(0)
+
+
+def test_the_service_for_writes_is_healthy_only_if_its_commit_succeeds(run):
+    services = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]
+    _, script = services["writes"]["healthcheck"]["test"]
+    assert run(f"bin/{script}", psql="exit 2").returncode
+    passed = run(f"bin/{script}", psql='echo "$@"')
+    assert not passed.returncode
+    guide = (ROOT / "docs/guides/postgres-ha.md").read_text()
+    assert passed.stdout[passed.stdout.index("host=") :] in guide
+
+
+@pytest.mark.parametrize(("psql", "passes"), [("echo 74", True), ("echo 75", False), ("exit 2", False)])
+def test_the_job_for_the_wal_fails_before_a_day_no_longer_fits(run, psql, passes):
+    assert (run("bin/check-wal", psql=psql).returncode == 0) == passes
+
+
+@pytest.mark.parametrize(
+    ("checkpoint", "server", "told"),
+    [
+        ("14:01:59", "touch $PGDATA/open", "the copy is open as of 2027-01-31 14:02:00"),
+        ("14:02:01", "touch $PGDATA/open", "the snapshot is newer"),
+        ("03:00:00", "exit 1", "the copy did not reach"),
+    ],
+)
+def test_a_copy_is_reported_open_only_at_the_requested_time(run, checkpoint, server, told):
+    result = run(
+        "open-past",
+        "2027-01-31 15:02 +01:00",
+        pg_controldata=f"echo 'Time of latest checkpoint:   Sun Jan 31 {checkpoint} 2027'",
+        pg_ctl=server,
+        pg_isready="[ -e $PGDATA/open ]",
+    )
+    assert told in result.stdout + result.stderr
+    assert (result.returncode == 0) == ("is open" in told)
+
+
+def test_both_examples_open_a_copy_alike_and_never_mount_the_live_volume():
+    assert (ROOT / "examples/shop/open-past").read_text() == (EXAMPLE / "open-past").read_text()
+    for example in (EXAMPLE, ROOT / "examples/shop"):
+        past, live = (yaml.safe_load((example / name).read_text()) for name in ("past.yaml", "compose.yaml"))
+        assert past["volumes"] == {"db-past": {"external": True}}
+        # It joins the live network, where the name of a live service would also lead the app to the copy.
+        assert past["services"].keys().isdisjoint(live["services"])
