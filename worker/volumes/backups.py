@@ -113,8 +113,6 @@ class Backups:
                 snapshot = await restic.back_up(directory, contents)
         await self._known.remember(order.repository.location, repository_id)
         notices, error, keep = _collect_notices(replica), "", order.keep
-        if restic.unchecked:
-            notices.append(restic.unchecked)
         if keep and not contents.files:
             notices, keep = [*notices, "the snapshot has no files, so no older one was removed"], {}
         try:

@@ -84,9 +84,10 @@ def hide_snapshots(location: str, parent: Path) -> Iterator[Path]:
         yield view
 
 
-def is_plain_data_file(location: str, name: str) -> bool:
-    """Whether a data file exists, and is not a link. `name` may be the beginning of its name."""
-    return any(not path.is_symlink() for path in Path(location, "data", name[:2]).glob(f"{name}*") if path.is_file())
+def is_link_to_size(location: str, name: str, size: int) -> bool:
+    """Whether a data file is a link to a file of `size` bytes. `name` may be the beginning of its name."""
+    paths = Path(location, "data", name[:2]).glob(f"{name}*")
+    return any(path.is_symlink() and path.is_file() and path.stat().st_size == size for path in paths)
 
 
 def _has_complete_file(directory: Path) -> bool:

@@ -75,7 +75,10 @@ async def run_child(
     pass_fds: Sequence[int] = (),
     **options: Any,
 ) -> AsyncIterator[Child]:
-    """`options`: for `asyncio.create_subprocess_exec`. Leaving the block ends the child and its descendants."""
+    """Leaving the block ends the child and its descendants.
+
+    `options`: for `asyncio.create_subprocess_exec`, and `error_bytes`, the size of each end of `Child.errors`.
+    """
     if sandbox is None:
         async with _start_child(argv[0], argv, environment, pass_fds=pass_fds, **options) as child:
             yield child
@@ -90,7 +93,12 @@ async def run_child(
 
 @asynccontextmanager
 async def _start_child(
-    name: str, argv: Sequence[str], environment: Mapping[str, str] | None, **options: Any
+    name: str,
+    argv: Sequence[str],
+    environment: Mapping[str, str] | None,
+    *,
+    error_bytes: int = ERROR_BYTES,
+    **options: Any,
 ) -> AsyncIterator[Child]:
     options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, **options}
     process = await to_its_end(
@@ -105,7 +113,7 @@ async def _start_child(
     )
     try:
         assert process.stderr is not None
-        async with run_alongside(_read_excerpt(process.stderr)) as errors:
+        async with run_alongside(_read_excerpt(process.stderr, error_bytes)) as errors:
             yield Child(name, process, errors)
     finally:
         await to_its_end(_terminate_process(process))
@@ -138,11 +146,12 @@ async def _wait_until_drained(process: asyncio.subprocess.Process) -> None:
     await process.wait()
 
 
-async def _read_excerpt(pipe: asyncio.StreamReader) -> str:
-    first, last = b"", b""
+async def _read_excerpt(pipe: asyncio.StreamReader, size: int) -> str:
+    first, last = bytearray(), b""
     while data := await pipe.read(1 << 16):
-        room = ERROR_BYTES - len(first)
-        first, last = first + data[:room], (last + data[room:])[-ERROR_BYTES:]
+        room = size - len(first)
+        first += data[:room]
+        last = (last + data[room:])[-size:]
     return (first + last).decode(errors="replace")
 
 

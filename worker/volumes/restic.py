@@ -47,7 +47,10 @@ _DAMAGED = re.compile(
     re.IGNORECASE,
 )
 """restic also says "repository contains errors" if it could not download a file. These reasons show damage."""
-_WRONG_SIZE = re.compile(r"(?:pack (\w+): )?unexpected file size.*")
+_WRONG_SIZE = re.compile(r"pack (\w+): unexpected file size.*expected (\d+)")
+_CHECK_ERROR = re.compile(r"^(?:error\b|pack \w+: (?!not referenced))", re.MULTILINE)
+_CHECK_OUTPUT_BYTES = 64 << 20
+"""A check prints a line for each linked data file, and any of its lines may show damage."""
 _CHECK_FINISHED = "repository contains errors"
 REPAIR = "run restic repair index (before restic 0.16, rebuild-index), and back up again"
 """restic stores nothing that its index has. This removes lost files from the index, so their content is stored anew."""
@@ -116,8 +119,8 @@ class Restic:
         self._other_credentials = backups.other_readings(repository.credentials)
         self._cache = cache
         self._show = waiting
-        self.unchecked = ""
-        """Why the check after this object's last backup could not cover all data files."""
+        self._unprunable = ""
+        """Why no snapshot can be removed, as the check after this object's last backup has found."""
 
     async def open(self) -> None:
         """Raises Upstream with restic's reason."""
@@ -200,7 +203,7 @@ class Restic:
 
         restic stores nothing that its index has, so a new snapshot can depend on any file that the index names.
         """
-        self.unchecked, errors = "", ""
+        self._unprunable, errors = "", ""
         # A lock would wait for other nodes. Without one, their backups and prunes can fail a check, so it is repeated.
         for _ in range(2):
             # restic would also read the listings of all snapshots, which takes longer with each backup.
@@ -217,20 +220,20 @@ class Restic:
                 f"If {self._location}/data is a mount point, mount its disk, and copy to it the files that its mount "
                 f"point hides. If the file is lost, {REPAIR}"
             )
-        if not has_links or _CHECK_FINISHED not in errors:
+        if not has_links or _CHECK_FINISHED not in errors or _CHECK_ERROR.search(errors):
             reason = programs.first_lines(errors) or f"exit code {code}"
             raise Upstream(f"snapshot {snapshot} may not restore, because restic check failed: {reason}")
-        self.unchecked = f"restic cannot check the symbolic links below {self._location}/data"
+        self._unprunable = f"restic cannot prune the symbolic links below {self._location}/data"
 
     def _drop_errors_of_links(self, errors: str) -> tuple[bool, str]:
         """restic takes the size of a link for that of its data file, although such a file restores. Blocking.
 
-        Returns whether there were such errors, and the other ones. Long output is cut, so a line may name no file.
+        Returns whether there were such errors for files that have the right size, and the other errors.
         """
         has_links, others = False, []
         for line in errors.splitlines():
             wrong_size = _WRONG_SIZE.search(line)
-            if wrong_size and not localrepository.is_plain_data_file(self._location, wrong_size[1] or ""):
+            if wrong_size and localrepository.is_link_to_size(self._location, wrong_size[1], int(wrong_size[2])):
                 has_links = True
             else:
                 others.append(line)
@@ -272,8 +275,8 @@ class Restic:
         self, words: Sequence[str], directory: Path | None = None, wait_s: float = LOCK_WAIT_S
     ) -> bytes:
         """`wait_s`: for another lock."""
-        if words[0] == "forget" and self.unchecked:  # the older snapshots may be the only good ones
-            raise Upstream(self.unchecked)
+        if words[0] == "forget" and self._unprunable:
+            raise Upstream(self._unprunable)
         loop = asyncio.get_running_loop()
         deadline, lock = loop.time() + wait_s, ""
         code, data, errors = await self._run_once(words, directory)
@@ -332,6 +335,7 @@ class Restic:
                     cwd=directory or "/",
                     sandbox=sandbox,
                     pass_fds=descriptors,
+                    error_bytes=_CHECK_OUTPUT_BYTES if words[0] == "check" else programs.ERROR_BYTES,
                 )
                 return code, data, "".join([*ssh_errors, errors])
             except programs.Stalled:

@@ -73,7 +73,8 @@ async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None
         await Watchdog(directory).run(restic.restore(snapshot_id, names, directory), stall_s=float("inf"))
     except Upstream as error:
         raise Upstream(
-            f"snapshot {snapshot_id} did not restore: {error.message}. {describe_previous(snapshots, snapshot)}. "
+            f"snapshot {snapshot_id} did not restore: {error.message}. If the cause has passed, try again. "
+            f"{describe_previous(snapshots, snapshot)}. "
             f"If the repository has lost a file, later backups are affected too until you {REPAIR}"
         ) from None
     for name in names:

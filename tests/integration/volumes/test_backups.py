@@ -239,11 +239,16 @@ async def test_a_repository_whose_files_are_links_to_another_disk(node, location
     disk = (location / "data").rename(tmp_path / "disk")
     shutil.copytree(disk, location / "data", copy_function=os.symlink)
     made = await node.backups.run(order(location, keep={"last": 1}))
-    assert "cannot check the symbolic links" in made.notice
+    assert "cannot prune the symbolic links" in made.error
     assert len(await snapshots(node, location)) == 2
     file.unlink()
     await restore(node, location, made.snapshot)
     assert (node.local.store.data("data") / "file").read_text() == "content"
+
+    ((await volume(node, "other")) / "file").write_text("other")
+    min(disk.glob("*/*"), key=lambda path: path.stat().st_size).write_bytes(b"")
+    with pytest.raises(Damaged, match="unexpected file size"):
+        await node.backups.run(order(location, volumes=["other"]))
 
 
 async def test_a_backup_fails_while_the_disk_with_the_data_files_is_not_mounted(node, location, tmp_path):
