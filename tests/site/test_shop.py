@@ -8,6 +8,7 @@ import time
 import pytest
 
 from tests.site.owner import prepare_example, read_commands
+from tests.site.undo import GUIDE as UNDO_GUIDE
 from tests.site.undo import undo_mistake
 from tests.support.https import Pebble, get, no_failed_request, wait_served
 from tests.support.waiting import until
@@ -82,8 +83,11 @@ def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(
     moment = time.time()
     assert "DELETE 2" in owner.run("shoal exec shop_db -- psql -U postgres -c 'DELETE FROM orders'")
     assert "Order 3 is" in owner.run(order)
+    (fetch_password,) = read_commands(UNDO_GUIDE, "Fetch the password")
+    owner.run(fetch_password)
     with no_failed_request(lab, ["m2"], HOST, roots, method="GET", interval_s=0.5):
         undo_mistake(owner, moment, service="shop_db", table="orders")
+    owner.run("rm db_password.txt")
     assert [read_page(f"/orders/{number}") for number in (1, 2, 3)] == [
         f"Order {number} is confirmed.\n" for number in (1, 2, 3)
     ]
