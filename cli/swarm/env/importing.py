@@ -16,7 +16,7 @@ from api.rules.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
-from api.types.values import UNKNOWN_USES, Layout, ServiceUses, Value, ValuesBody, ValuesView
+from api.types.values import UNKNOWN_USES, Field, Layout, ServiceUses, Value, ValuesBody, ValuesView
 from cli import output
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project
@@ -270,7 +270,9 @@ def _find_differing(stack: Stack, uses: Mapping[str, ServiceUses], present: Sequ
     for service in stack.services:
         name = service.spec.name
         for use in uses[name].fields if name in live else ():
-            if not has_same_content(use, stack, service.spec, live[name]):
+            # Only the Compose file adds a label, so a new one says nothing about the value.
+            is_new_label = use.field is Field.LABEL and use.key not in live[name].labels
+            if not is_new_label and not has_same_content(use, stack, service.spec, live[name]):
                 yield from (part.name or part.file for part in use.parts if part.is_value)
 
 

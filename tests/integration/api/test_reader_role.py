@@ -199,7 +199,7 @@ def test_reading_stored_values_is_audited_without_them(site: Site) -> None:
 
     def find_entries() -> list[dict[str, Any]] | None:
         entries = [entry for entry in site.admin.ok("GET", "/audit")["Entries"] if entry["Action"].endswith("-values")]
-        return entries if any(entry["Summary"] == ["name=PASSWORD"] for entry in entries) else None
+        return entries if any(entry.get("Summary") == ["name=PASSWORD"] for entry in entries) else None
 
     entries = until(find_entries, what="the audit log")
     assert {"stack.read-values", "stack.write-values"} <= {entry["Action"] for entry in entries}
