@@ -207,7 +207,7 @@ MUTATIONS = (
     Mutation(
         name="a-failed-check-passes",
         file="worker/volumes/restic.py",
-        old="if not has_links or _CHECK_FINISHED not in errors:",
+        old="if not has_links or _CHECK_FINISHED not in errors or _CHECK_ERROR.search(errors):",
         new="if False:",
         loses="the data of a snapshot that was reported as good, but does not restore",
         test="tests/integration/volumes/test_backups.py::test_snapshots_are_removed_only_after_a_check_has_passed[2-2]",
