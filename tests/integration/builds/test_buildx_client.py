@@ -238,7 +238,9 @@ async def test_kept_files_belong_to_one_image_name(buildx: Buildx) -> None:
     assert await read_page(buildx, "shop", "shop", "-t", "shop:1") == "shop"
     assert await read_page(buildx, "blog", "blog", "-t", "blog:1") == "blog"
     # The size and the time are the same, so the old text shows that the file was not sent again.
-    assert await read_page(buildx, "shop", "SHOP", "-t", "shop:2") == "shop"
+    assert await read_page(buildx, "shop", "SHOP", "-t", "shop:1") == "shop"
+    # Outside Git, two tags may be two projects.
+    assert await read_page(buildx, "shop", "SHOP", "-t", "shop:2") == "SHOP"
 
 
 async def test_builds_without_a_name_keep_files_only_for_a_git_repository(buildx: Buildx) -> None:
