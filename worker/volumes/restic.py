@@ -53,7 +53,7 @@ _CHECK_OUTPUT_BYTES = 64 << 20
 """A check prints a line for each linked data file, and any of its lines may show damage."""
 _CHECK_FINISHED = "repository contains errors"
 REPAIR = "run restic repair index (before restic 0.16, rebuild-index), and back up again"
-"""restic stores nothing that its index has. This removes lost files from the index, so their content is stored anew."""
+"""restic stores nothing that its index has. This removes lost files from it, so their content is stored again."""
 _MISSING = "Is there a repository at the following location?"
 _ABSENT = re.compile(
     r"no such file or directory|(?:file|repository|specified key|specified bucket) does not exist"

@@ -169,7 +169,8 @@ class _Import:
                 with path.open("rb") as content:
                     self._add(Value(file=file, data=content.read(FILE_BYTES_MAX + 1)))
         stored = self._stored().project_variables()
-        for declared in config.get("secrets", {}).values() if not self._args.paths else ():
+        secrets = {} if self._args.paths else config.get("secrets", {})
+        for declared in secrets.values():
             name = (declared or {}).get("environment", "")
             if name in self._client.environment:
                 value = Value(file=self._choice.layout.variable_files[-1], name=name)
@@ -269,7 +270,9 @@ def _find_differing(stack: Stack, uses: Mapping[str, ServiceUses], present: Sequ
     live = {spec.name: spec for spec in present}
     for service in stack.services:
         name = service.spec.name
-        for use in uses[name].fields if name in live else ():
+        if name not in live:
+            continue
+        for use in uses[name].fields:
             # Only the Compose file adds a label, so a new one says nothing about the value.
             is_new_label = use.field is Field.LABEL and use.key not in live[name].labels
             if not is_new_label and not has_same_content(use, stack, service.spec, live[name]):

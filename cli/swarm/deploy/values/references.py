@@ -87,7 +87,8 @@ def _find_in(node: Any, place: Place, service: str, *, is_in_list: bool = False)
 
 def _find_in_pairs(node: dict[str, Any] | list[Any], place: Place, service: str) -> Iterator[Reference]:
     pairs: list[tuple[str, Any]] = list(merged(node).items())
-    for element in node if isinstance(node, list) else ():
+    elements = node if isinstance(node, list) else []
+    for element in elements:
         name, has_value, value = str(element).partition("=")
         is_computed = "$" in name  # the = may be that of a default
         pairs.append((str(element), "") if is_computed else (name, value if has_value else None))
