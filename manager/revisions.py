@@ -152,7 +152,7 @@ def _resume_update_status(service: Service) -> UpdateStatus | None:
     status = service.update_status
     if status is None or status.state != updatestatus.UPDATING:
         return None
-    return replace(status, message=updatestatus.IN_PROGRESS)
+    return updatestatus.without_wait(status)
 
 
 def _without_token(spec: ServiceSpec) -> ServiceSpec:

@@ -19,6 +19,7 @@ from api.types.levels import OLDEST_LEVEL
 from api.types.readiness import PortCheck, ServedVersion, StartChecks
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
+from api.types.waits import WaitCause
 from api.types.wireguard import CONFIG_ID as WIREGUARD_ID
 from api.types.wireguard import PORT as WIREGUARD_PORT
 from api.types.wireguard import SUBNET as WIREGUARD_SUBNET
@@ -247,6 +248,8 @@ class UpdateStatus(Record, frozen=True, kw_only=True):
     message: str = ""
     failure: str = ""
     """For an automatic rollback: how a task of the update ended."""
+    wait: WaitCause | None = None
+    """What `message` says that the update waits for. Read it with `api.rules.waits`."""
 
 
 class VirtualIP(Record, frozen=True, kw_only=True):
@@ -300,7 +303,7 @@ class Service(Record, frozen=True, kw_only=True):
     started_digest: str = ""
     """With the label `shoal.after`: identifies the template of the last task that was let start."""
     served_digest: str = ""
-    """With a route: identifies the last version of which a task has run (`manager.spec.served`)."""
+    """With a route: identifies the last version of which a task has run (`manager.startup.versions`)."""
     data: DataRecord | None = None
     """None if it has never written to a volume or a directory. A leader of release 0.4.0 drops it."""
     served: ServedVersion | None = None
@@ -346,7 +349,9 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     early_ns: int = 0
     """An early health check has made the task healthy so long before the next regular one."""
     closed_ports: list[int] = []
-    """Of a running task with several routed ports: those that refused a connection when its node last tried."""
+    """Of a running task: the routed ports that refused a connection when its node last tried."""
+    wait: WaitCause | None = None
+    """What `err` says that a pending task waits for. Read it with `api.rules.waits`."""
 
 
 class EvictionCause(enum.StrEnum):
@@ -413,7 +418,7 @@ class Task(Record, frozen=True, kw_only=True):
     """The task is of a version that has not run yet, so it does not run until a port of its routes accepts
     connections. Any other task waits for that only for a while (`worker.exec.readiness`)."""
     awaited_ports: list[int] = []
-    """It also waits for these routed ports, because its predecessor serves them."""
+    """It waits for these routed ports in any case, for as long as its predecessor serves them."""
     yields_to: str = ""
     """The ID of its successor. It gets no traffic while that one runs, and is kept in case that one fails."""
     start_checks: StartChecks = StartChecks.ALWAYS

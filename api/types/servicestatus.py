@@ -11,6 +11,7 @@ from api.types.base import Api
 from api.types.httpproxy import RouteReport
 from api.types.overview import Problem
 from api.types.swarm import ServiceSpec
+from api.types.waits import WaitCause
 
 
 class RolloutReport(Api, kw_only=True):
@@ -25,6 +26,8 @@ class RolloutReport(Api, kw_only=True):
     """After a rollback or a pause: the error of the service's last failed task."""
     extra_watch_s: int = 0
     """How much longer than its `monitor` time the update watches tasks that an early health check has let run."""
+    wait: WaitCause | None = None
+    is_automatic_rollback: bool = False
 
 
 class CanaryReport(Api, kw_only=True):
@@ -126,6 +129,8 @@ class ServiceReport(Api, kw_only=True):
     """By slot: the down or drained node without which the slot's task cannot run."""
     listens: bool = False
     """It has running tasks, and each is known to have opened a TCP port."""
+    waits: dict[str, WaitCause] | None = None
+    """By the ID of a pending task. None from a manager of release 0.6.0."""
 
 
 class PlannedChange(Api, kw_only=True):

@@ -16,7 +16,7 @@ from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
 from manager.spec.updatestatus import is_under_way, starts_first
-from manager.startup.order import explain_wait_of_next_task
+from manager.startup.order import find_wait_of_next_task
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -99,9 +99,10 @@ class Orchestrator:
         before = self._steady.pop(service_id, SteadySlots())
         if service is None:
             return ServicePlan(plan_removal(tasks))
-        start_wait = explain_wait_of_next_task(batch.view, service, batch.now)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
-        context = Context(service, nodes, batch.now, swarm_id, start_wait)
+        context = Context(service, nodes, batch.now, swarm_id)
+        if (wait := find_wait_of_next_task(batch.view, service, batch.now)) is not None:
+            context = replace(context, start_wait=wait.reason, start_cause=wait.cause)
         if lock is not None and lock.is_live(batch.now):
             context = replace(
                 context,

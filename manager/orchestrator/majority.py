@@ -12,7 +12,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules.taskerrors import WAITING_FOR_MEMBERS
+from api.rules.waits import cause_of_update, has_code
+from api.types import waits
 from api.types.objects import Eviction, Task, TaskState, UpdateStatus
+from api.types.waits import WaitCause
 from base.clock import NS
 from manager.labels.definitions import is_replicated
 from manager.orchestrator.slots import Context, Slot, SlotPlan, eviction_cause
@@ -66,9 +69,9 @@ class MemberBudget:
         if status is None or status.state not in updatestatus.UNDER_WAY:
             return status
         if self._holds_update:
-            return replace(status, message=f"{WAITING_FOR_MEMBERS}: {self._reason}")
-        if status.message.startswith(WAITING_FOR_MEMBERS):
-            return replace(status, message=updatestatus.IN_PROGRESS)
+            return replace(status, message=f"{WAITING_FOR_MEMBERS}: {self._reason}", wait=WaitCause(code=waits.MEMBERS))
+        if has_code(cause_of_update(status), waits.MEMBERS):
+            return updatestatus.without_wait(status)
         return status
 
     @property

@@ -13,9 +13,11 @@ from typing import Final
 
 import msgspec
 
-from api.rules.taskerrors import WAITING_FOR_SERVICE
+from api.rules.waits import cause_of_update, has_code
+from api.types import waits
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.readiness import PortCheck
+from api.types.stacks import TIMEOUT_S
 from api.types.swarm import UpdateConfig
 from base.clock import NS
 from manager import canary
@@ -38,8 +40,8 @@ from manager.startup.checks import awaits_first_port
 from manager.startup.serving import find_awaited_node, lacks_node
 from manager.startup.versions import is_from_compose
 
-FIRST_PORT_NS: Final = 600 * NS
-"""The default time limit of `shoal deploy`."""
+FIRST_PORT_NS: Final = TIMEOUT_S * NS
+"""For an update that nobody watches, as after `--detach`."""
 
 
 class UpdatePlan(msgspec.Struct, frozen=True):
@@ -108,7 +110,7 @@ def _plan_canary(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
     present = [find_current_task(context, slot) for key, slot in slots.items() if not targets.is_held(key)]
     new = sum(task is not None and not is_dirty(task, context.service) for task in present)
     if new == len(targets.canaries) and not small:
-        status = msgspec.structs.replace(status, message=canary.format_waiting_message(new, len(slots)))
+        status = msgspec.structs.replace(status, message=canary.format_waiting_message(new, len(slots)), wait=None)
     return UpdatePlan(plan.may_update, status, plan.wake_at)
 
 
@@ -227,10 +229,11 @@ def _is_untried(context: Context, slots: dict[str, Slot], status: UpdateStatus) 
 
 def _explain_wait(context: Context, status: UpdateStatus, dirty: Sequence[str]) -> UpdateStatus:
     """An update that keeps its old tasks has no pending task that could show the reason."""
-    if dirty and context.start_wait and status.message == updatestatus.IN_PROGRESS:
-        return msgspec.structs.replace(status, message=context.start_wait)
-    if status.message.startswith(WAITING_FOR_SERVICE) and status.message != context.start_wait:
-        return msgspec.structs.replace(status, message=updatestatus.IN_PROGRESS)
+    cause = cause_of_update(status)
+    if dirty and context.start_wait and status.state == updatestatus.UPDATING and not has_code(cause, waits.MEMBERS):
+        return msgspec.structs.replace(status, message=context.start_wait, wait=context.start_cause)
+    if has_code(cause, waits.SERVICE) and cause != context.start_cause:
+        return updatestatus.without_wait(status)
     return status
 
 

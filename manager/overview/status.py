@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from api.rules.waits import cause_of_task, cause_of_update
 from api.types.labels import SCHEDULE, VOLUMES
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.servicestatus import (
@@ -86,6 +87,7 @@ def _build_service_report(view: View, stored: Service, now: int) -> ServiceRepor
         has_served=has_version_served(service, tasks, now),
         awaited_nodes={slot: node.shown_name for slot, node in awaited.items()},
         listens=bool(serving) and all(task.status.listens for task in serving),
+        waits={task.id: cause for task in tasks if (cause := cause_of_task(task)) is not None},
     )
 
 
@@ -104,6 +106,8 @@ def _report_rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | 
         extra_watch_s=math.ceil(extra_watch_ns / NS),
         state=status.state,
         message=status.message,
+        wait=cause_of_update(status),
+        is_automatic_rollback=bool(status.failure),
         started_at=time_text(status.started_at),
         updated_tasks=_count_updated_slots(service, tasks),
         last_failure="" if status.state in (updatestatus.UPDATING, updatestatus.COMPLETED) else _last_failure(tasks),

@@ -18,15 +18,17 @@ import msgspec
 
 from api.rules import constraints
 from api.rules.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
+from api.types import waits
 from api.types.labels import BACKUP, VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Hold, Node, Service, Task, TaskState
 from api.types.swarm import ServiceSpec
+from api.types.waits import WaitCause
 from base.clock import NS
 from manager.data.locations import NodeLimit
 from manager.labels.definitions import stays_with_data
 from manager.labels.volumelabels import volume_names
-from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, awaited_slot_of, host_ports
+from manager.scheduler.filters import DISK, PIPELINE, RESOURCES, NodeInfo, awaited_slot_of, host_ports
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import occupies_resources, reserved_resources
@@ -51,6 +53,7 @@ class Decision(msgspec.Struct, frozen=True):
     node_id: str
     reason: str = ""
     hold: Hold = Hold.NONE
+    cause: WaitCause | None = None
 
 
 def decide(
@@ -199,7 +202,7 @@ def _schedule_group(
     for task in group:
         info = sites.best()
         if info is None:
-            decisions.append(Decision(task, "", checks.reason() + explanation))
+            decisions.append(Decision(task, "", checks.reason() + explanation, cause=checks.cause()))
             continue
         if wanted := reserved_resources(task).generic_resources:
             task = msgspec.structs.replace(task, generic_resources=info.generic_resources.choose(wanted))
@@ -247,6 +250,11 @@ class _Checks:
         if self._chosen:
             return parts or NO_SUITABLE_NODE
         return f"{NO_SUITABLE_NODE} ({parts})" if parts else NO_SUITABLE_NODE
+
+    def cause(self) -> WaitCause:
+        code = waits.UNFIT_NODE if self._chosen and any(self._refused) else waits.NO_NODE
+        lacks_resources = self._refused[self._stages.index(RESOURCES)] > 0
+        return WaitCause(code=code, awaited=waits.RESOURCES if lacks_resources else "")
 
 
 def _make_rank_function(task: Task, failures: Failures) -> Callable[[NodeInfo], Rank]:

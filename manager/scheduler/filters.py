@@ -189,9 +189,10 @@ def _max_replicas(task: Task) -> Callable[[NodeInfo], bool]:
 
 
 DISK: Final = Filter(_disk_filter, lambda count: f"{NO_SPACE} {_format_node_count(count)}")
+RESOURCES: Final = Filter(_resources_filter, lambda count: f"{INSUFFICIENT_RESOURCES} on {_format_node_count(count)}")
 PIPELINE: Final = (
     Filter(_ready_filter, lambda count: f"{_format_node_count(count)} not available for new tasks"),
-    Filter(_resources_filter, lambda count: f"{INSUFFICIENT_RESOURCES} on {_format_node_count(count)}"),
+    RESOURCES,
     Filter(
         _release_level_filter,
         lambda count: (

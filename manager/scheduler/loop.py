@@ -23,6 +23,7 @@ from manager.spec.reservations import occupies_resources
 from manager.startup import order
 from manager.startup.checks import choose_start_checks
 from manager.startup.serving import lacks_node
+from manager.startup.versions import record_start
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -88,7 +89,7 @@ class Scheduler:
             with isolate_errors(stored.service_id):
                 task = _refresh_task(view, stored)
                 if (wait := _find_wait(view, task, nodes, now, self._is_confirmed)) is not None:
-                    held.append(Decision(task, "", wait.reason, wait.hold))
+                    held.append(Decision(task, "", wait.reason, wait.hold, wait.cause))
                     polls |= wait.ends_unannounced
                 elif volumesets.shares_with(view, task, free):
                     held.append(Decision(task, "", "waiting for the node of another task that uses its volume"))
@@ -199,7 +200,7 @@ def _put_assigned(batch: Batch, task: Task) -> None:
     if service is not None:
         task = msgspec.structs.replace(task, start_checks=choose_start_checks(batch.view, service, task))
     batch.put(task)
-    if (recorded := order.with_start_recorded(batch.view, task)) is not None:
+    if service is not None and (recorded := record_start(service, task)) != service:
         batch.put_state(recorded)
 
 
@@ -230,11 +231,12 @@ def _apply_decision(decision: Decision, node: Node | None, now: int) -> Task | N
     """The task after the decision; None for a decision without news. `node`: the chosen node."""
     task, replace = decision.task, msgspec.structs.replace
     if not decision.node_id:
-        if (task.status.err, task.status.hold) == (decision.reason, decision.hold):
-            return None
-        return replace(task, status=replace(task.status, timestamp=now, err=decision.reason, hold=decision.hold))
+        status = replace(task.status, err=decision.reason, hold=decision.hold, wait=decision.cause)
+        return None if status == task.status else replace(task, status=replace(status, timestamp=now))
     message = CONFIRMED if task.node_id else ASSIGNED
-    status = replace(task.status, state=TaskState.ASSIGNED, timestamp=now, message=message, err="", hold=Hold.NONE)
+    status = replace(
+        task.status, state=TaskState.ASSIGNED, timestamp=now, message=message, err="", hold=Hold.NONE, wait=None
+    )
     labels = (
         publishing.labels_on_node(task.labels, node.spec.labels)
         if task.host_ports and node is not None

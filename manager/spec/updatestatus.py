@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from api.types.objects import Service, Task
+from api.types.objects import Service, Task, UpdateStatus
 from api.types.swarm import MONITOR_NS, UpdateConfig
 from base.clock import NS
 
@@ -30,6 +30,10 @@ _BACK: Final = frozenset({ROLLING_BACK, ROLLBACK_PAUSED, ROLLED_BACK})
 def is_under_way(service: Service) -> bool:
     """Whether an update or a rollback is neither over nor paused."""
     return service.update_status is not None and service.update_status.state in UNDER_WAY
+
+
+def without_wait(status: UpdateStatus) -> UpdateStatus:
+    return msgspec.structs.replace(status, message=IN_PROGRESS, wait=None)
 
 
 def has_turned_back(service: Service, since: int) -> bool:

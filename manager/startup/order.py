@@ -14,11 +14,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from api.rules.taskerrors import WAITING_FOR_SERVICE
+from api.rules.waits import cause_of_task
+from api.types import waits
 from api.types.labels import AFTER, STACK_LABEL
 from api.types.objects import Hold, Meta, Node, Service, Task, TaskState
+from api.types.waits import WaitCause
 from base.clock import NS
 from manager import canary
 from manager.cron import runs
@@ -26,7 +27,7 @@ from manager.cron import schedule as cron
 from manager.labels.dependson import Dependency, is_from_depends_on, parse_dependencies
 from manager.spec import updatestatus
 from manager.startup.serving import find_awaited_nodes, find_outage_start, is_serving
-from manager.startup.versions import digest_of, has_runs, has_version_served, is_from_compose
+from manager.startup.versions import digest_of, has_runs, has_version_served, is_from_compose, is_recorded_as_started
 from manager.store.view import View
 
 FIRST_MINUTE_NS: Final = 60 * NS
@@ -42,6 +43,7 @@ class Wait(NamedTuple):
     hold: Hold = Hold.SERVICE
     ends_unannounced: bool = False
     """It may end without a change in the store."""
+    cause: WaitCause | None = None
 
 
 def find_wait(view: View, task: Task, now: int, is_confirmed: IsConfirmed = lambda node_id: True) -> Wait | None:
@@ -59,11 +61,11 @@ def find_wait(view: View, task: Task, now: int, is_confirmed: IsConfirmed = lamb
     return None
 
 
-def explain_wait_of_next_task(view: View, service: Service, now: int) -> str:
-    """Returns why a task that is created now would be held back; empty if it would not. The orchestrator stops no
+def find_wait_of_next_task(view: View, service: Service, now: int) -> Wait | None:
+    """Returns why a task that is created now would be held back; None if it would not. The orchestrator stops no
     task for such a successor."""
     if AFTER not in service.spec.labels or not is_from_compose(service) or has_runs(service):
-        return ""
+        return None
     task = Task(
         id="",
         meta=Meta(created_at=now),
@@ -72,8 +74,7 @@ def explain_wait_of_next_task(view: View, service: Service, now: int) -> str:
         spec=service.spec.task_template,
         labels=service.spec.labels,
     )
-    wait = find_wait(view, task, now)
-    return wait.reason if wait is not None else ""
+    return find_wait(view, task, now)
 
 
 def find_awaited_service(view: View, task: Task) -> Service | None:
@@ -84,7 +85,7 @@ def find_awaited_service(view: View, task: Task) -> Service | None:
         return None
     for dependency in parse_dependencies(own.spec.labels):
         service = _find_dependency(view, own.spec.labels, dependency.name)
-        if service is not None and task.status.err == f"{WAITING_FOR_SERVICE}{service.spec.name}":
+        if service is not None and cause_of_task(task) == _cause_for(service.spec.name):
             return None if _waits_for(view, service, own.id) else service
     return None
 
@@ -149,21 +150,17 @@ def _follows_planned_stop(view: View, task: Task) -> bool:
 
 def _wait_for(view: View, task: Task, service: Service, *, ends_unannounced: bool = False) -> Wait:
     cycle = f", which waits for {task.service_name}" if _waits_for(view, service, task.service_id) else ""
-    return Wait(f"{WAITING_FOR_SERVICE}{service.spec.name}{cycle}", ends_unannounced=ends_unannounced)
+    reason = f"{WAITING_FOR_SERVICE}{service.spec.name}{cycle}"
+    return Wait(reason, ends_unannounced=ends_unannounced, cause=_cause_for(service.spec.name))
 
 
 def _wait_for_missing(dependency: Dependency) -> Wait:
-    return Wait(f"{WAITING_FOR_SERVICE}{dependency.name}, which does not exist", Hold.NONE)
+    reason = f"{WAITING_FOR_SERVICE}{dependency.name}, which does not exist"
+    return Wait(reason, Hold.NONE, cause=_cause_for(dependency.name))
 
 
-def with_start_recorded(view: View, task: Task) -> Service | None:
-    """The service of a task that the scheduler has let start; None if it needs no change. Tasks alone are no lasting
-    record: none remains after scaling to 0, or with a short task history."""
-    service = view.get(Service, task.service_id) if AFTER in task.labels else None
-    if service is None or has_runs(service):
-        return None
-    digest = digest_of(task.spec)
-    return None if digest == service.started_digest else replace(service, started_digest=digest)
+def _cause_for(name: str) -> WaitCause:
+    return WaitCause(code=waits.SERVICE, awaited=name)
 
 
 def _has_started_before(view: View, task: Task, dependency: Service | None) -> bool:
@@ -172,9 +169,7 @@ def _has_started_before(view: View, task: Task, dependency: Service | None) -> b
     if service is None:
         return False
     digest = digest_of(task.spec)
-    if digest == service.started_digest and not has_runs(service):
-        return True
-    if service.served is not None and digest == service.served.digest:
+    if is_recorded_as_started(service, digest):
         return True
     started = [other for other in view.tasks_of_service(service.id) if _was_assigned(other)]
     # Jobs that run together keep their order each time. Only a schedule goes on regardless of a migration.

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from api.rules.constraints import meets_placement
-from api.rules.taskerrors import NO_SUITABLE_NODE
+from api.rules.waits import cause_of_task, has_code
+from api.types import waits
 from api.types.objects import Node, NodeState, Task, TaskState
 from manager.spec.runtime import has_worked
 
@@ -35,7 +36,7 @@ def find_outage_start(tasks: Sequence[Task], now: int) -> int:
 
 def lacks_node(task: Task) -> bool:
     """Whether the scheduler has found no node for the task."""
-    return task.status.state is TaskState.PENDING and task.status.err.startswith(NO_SUITABLE_NODE)
+    return has_code(cause_of_task(task), waits.NO_NODE)
 
 
 def find_awaited_node(task: Task, slot: Sequence[Task], nodes: Mapping[str, Node]) -> Node | None:

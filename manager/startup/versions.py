@@ -1,4 +1,13 @@
-"""Which version of a service has served. Pure.
+"""The record of how far a service's versions have run. No other module writes it. Pure.
+
+| stage | field of `Service` | needed for |
+|---|---|---|
+| a task was let start | `started_digest` | a replacement does not wait for a job that belongs to the next version |
+| a task with a route has run | `served_digest` | only a version that has not must accept connections first |
+| a task has run for `monitor` | `served` | the rules of a new version's start |
+
+Each stage can be at another version. They are three fields because a leader of release 0.6.0 reads and writes them so.
+Tasks alone are no lasting record: scaling to 0 and a restore remove them, and a crash loop displaces them.
 
 The rules that guard a deployment apply only to a version that has not served yet. A version that has served is known to
 work, so holding it back or stopping it can only spread a fault.
@@ -12,12 +21,14 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from api.rules import httplabels
 from api.rules.specform import normal_task
-from api.types.labels import DEPLOYED_BY
+from api.types.labels import AFTER, DEPLOYED_BY
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import ServedVersion
-from api.types.swarm import MONITOR_NS, TaskSpec
+from api.types.swarm import MONITOR_NS, ServiceSpec, TaskSpec
 from manager.cron import runs
+from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import has_turned_back
 
 
@@ -69,9 +80,25 @@ def _rank_certainty(listens: bool | None) -> int:
     return (None, False, True).index(listens)
 
 
-def record_served(service: Service, tasks: Sequence[Task], now: int) -> Service:
-    """Returns the service with its record. Tasks alone are no lasting record: a crash loop displaces them from the task
-    history."""
+def record_start(service: Service, task: Task) -> Service:
+    """Returns the service after the scheduler has let the task start."""
+    if AFTER not in task.labels or has_runs(service):
+        return service
+    return replace(service, started_digest=digest_of(task.spec))
+
+
+def is_recorded_as_started(service: Service, digest: str) -> bool:
+    if digest == service.started_digest and not has_runs(service):
+        return True
+    return service.served is not None and digest == service.served.digest
+
+
+def record_runs(service: Service, tasks: Sequence[Task], now: int) -> Service:
+    """Returns the service with what its tasks show."""
+    if httplabels.HOST in service.spec.labels and _has_run(service.spec, tasks):
+        routed = routed_digest_of(service.spec)
+        if routed != service.served_digest:
+            service = replace(service, served_digest=routed)
     if not is_from_compose(service) or has_runs(service):
         return service
     last = find_last_served(service, tasks, now)
@@ -90,3 +117,29 @@ def has_version_served(service: Service, tasks: Sequence[Task], now: int) -> boo
         return True
     templates = {task.spec_version: task.spec for task in tasks if has_task_served(service, task, now)}
     return digest in map(digest_of, templates.values())
+
+
+def routed_digest_of(spec: ServiceSpec) -> str:
+    """Of the task template and the routes' ports; empty without a route. Unlike for `digest_of`, a forced restart
+    counts as a new version, so it fails no request."""
+    ports = sorted({route.backend.port for route in httplabels.routes(spec.labels)})
+    if not ports:
+        return ""
+    encoded = msgspec.json.encode([normal_task(spec.task_template), ports], order="sorted")
+    return hashlib.sha256(encoded).hexdigest()[:16]
+
+
+def is_unproven(service: Service, tasks: Sequence[Task]) -> bool:
+    """For `Task.requires_ports`. `tasks`: those of the slot, which may keep an earlier version beside a canary."""
+    if httplabels.HOST not in service.spec.labels or has_turned_back(service, 0):
+        return False
+    return routed_digest_of(service.spec) != service.served_digest and not _has_run(service.spec, tasks)
+
+
+def _has_run(spec: ServiceSpec, tasks: Sequence[Task]) -> bool:
+    return any(
+        task.status.ran_at
+        and specs_equal(task.spec, spec.task_template)
+        and not httplabels.replaces_task(task.labels, spec)
+        for task in tasks
+    )

@@ -6,10 +6,13 @@ from contextlib import aclosing
 
 from aiohttp import web
 
+from api.rules.rollout.judge import judge
 from api.server.backends import ClusterBackend
-from api.server.http import Route, query_flag, query_text, raw_stream, reply
+from api.server.convert.swarm import task_view
+from api.server.http import Route, query_flag, query_text, raw_stream, read_json, reply
 from api.server.requestkeys import REDACT
 from api.types.overview import with_consequence_entries
+from api.types.progress import ProgressRequest
 
 
 def routes(backend: ClusterBackend) -> list[Route]:
@@ -32,7 +35,14 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def status(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend.control().service_reports(query_text(request, "service")))
 
+    async def progress(request: web.Request) -> web.StreamResponse:
+        control, change = backend.control(), await read_json(request, ProgressRequest)
+        (report,) = await control.service_reports(request.match_info["id"])
+        tasks = sorted(await control.list_tasks({"service": [report.id]}), key=lambda task: task.meta.created_at)
+        return reply(request, judge(change, report, [task_view(task) for task in tasks]))
+
     return [
+        Route("POST", "/services/{id}/progress", progress),
         Route("GET", "/swarm/picture", overview),
         Route("GET", "/swarm/troubles", problems),
         Route("GET", "/swarm/status", status),

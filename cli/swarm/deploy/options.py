@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import argparse
-from typing import Final
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotInSwarm
+from api.types.stacks import TIMEOUT_S
 from api.types.system import SystemInfo
 from cli.parser import Parser
 from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN
 from cli.swarm.deploy.plan import dataplan
-
-TIMEOUT_S: Final = 600
 
 
 def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = False) -> None:

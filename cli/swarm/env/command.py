@@ -9,9 +9,10 @@ from pathlib import Path
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument
+from api.types.stacks import TIMEOUT_S
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy.options import TIMEOUT_S, add_arguments
+from cli.swarm.deploy.options import add_arguments
 from cli.swarm.deploy.plan import dataplan
 from cli.swarm.env import change, importing, reading
 

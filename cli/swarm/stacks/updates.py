@@ -14,8 +14,10 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, OutOfSequence
+from api.rules.rollout.templates import is_same_template
 from api.types.dataplan import DataRequest, RefusalCode
 from api.types.labels import CANARY, SCHEDULE, STACK_LABEL
+from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS
 from api.types.swarm_views import ServiceUpdated, ServiceView
@@ -29,7 +31,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.apply.handover import nodes_that_report
-from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, is_same_template, judge
+from cli.swarm.deploy.apply.progress import ProgressReader, read_state
 from cli.swarm.deploy.apply.rollout import UNSCHEDULABLE_S
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.plan import dataplan
@@ -216,13 +218,15 @@ def _wait_for_updates(client: Client, sent: Mapping[str, _Sent], args: argparse.
     if args.detach:
         return f"submitted; {output.program} status shows the progress"
     poll, width = Poll(args.timeout), max(map(len, sent))
-    states = dict.fromkeys(sent, Progress(Phase.WORKING, ""))
+    states = dict.fromkeys(sent, Progress(phase=Phase.WORKING, text=""))
+    reader = ProgressReader(client)
     since = dict.fromkeys(sent, 0.0)
     with Display(sys.stdout) as display:
         while True:
             waiting, failed = [], []
             for name, update in sent.items():
-                state, watch_s = call_with_retries(partial(_observe_update, client, update))
+                state = call_with_retries(partial(_read_progress, client, reader, update))
+                watch_s = state.extra_watch_s
                 now = poll.elapsed_s
                 poll.extend(watch_s)
                 if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
@@ -247,29 +251,24 @@ def _wait_for_updates(client: Client, sent: Mapping[str, _Sent], args: argparse.
     return f"{verb} {', '.join(sent)}"
 
 
-def _observe_update(client: Client, update: _Sent) -> tuple[Progress, int]:
-    """Also returns `extra_watch_s`."""
-    (report,) = client.get("/swarm/status", list[ServiceReport], service=update.id)
-    return _assess_progress(client, update, report), extra_watch_s(report)
-
-
-def _assess_progress(client: Client, update: _Sent, report: ServiceReport) -> Progress:
-    tasks = tasks_of(client, update.id)
+def _read_progress(client: Client, reader: ProgressReader, update: _Sent) -> Progress:
     stored = client.get(service_path(update.id), ServiceView).spec
     # A count holds whatever tasks a deployment brings meanwhile. A restart is over once another spec has replaced it.
     template = update.spec["TaskTemplate"] if update.replaces_tasks else stored["TaskTemplate"]
-    state = judge(report, tasks, template, update.old_tasks, sent=update.replaces_tasks)
+    change = ProgressRequest(template=template, old_tasks=sorted(update.old_tasks), sent=update.replaces_tasks)
+    state = reader.read(update.id, change)
     if update.replaces_tasks:
         is_superseded = not is_same_template(template, stored["TaskTemplate"]) and state.phase is not Phase.ROLLING_BACK
     else:
         is_superseded = stored["Mode"] != update.spec["Mode"]
     if is_superseded and state.phase is not Phase.FAILED:
-        return Progress(Phase.FAILED, "another command has changed it since")
+        return Progress(phase=Phase.FAILED, text="another command has changed it since")
     if state.phase is not Phase.DONE:
         return state
+    report, tasks = read_state(client, update.id)
     leaving = {task.node_id for task in tasks if task.desired_state == "remove" and task.status.state == "running"}
     if report.running_tasks > report.desired_tasks or (leaving and leaving & nodes_that_report(client)):
-        return Progress(Phase.WORKING, f"{state.text}, stopping the others")
+        return replace(state, phase=Phase.WORKING, text=f"{state.text}, stopping the others", fresh=[])
     if leaving:
         return replace(state, text=f"{state.text}; tasks on a node that is down stop when it returns")
     return state

@@ -14,7 +14,7 @@ from manager.orchestrator.plan import plan_service
 from manager.problems.outages import is_down
 from manager.startup.checks import awaits_first_port, choose_start_checks
 from manager.startup.order import find_awaited_service, find_wait
-from manager.startup.versions import digest_of, has_version_served, record_served
+from manager.startup.versions import digest_of, has_version_served, record_runs
 from manager.store.memory import Memory
 from manager.store.tables import TABLE_OF
 from manager.store.view import View
@@ -114,7 +114,7 @@ def test_services_that_wait_for_each_other_are_not_each_others_cause(cache_label
 def test_a_version_that_has_lasted_is_remembered_without_its_tasks(lived_s, has_served):
     service = make_service("db", has_served=False)
     task = make_task(service, state=TaskState.FAILED, ran_s=100, at=100 + lived_s)
-    assert has_version_served(record_served(service, [task], NOW), [], NOW) == has_served
+    assert has_version_served(record_runs(service, [task], NOW), [], NOW) == has_served
 
 
 def updating(service):

@@ -10,7 +10,7 @@ from api.types.objects import Service, TaskState, TaskStatus, UpdateStatus
 from manager.data import hostnames, records
 from manager.dispatcher import networks
 from manager.orchestrator.slots import Slot, make_task
-from manager.spec import served
+from manager.startup import versions
 from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of
 from tests.unit.manager import make
 
@@ -37,12 +37,12 @@ def test_only_a_version_that_has_not_run_must_accept_connections():
     updated = service_of({"image": "app:2", "deploy": {"labels": ROUTE}}, previous_spec=site.spec)
     other_port = service_of({"image": "app", "deploy": {"labels": ROUTE | {"shoal.http.port": "81"}}})
     unproven = [first, next_task(site, first), next_task(updated, old), next_task(other_port, old)]
-    unproven.append(next_task(replace(updated, served_digest=served.compute_digest(site.spec)), number=2))
+    unproven.append(next_task(replace(updated, served_digest=versions.routed_digest_of(site.spec)), number=2))
     assert [task.requires_ports for task in unproven] == [True] * 5
     rolling_back = replace(updated, update_status=UpdateStatus(state="rollback_started"))
     proven = [
         next_task(site, old),
-        next_task(served.record_served_version(site, [old]), number=2),
+        next_task(versions.record_runs(site, [old], 0), number=2),
         next_task(rolling_back, old),
     ]
     assert [task.requires_ports for task in proven] == [False] * 3

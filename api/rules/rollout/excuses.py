@@ -7,22 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import msgspec
-
-from api.rules.taskerrors import NO_SUITABLE_NODE, WAITING_FOR_MEMBERS
-from api.types.servicestatus import ServiceReport
+from api.rules.waits import has_code
+from api.types import waits
+from api.types.progress import Baseline
+from api.types.servicestatus import ServiceReport, WaitReport
 from api.types.swarm_views import TaskView
-from cli.swarm.deploy.apply.progress import find_given_up
-
-
-class Baseline(msgspec.Struct, frozen=True):
-    """A service as the deployment has found it. The default stands for a new one, which has no excuse."""
-
-    exists: bool = False
-    keeps_tasks: bool = False
-    """The deployment replaces none of its tasks, and their version has served."""
-    missing_slots: frozenset[int] = frozenset()
-    """Those without a running task."""
 
 
 def take_baseline(report: ServiceReport, *, replaces_tasks: bool, awaits_members: bool) -> Baseline:
@@ -37,12 +26,17 @@ def take_baseline(report: ServiceReport, *, replaces_tasks: bool, awaits_members
     is_settled = report.has_served and not is_unfinished
     is_excused = bool(_describe_held_update(report)) and not awaits_members
     keeps_tasks = not replaces_tasks and (is_settled or is_excused)
-    return Baseline(True, keeps_tasks, frozenset(waiting.slot for waiting in report.waiting if waiting.slot))
+    missing_slots = [waiting.slot for waiting in report.waiting if waiting.slot]
+    return Baseline(exists=True, keeps_tasks=keeps_tasks, missing_slots=missing_slots)
 
 
 def _describe_held_update(report: ServiceReport) -> str:
-    message = report.rollout.message if report.rollout is not None else ""
-    return message if message.startswith(WAITING_FOR_MEMBERS) else ""
+    update = report.rollout
+    return update.message if update is not None and has_code(update.wait, waits.MEMBERS) else ""
+
+
+def _lacks_node(report: ServiceReport, waiting: WaitReport) -> bool:
+    return has_code((report.waits or {}).get(waiting.task_id), waits.NO_NODE)
 
 
 def find_excused_slots(baseline: Baseline, report: ServiceReport, tasks: Sequence[TaskView]) -> dict[int, str]:
@@ -53,11 +47,12 @@ def find_excused_slots(baseline: Baseline, report: ServiceReport, tasks: Sequenc
     if baseline.exists:
         excused = {slot: f"waiting for node {node}" for slot, node in report.awaited_nodes.items()}
     has_slot = {task.slot for task in tasks if task.desired_state != "remove"}
+    missing_slots = set(baseline.missing_slots)
     for waiting in report.waiting:
-        if waiting.slot not in baseline.missing_slots or waiting.slot not in has_slot:
+        if waiting.slot not in missing_slots or waiting.slot not in has_slot:
             continue
         # The deployment may be meant as the repair. That has failed if it leaves the service without any task.
-        still_lacks_node = waiting.reason.startswith(NO_SUITABLE_NODE) and report.running_tasks > 0
+        still_lacks_node = _lacks_node(report, waiting) and report.running_tasks > 0
         if baseline.keeps_tasks or still_lacks_node:
             excused.setdefault(waiting.slot, waiting.reason)
     # A canary that has no node would never be tried.
@@ -79,22 +74,28 @@ def needs_restart(report: ServiceReport, tasks: Sequence[TaskView], *, changes_o
     return (is_paused and not changes_others) or bool(find_given_up(report, tasks))
 
 
+def find_given_up(report: ServiceReport, tasks: Sequence[TaskView]) -> list[TaskView]:
+    """Returns the failed tasks that get no successor. The report is older than the tasks, so it may also name a task
+    that has failed just now."""
+    named = {waiting.task_id for waiting in report.waiting}
+    continued = {task.slot or task.node_id for task in tasks if task.desired_state != "shutdown"}
+    return [task for task in tasks if task.id in named and (task.slot or task.node_id) not in continued]
+
+
 def has_unplaced_replica(report: ServiceReport, tasks: Sequence[TaskView]) -> bool:
     """Whether a replica has never had a node, and waits for no absent one: an earlier scaling has not succeeded."""
     placed = {task.slot for task in tasks if task.node_id}
     unplaced = (waiting for waiting in report.waiting if waiting.slot and waiting.slot not in placed)
-    return any(
-        waiting.reason.startswith(NO_SUITABLE_NODE) and waiting.slot not in report.awaited_nodes for waiting in unplaced
-    )
+    return any(_lacks_node(report, waiting) and waiting.slot not in report.awaited_nodes for waiting in unplaced)
 
 
-def describe_missing(name: str, report: ServiceReport, excused: dict[int, str]) -> str:
+def describe_missing(report: ServiceReport, excused: dict[int, str]) -> str:
     """Returns the warning about a service that the deployment has not waited for; empty if it lacks nothing."""
     if held := _describe_held_update(report):
-        return f"{name}: its update is not finished, which does not fail the deployment: {held}"
+        return f"its update is not finished, which does not fail the deployment: {held}"
     reasons = {waiting.slot: waiting.reason for waiting in report.waiting} | excused
     if not reasons:
         return ""
     listed = " / ".join(dict.fromkeys(reasons.values()))
     counts = f"{report.running_tasks} of {report.desired_tasks}"
-    return f"{name}: runs {counts} tasks, which does not fail the deployment: {listed}"
+    return f"runs {counts} tasks, which does not fail the deployment: {listed}"

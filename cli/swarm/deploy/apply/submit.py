@@ -1,0 +1,263 @@
+"""Creates or updates one service of a plan, also if responses are lost or other commands change it."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from api.client.client import Client
+from api.errors import Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
+from api.rules.rollout.excuses import has_unplaced_replica, needs_restart, take_baseline
+from api.rules.rollout.templates import is_same_template
+from api.types.labels import CANARY, SCHEDULE
+from api.types.progress import Baseline, ProgressRequest
+from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
+from api.types.swarm import ServiceSpec
+from api.types.swarm_views import ServiceCreated, ServiceView
+from cli.output import make_printable
+from cli.swarm.common.logins import auth_header
+from cli.swarm.common.retry import apply_once, call_with_retries
+from cli.swarm.deploy.apply.progress import ProgressReader, is_stuck, read_state
+from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviations, with_changes_since
+from cli.swarm.deploy.apply.watch import Watch, is_rolled_back, job_iteration_of
+from cli.swarm.deploy.model import IMAGE_ID, StackService
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.swarm import services_of, to_deployed
+
+TRIES: Final = 5
+
+
+class _Update(msgspec.Struct):
+    spec: ServiceSpec
+    planned: ServiceSpec
+    """`spec` as the managers store it."""
+    before: ServiceView
+    headers: dict[str, str]
+    built: bool
+    may_be_stored: bool = False
+    """A request has had no clear result."""
+
+
+class _ChangedSincePlan(InvalidArgument):
+    """Its message is the whole report."""
+
+
+class Submitter:
+    def __init__(
+        self,
+        client: Client,
+        changes: Changes,
+        confirm: Callable[[], None],
+        describe_skipped: Callable[[], list[str]],
+        *,
+        send_logins: bool,
+        ignore_majority: bool,
+    ) -> None:
+        """`confirm`: as for `Rollout`. `describe_skipped` returns the last lines of an error."""
+        self._client = client
+        self._changes = changes
+        self._confirm = confirm
+        self._describe_skipped = describe_skipped
+        self._send_logins = send_logins
+        self._ignore_majority = ignore_majority
+        self._progress = ProgressReader(client)
+
+    def submit(self, service: StackService) -> Watch:
+        """Creates or updates the service if it needs that. Raises InvalidArgument if the managers refuse it."""
+        spec = self._changes.spec(service)
+        headers = auth_header(spec.task_template.container_spec.image) if self._send_logins else {}
+        if spec.name in self._changes.current:
+            return self._submit_existing(service, spec, headers)
+        identifier = apply_once(
+            partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name)
+        )
+        planned = call_with_retries(partial(self._as_stored, identifier, spec, built=service.build))
+        self._changes.submitted[spec.name] = planned
+        view = self._read_back(service, identifier, planned, None, sent=True)
+        change = ProgressRequest(
+            template=view.spec["TaskTemplate"], iteration=job_iteration_of(view), sent=True, baseline=Baseline()
+        )
+        return Watch(
+            id=identifier, change=change, planned=planned, sent=True, submitted_at=time.monotonic(), is_new=True
+        )
+
+    def _submit_existing(self, service: StackService, spec: ServiceSpec, headers: dict[str, str]) -> Watch:
+        current, changed = self._changes.current[spec.name], self._changes.changed
+        report, tasks = call_with_retries(partial(read_state, self._client, current.id))
+        before = call_with_retries(partial(self._fetch_service, current.id))
+        baseline = take_baseline(
+            report,
+            replaces_tasks=spec.name in self._changes.replaced,
+            awaits_members=self._ignore_majority or not changed,
+        )
+        if baseline.keeps_tasks:
+            stuck = needs_restart(report, tasks, changes_others=bool(changed))
+        else:
+            stuck = call_with_retries(partial(is_stuck, self._progress, before))
+        # A deployment that changes nothing is run in order to complete an earlier one, or to restart a service.
+        is_retry = not changed and (stuck or has_unplaced_replica(report, tasks))
+        is_awaited = not baseline.keeps_tasks or spec.mode != current.spec.mode or is_retry
+        if is_retry or (stuck and is_awaited):
+            baseline = Baseline(exists=True)
+        if stuck and not spec.mode.is_job:
+            task = spec.task_template
+            spec = replace(spec, task_template=replace(task, force_update=task.force_update + 1))
+        sent = spec.name in changed or stuck or (bool(headers) and not spec.mode.is_job)
+        planned = current.spec
+        if sent:
+            planned = call_with_retries(partial(self._as_stored, current.id, spec, built=service.build))
+            self._update(_Update(spec, planned, before, headers, service.build))
+        view = self._read_back(service, current.id, planned, before, sent=sent)
+        change = ProgressRequest(
+            template=view.spec["TaskTemplate"],
+            iteration=job_iteration_of(view),
+            old_tasks=[task.id for task in tasks],
+            # If an earlier deployment's update was still under way, its result is that of this deployment.
+            sent=sent or current.update_state == "updating",
+            baseline=baseline if is_awaited else None,
+        )
+        return Watch(
+            id=current.id,
+            change=change,
+            planned=planned,
+            sent=sent,
+            submitted_at=time.monotonic(),
+            is_awaited=is_awaited,
+        )
+
+    def _read_back(
+        self, service: StackService, identifier: str, planned: ServiceSpec, before: ServiceView | None, *, sent: bool
+    ) -> ServiceView:
+        """Raises InvalidArgument if the managers have stored something else. Also promotes a version that needs no
+        canary."""
+        view = call_with_retries(partial(self._fetch_service, identifier))
+        if service.build and sent:
+            _check_build(view)
+        # A rollback that changes only labels or the count must not promote a canary that was waiting before it.
+        has_new_template = before is None or not is_same_template(
+            view.spec["TaskTemplate"], before.spec["TaskTemplate"]
+        )
+        if not self._changes.stack.is_from_file and CANARY in service.spec.labels and has_new_template:
+            with contextlib.suppress(Conflict):  # no canary waits
+                call_with_retries(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
+        if not is_rolled_back(view):
+            self.require_planned(view, planned)
+        return view
+
+    def _as_stored(self, identifier: str, spec: ServiceSpec, *, built: bool) -> ServiceSpec:
+        """The spec in the form in which the managers store it. Raises InvalidArgument if they would refuse it."""
+        body = msgspec.to_builtins(spec)
+        change = PlannedChange(verb="update", kind="services", ref=identifier, body=body, local_image=built)
+        (result,) = self._client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=[change]))
+        if result.after is not None:
+            return result.after
+        raise InvalidArgument(f"cannot update service {spec.name}: {result.error}")
+
+    def _find_deviations(self, view: ServiceView, planned: ServiceSpec) -> list[str]:
+        current = self._changes.current.get(planned.name)
+        return describe_deviations(to_deployed(view).spec, planned, current.spec if current is not None else None)
+
+    def require_planned(self, view: ServiceView, planned: ServiceSpec) -> None:
+        """Raises InvalidArgument if another command has overwritten the spec."""
+        if not (deviations := self._find_deviations(view, planned)):
+            return
+        lines = [
+            f"the deployment of {self._changes.stack.name} failed",
+            f"{planned.name}: failed, another command has changed it. Deploy again",
+            *deviations,
+        ]
+        raise InvalidArgument("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
+
+    def _fetch_service(self, identifier: str) -> ServiceView:
+        return self._client.get(f"/services/{identifier}", ServiceView)
+
+    def _create(self, spec: ServiceSpec, headers: dict[str, str], *, built: bool) -> str:
+        self._confirm()
+        return self._client.post("/services/create", ServiceCreated, spec, headers, localImage=built).id
+
+    def _find(self, name: str) -> str | None:
+        deployed = services_of(self._client, self._changes.stack.name).get(name)
+        return deployed.id if deployed is not None else None
+
+    def _update(self, update: _Update) -> None:
+        """Sends it until it is stored. A response can be lost, and the swarm's loops and other commands also write to
+        a service, and so change its version."""
+        for tries in itertools.count(1):
+            try:
+                call_with_retries(partial(self._send, update))
+                return
+            except (NotFound, Unavailable, _ChangedSincePlan):
+                raise
+            except ShoalError as error:
+                if tries == TRIES or not isinstance(error, OutOfSequence):
+                    raise InvalidArgument(f"cannot update service {update.spec.name}: {error.message}") from None
+
+    def _send(self, update: _Update) -> None:
+        """Everything is decided from one read, whose version the request names."""
+        view = self._fetch_service(update.before.id)
+        if update.may_be_stored and self._is_stored(update, view):
+            return
+        name, stored = update.spec.name, to_deployed(view)
+        planned_from = self._changes.current[name]
+        # The update replaces the whole spec, so it would undo changes that the plan has not shown.
+        if changes := changes_by_others(stored, planned_from, self._changes.submitted.get(name)):
+            raise self._changed_since_plan(name, changes)
+        spec = with_changes_since(update.spec, planned_from.spec, stored.spec)
+        self._confirm()
+        self._changes.submitted[name] = update.planned
+        path, version = f"/services/{view.id}/update", view.version.index
+        try:
+            self._client.request("POST", path, spec, update.headers, version=version, localImage=update.built)
+        except (Unavailable, Internal):
+            update.may_be_stored = True
+            raise
+        except ShoalError:
+            if not update.may_be_stored:
+                del self._changes.submitted[name]
+            raise
+
+    def _changed_since_plan(self, name: str, changes: list[str]) -> _ChangedSincePlan:
+        stack = self._changes.stack
+        advice = "Deploy again to replace this change. To keep it, first add it to the Compose file"
+        if stack.is_rollback:
+            advice = "Roll back again to replace this change. To keep it, add it to the Compose file and deploy again"
+        if stack.is_patch:
+            advice = "Run the command again"
+        lines = [
+            f"the deployment of {stack.name} failed",
+            f"{name}: failed, another command has changed it since the plan",
+            *changes,
+            advice,
+        ]
+        return _ChangedSincePlan("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
+
+    def _is_stored(self, update: _Update, view: ServiceView) -> bool:
+        """A second update would run a job again, and replace the spec that a rollback returns to."""
+        before, planned = update.before, update.planned
+        if is_rolled_back(view) and not is_rolled_back(before):
+            return True
+        if self._find_deviations(view, planned):
+            return False
+        if planned.mode.is_job and SCHEDULE not in planned.labels:
+            return job_iteration_of(view) != job_iteration_of(before)
+        # The count may be all that the update changes. A login, which no spec shows, is sent again.
+        was, now = self._changes.current[planned.name].spec.mode, to_deployed(view).spec.mode
+        is_counted = now != was or now == planned.mode
+        return is_counted and to_deployed(view).spec != to_deployed(before).spec
+
+
+def _check_build(view: ServiceView) -> None:
+    """Reads back which build the manager has pinned."""
+    planned = view.spec["TaskTemplate"]["ContainerSpec"].get("Labels", {}).get(IMAGE_ID)
+    if planned and view.pinned_image and (pinned := view.pinned_image.id) != planned:
+        raise InvalidArgument(
+            f"{view.spec['Name']} got the image {pinned} instead of {planned}, because another build has taken its "
+            "name. Deploy again"
+        )
