@@ -9,6 +9,8 @@ from api.types.base import Api, Record
 
 LISTENERS_SERVICE: Final = "listeners"
 """On the peer channel. The node sends its `NodeListeners`."""
+DATA_CHANGES_SERVICE: Final = "data-changes"
+"""On the peer channel. A manager sends `TaskIds`, and the node returns those of the tasks that change their data."""
 
 
 class PortCheck(enum.StrEnum):
@@ -39,6 +41,10 @@ class ServedVersion(Record, frozen=True, kw_only=True):
     spec_version: int = 0
     listens: bool | None = None
     """As `TaskStatus.listens`."""
+
+
+class TaskIds(Record, frozen=True, kw_only=True):
+    ids: list[str] = []
 
 
 class Listener(Api, kw_only=True):

@@ -42,9 +42,10 @@ from manager.orchestrator.slots import (
     with_desired_state,
 )
 from manager.orchestrator.updater import UpdatePlan, plan_update
-from manager.spec import served, updatestatus
+from manager.spec import updatestatus
 from manager.startup.checks import awaits_first_port
-from manager.startup.versions import record_served
+from manager.startup.serving import is_serving
+from manager.startup.versions import record_runs
 
 DOWN_FOR_GOOD_NS: Final = 24 * 3600 * NS
 START_WAIT_POLL_NS: Final = NS
@@ -90,8 +91,8 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored, nodes = context.service, context.nodes.values()
     with_homes = homes.record_homes(stored, tasks, context.now, nodes)
-    with_records = served.record_served_version(hostnames.record_hostname(with_homes, tasks), tasks)
-    context = replace(context, service=record_images(record_served(with_records, tasks, context.now), tasks))
+    with_records = record_runs(hostnames.record_hostname(with_homes, tasks), tasks, context.now)
+    context = replace(context, service=record_images(with_records, tasks))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}
@@ -134,7 +135,20 @@ def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]
         _plan_global(context, slots, plan)
     else:
         _plan_replicated(context, slots, steady, plan)
+    _end_waits_for_ports(slots, plan)
     return plan
+
+
+def _end_waits_for_ports(slots: dict[str, Slot], plan: ServicePlan) -> None:
+    """Once a predecessor has crashed, or its drain has reached the time limit, the wait would only keep the other
+    routes down."""
+    changed = {task.id for group in plan.groups for task in group}
+    for slot in slots.values():
+        task = slot.wanted
+        if task is None or not task.awaited_ports or task.status.state >= TaskState.RUNNING or task.id in changed:
+            continue
+        if not any(map(is_serving, slot.tasks)):
+            plan.groups.append([replace(task, awaited_ports=[])])
 
 
 def _plan_run(context: Context, tasks: Sequence[Task], plan: ServicePlan) -> None:

@@ -33,6 +33,7 @@ from api.types.objects import (
 )
 from api.types.swarm import EndpointSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
+from api.types.waits import WaitCause
 from base.clock import NS
 from manager.assets.images import find_previous_image
 from manager.assets.versions import last_pages_ns
@@ -46,11 +47,10 @@ from manager.orchestrator.restart import (
     should_restart,
     was_lost_with_node,
 )
-from manager.spec import served
 from manager.spec.logins import login_for
 from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import PAUSES, extra_watch_ns, proof_ns, starts_first
-from manager.startup.versions import is_from_compose
+from manager.startup.versions import is_from_compose, is_unproven
 
 STEADY_NS: Final = 30 * NS
 RECOVERED_NS: Final = 15 * 60 * NS
@@ -66,6 +66,7 @@ class Context(msgspec.Struct, frozen=True):
     new_id: Callable[[], str]
     start_wait: str = ""
     """Why a new task would be held back for another service. No running task is stopped for it meanwhile."""
+    start_cause: WaitCause | None = None
     has_client: bool = False
     """A deployment of the service's stack is running, and applies its own time limit."""
     allows_closed_ports: bool = False
@@ -265,7 +266,7 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         home=_find_home_node(service, slot, context.nodes.values()),
         hostname=hostnames.hostname_of_next_task(service, slot.number, whole_slot.tasks),
         stop_first=service.job is None and not starts_first(service),
-        requires_ports=served.is_unproven(service, whole_slot.tasks),
+        requires_ports=is_unproven(service, whole_slot.tasks),
         awaited_ports=find_awaited_ports(context, serving) if starts_first(service) else [],
         replaces_running=_replaces_running(context, whole_slot),
         previous_image=find_previous_image(service),
@@ -279,7 +280,7 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
 def find_awaited_ports(context: Context, serving: Task | None) -> list[int]:
     """Returns `Task.awaited_ports` for the successor of a task that serves until then."""
     ports = httplabels.backend_ports(context.service.spec.labels)
-    if serving is None or len(ports) < 2 or context.allows_closed_ports:
+    if serving is None or context.allows_closed_ports:
         return []
     if serving.labels.get(PORT_CHECK) == "false":
         return []  # nobody has tried its ports, so none is known to be open

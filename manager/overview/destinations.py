@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from api.rules import httplabels
 from api.rules.httplabels import HttpLabels
 from api.types.objects import Service
 from manager.httpproxy.routes import routed_services
@@ -28,5 +29,7 @@ def is_port_closed(view: View, service: Service, route: HttpLabels) -> bool:
     port = route.backend.port
     if route.policy.redirect or route.policy.maintenance:
         return False
+    if len(httplabels.backend_ports(service.spec.labels)) < 2:
+        return False  # nodes try a closed port again only up to a minute later, and this one is expected to open
     tasks = [task for task in view.tasks_of_service(service.id) if is_serving(task)]
     return bool(tasks) and all(port in task.status.closed_ports for task in tasks)

@@ -56,6 +56,7 @@ from worker.engine.interfaces import Volumes
 from worker.engine.reserve import usage
 from worker.exec import assets
 from worker.exec.containerconfig import build_endpoints, create_body, named_volumes
+from worker.exec.datachanges import DataChanges
 from worker.exec.dependencies import DependencyStore, expand_templates, list_references, target_path
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read
@@ -179,6 +180,7 @@ class EngineAdapter:
         self._volumes = volumes
         self._networks = networks
         self.dependencies = DependencyStore()
+        self._data_changes = DataChanges()
         self._making = asyncio.Lock()
         """Keeps a network that the node makes for itself while a container for it is made."""
         self._with_secrets: dict[str, Task] = {}
@@ -219,6 +221,15 @@ class EngineAdapter:
 
     async def listens(self, container_id: str) -> bool:
         return await self._networks.listens(container_id)
+
+    async def is_changing_data(self, task_id: str) -> bool:
+        if task_id not in self._ids:
+            return False
+        try:
+            container = await self._containers.inspect(self._ids[task_id])
+        except NotFound:
+            return False
+        return await self._data_changes.is_changing(container)
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""

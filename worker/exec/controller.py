@@ -35,6 +35,7 @@ from worker.exec.step import (
     Phase,
     failure_status,
     is_about_to_start,
+    needs_data_changes,
     needs_listeners,
     needs_ports,
     next_step,
@@ -84,6 +85,10 @@ class TaskEngine(Protocol):
 
     async def listens(self, container_id: str) -> bool:
         """Whether the container has a listening TCP socket."""
+        ...
+
+    async def is_changing_data(self, task_id: str) -> bool:
+        """As `worker.exec.datachanges`."""
         ...
 
     async def prepare(self, task: Task) -> None:
@@ -218,6 +223,8 @@ class Controller:
             seen = replace(seen, closed=tuple(closed for closed in results if closed is not None))
         if needs_listeners(self.task, self.status, seen):
             seen = replace(seen, listens=await self._engine.listens(seen.container_id))
+        if needs_data_changes(self.task, self.status, seen, self._clock.now_ns()):
+            seen = replace(seen, changes_data=await self._engine.is_changing_data(self.task.id))
         return seen
 
     def _track_in_barrier(self, status: TaskStatus) -> None:

@@ -51,7 +51,7 @@ def status_while_closed(
         if waited_ns < QUIET_NS:
             return status
         return replace(status, timestamp=now_ns, err=text, port_check=PortCheck.CLOSED)
-    if not task.requires_ports:
+    if not task.requires_ports and closed.port not in task.awaited_ports:
         # Its other routes and ports have served without this one, and must do so again after a restart.
         return None if waited_ns >= LIMIT_NS else status
     if text != status.err:  # the program has opened or closed a socket, so it may still be starting

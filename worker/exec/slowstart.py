@@ -24,6 +24,7 @@ OUTPUT_CHARACTERS_MAX: Final = 200
 """A status goes into the Raft log."""
 NO_PORT: Final = "the program is starting, and has opened no port yet"
 NOT_HEALTHY: Final = "the program is starting, and its health check still fails"
+CHANGING_DATA: Final = "the program is changing its data, and its health check still fails"
 _NOT_EXECUTABLE: Final = (126, 127)
 """A shell's exit codes for a command that it cannot run."""
 _NOT_STARTED: Final = -1

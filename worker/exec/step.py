@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from api.rules.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
+from api.types.mountsharing import has_writable_data
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, PortCheck, StartChecks
 from api.types.swarm import STOP_GRACE_NS, PortConfig
@@ -52,6 +53,8 @@ class Observation(msgspec.Struct, frozen=True):
     """Its image has `EXPOSE`."""
     listens: bool | None = None
     """Whether it has a listening TCP socket. Checked only if `needs_listeners`."""
+    changes_data: bool = False
+    """As `worker.exec.datachanges`. Checked only if `needs_data_changes`."""
     ports: tuple[PortConfig, ...] = ()
     """Ports of the host in use by the running container."""
     closed: tuple[ClosedPort, ...] = ()
@@ -133,7 +136,8 @@ def needs_ports(task: Task, status: TaskStatus, seen: Observation) -> bool:
     if not has_started or task.desired_state is not TaskState.RUNNING:
         return False
     if status.state is TaskState.RUNNING:
-        return len(readiness.ports_to_check(task)) > 1
+        # A task's only port was open at its start, unless it has run without waiting for it.
+        return len(readiness.ports_to_check(task)) > 1 or bool(status.closed_ports)
     return status.state is TaskState.STARTING
 
 
@@ -150,6 +154,18 @@ def needs_listeners(task: Task, status: TaskStatus, seen: Observation) -> bool:
     if seen.health:
         return seen.health == HEALTHY or _may_start_slowly(task, seen)
     return bool(readiness.ports_to_check(task))
+
+
+def needs_data_changes(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> bool:
+    """Whether the start would fail now, unless the task is still changing its data."""
+    if status.state is not TaskState.STARTING or seen.phase is not Phase.RUNNING or seen.health == HEALTHY:
+        return False
+    # With `NEVER` there is no earlier version, and the only failure is a check that cannot run. No wait changes that.
+    is_spared = _is_deployed_server(task) and not (seen.health and task.start_checks is StartChecks.NEVER)
+    if not is_spared or not has_writable_data(task.spec.container_spec.mounts):
+        return False
+    following = next_step(task, status, seen, now_ns).status
+    return following is not None and (following.state is TaskState.FAILED or following.port_check is PortCheck.FAILED)
 
 
 def watch_s(status: TaskStatus, now_ns: int) -> float:
@@ -233,13 +249,18 @@ def _step_when_starting(task: Task, status: TaskStatus, seen: Observation, now_n
             return waiting
         # That the program had no port earlier in its start says nothing about the version.
         started = replace(status, listens=status.listens or None, early_ns=seen.early_ns)
-        return _step_to_state(TaskState.RUNNING, replace(started, closed_ports=_closed_ports(task, seen)), seen, now_ns)
+        return _step_to_state(TaskState.RUNNING, replace(started, closed_ports=_closed_ports(seen)), seen, now_ns)
     return _step_when_exited(status, seen, now_ns)
 
 
 def _step_when_not_healthy_yet(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     """The container runs; the task runs after a successful health check."""
     is_unhealthy = seen.health == UNHEALTHY
+    if is_unhealthy and seen.changes_data:
+        if status.err == slowstart.CHANGING_DATA:
+            return Step(action=Action.WATCH)
+        spared = replace(status, err=slowstart.CHANGING_DATA, check_output=seen.failed_checks.summary)
+        return Step(status=replace(spared, container_id=seen.container_id))
     if not _may_start_slowly(task, seen):
         return _step_when_unhealthy(status, seen, now_ns) if is_unhealthy else Step(action=Action.WAIT)
     if is_unhealthy and slowstart.has_failed(task, status, seen.failed_checks):
@@ -259,7 +280,7 @@ def _step_when_running(task: Task, status: TaskStatus, seen: Observation, now_ns
             return Step(status=replace(status, anonymous_volumes=list(seen.anonymous_volumes)))
         if seen.health == UNHEALTHY:
             return _step_when_unhealthy(status, seen, now_ns)
-        observed = replace(status, listens=_is_listening(status, seen), closed_ports=_closed_ports(task, seen))
+        observed = replace(status, listens=_is_listening(status, seen), closed_ports=_closed_ports(seen))
         if observed != status:
             return Step(status=observed)
         may_open_port = bool(status.closed_ports) or (_is_deployed_server(task) and not status.listens)
@@ -304,14 +325,13 @@ def _step_when_port_closed(task: Task, status: TaskStatus, seen: Observation, no
     waiting = readiness.status_while_closed(task, status, closed, now_ns, healthy=seen.health == HEALTHY)
     if waiting is None:
         return None
-    if waiting == status:
+    if waiting == status or seen.changes_data:
         return Step(action=Action.PAUSE)
     return Step(status=replace(waiting, container_id=seen.container_id, listens=status.listens or seen.listens))
 
 
-def _closed_ports(task: Task, seen: Observation) -> list[int]:
-    """A task's only routed port is awaited in any case, so no record of it is needed."""
-    return [closed.port for closed in seen.closed] if len(readiness.ports_to_check(task)) > 1 else []
+def _closed_ports(seen: Observation) -> list[int]:
+    return [closed.port for closed in seen.closed]
 
 
 def _is_listening(status: TaskStatus, seen: Observation) -> bool | None:

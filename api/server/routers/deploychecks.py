@@ -17,6 +17,7 @@ def routes(
     listeners: Callable[[], Awaitable[list[NodeListeners]]],
     responses: Callable[[Service], Awaitable[list[UrlResponse]]],
     closed_ports: Callable[[Service], Awaitable[list[int]]],
+    changing_tasks: Callable[[Service], Awaitable[list[str]]],
 ) -> list[Route]:
     """The routes of this area."""
 
@@ -30,8 +31,12 @@ def routes(
     async def try_ports(request: web.Request) -> web.StreamResponse:
         return reply(request, await closed_ports(await backend.control().get_service(request.match_info["id"])))
 
+    async def find_data_changes(request: web.Request) -> web.StreamResponse:
+        return reply(request, await changing_tasks(await backend.control().get_service(request.match_info["id"])))
+
     return [
         Route("GET", "/swarm/listeners", list_listeners),
         Route("POST", "/services/{id}/responses", request_urls),
         Route("POST", "/services/{id}/closed-ports", try_ports),
+        Route("POST", "/services/{id}/data-changes", find_data_changes),
     ]

@@ -89,6 +89,9 @@ class FakeEngine:
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
         return self.closed
 
+    async def is_changing_data(self, task_id: str) -> bool:
+        return False
+
     async def listens(self, container_id: str) -> bool:
         return False
 

@@ -105,6 +105,15 @@ def test_a_port_that_the_predecessor_serves_is_awaited():
     assert hide_quotation(status.err) == status.err
 
 
+def test_a_version_that_has_run_before_waits_for_its_only_port_while_its_predecessor_serves():
+    successor = replace(NEW_VERSION, requires_ports=False, awaited_ports=[8000])
+    status = status_after(200, successor, listening())
+    assert status.state is TaskState.STARTING
+    alone = status_after(40, replace(successor, awaited_ports=[]), listening(), status=status)
+    assert alone.state is TaskState.RUNNING
+    assert alone.closed_ports == [8000]
+
+
 def test_the_time_that_an_early_check_has_saved_outlasts_the_task():
     healthy = Observation(Phase.RUNNING, "c1", health=HEALTHY, early_ns=29 * NS)
     running = next_step(NEW_VERSION, TaskStatus(state=TaskState.STARTING), healthy, NS).status

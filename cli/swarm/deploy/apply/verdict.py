@@ -15,7 +15,6 @@ import msgspec
 from api.rules import httplabels
 from api.types.mountsharing import has_writable_data
 from api.types.swarm import ServiceSpec
-from base.clock import NS
 from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.selection import with_dependencies
@@ -77,11 +76,10 @@ def find_suspects(
     return suspects
 
 
-def patience_s(address: Address, suspects: Iterable[ServiceSpec]) -> float:
-    """Returns for how long after the rollout the address may be broken."""
-    checks = (spec.task_template.container_spec.healthcheck for spec in suspects)
-    start_period_s = max((check.start_period / NS for check in checks if check is not None), default=0.0)
-    return max(ERROR_S if address.is_program_error else NO_CONNECTION_S, start_period_s)
+def patience_s(address: Address) -> float:
+    """Returns for how long after the rollout the address may be broken. By then every changed task has passed its
+    health check, so no `start_period` applies."""
+    return ERROR_S if address.is_program_error else NO_CONNECTION_S
 
 
 def may_explain(address: Address, name: str, *, is_new: bool, has_listened: bool) -> bool:

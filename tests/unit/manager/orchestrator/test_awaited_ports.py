@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from api.types.objects import TaskState
+from api.types.swarm import UpdateConfig
+from manager.orchestrator.plan import plan_service
 from manager.orchestrator.slots import find_awaited_ports
 from tests.unit.manager import make
 
@@ -26,3 +29,13 @@ def test_only_a_port_that_is_known_to_be_open_is_awaited(old_labels, closed_port
     old = make.task(service)
     old = replace(old, labels=ROUTES | old_labels, status=replace(old.status, closed_ports=closed_ports))
     assert sorted(find_awaited_ports(make.context(service), old)) == expected
+
+
+@pytest.mark.parametrize(("old_state", "expected"), [(TaskState.RUNNING, []), (TaskState.SHUTDOWN, [[]])])
+def test_the_wait_ends_with_the_predecessor(old_state, expected):
+    service = make.service()
+    service = replace(service, spec=replace(service.spec, update_config=UpdateConfig(order="start-first")))
+    old = make.task(service, state=old_state, desired=old_state, version=0, spec=make.template("old"))
+    new = replace(make.task(service, state=TaskState.STARTING), awaited_ports=[80])
+    plan = plan_service(make.context(service, make.node("n1")), [old, new])
+    assert [task.awaited_ports for group in plan.groups for task in group if task.id == new.id] == expected
