@@ -22,8 +22,8 @@ from api.rules import confirmedplan
 from api.types.audit import UI_USER_HEADER
 
 DEPLOY_S = 300.0
-WAIT_S = 140
-"""For the lock of a stack, and again for its rollout."""
+"""A compose file can make a command block. One that has begun its revision has the time limits of the command line."""
+BEGUN_FILE = "begun"
 POLL_S = 0.1
 """How soon a cancellation is noticed."""
 FILE = "compose.yaml"
@@ -82,7 +82,7 @@ def run_shoal(
     """Run `shoal deploy`, `rollback` or `rm` as `run_docker_stack` runs `docker stack`. Returns its warnings and its
     output, as lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
     program = ["cli"] if user is None else ["cli.host.deployas", str(user)]
-    command = [sys.executable, "-I", "-m", *program, words[0], f"--timeout={WAIT_S}", *words[1:]]
+    command = [sys.executable, "-I", "-m", *program, *words]
     variables = {"LOGNAME": author} | ({} if plan is None else {confirmedplan.VARIABLE: plan})
     output, warnings = _run_command(f"shoal {words[0]}", command, socket, text, user, cancelled, variables)
     return [*warnings.splitlines(), *output.splitlines()]
@@ -111,6 +111,8 @@ def _run_command(
             os.chown(directory, user, user)
         environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": directory} if foreign else dict(os.environ)
         environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
+        begun = Path(directory, BEGUN_FILE)
+        environment[confirmedplan.BEGUN_VARIABLE] = str(begun)
         if foreign and (headers := uiuser.user_headers()):
             environment[uiuser.VARIABLE] = headers[UI_USER_HEADER]
             _configure_docker(Path(directory, ".docker"), headers, user)
@@ -126,7 +128,7 @@ def _run_command(
             start_new_session=foreign,
         ) as process:
             try:
-                output, errors = _wait_for_output(process, name, cancelled)
+                output, errors = _wait_for_output(process, name, cancelled, begun)
             finally:
                 if foreign and process.returncode is None:
                     os.killpg(process.pid, signal.SIGKILL)  # with Compose, which may be the one that blocks
@@ -144,15 +146,17 @@ def _configure_docker(directory: Path, headers: Mapping[str, str], user: int | N
             os.chown(path, user, user)
 
 
-def _wait_for_output(process: subprocess.Popen[str], name: str, cancelled: threading.Event | None) -> tuple[str, str]:
+def _wait_for_output(
+    process: subprocess.Popen[str], name: str, cancelled: threading.Event | None, begun: Path
+) -> tuple[str, str]:
     """The stdout and stderr of the process, once it has exited."""
     deadline = time.monotonic() + DEPLOY_S
-    while time.monotonic() < deadline:
+    while time.monotonic() < deadline or begun.exists():
         if cancelled is not None and cancelled.is_set():
             raise Cancelled(f"{name} was cancelled")
         with contextlib.suppress(subprocess.TimeoutExpired):
             return process.communicate(timeout=POLL_S)
     raise Unavailable(
-        f"{name} did not finish within {DEPLOY_S:g} s: it may be waiting for a registry, or for a file that the "
-        "compose file names"
+        f"{name} did not finish within {DEPLOY_S:g} s: it may be waiting for another deployment, for a registry, "
+        "or for a file that the compose file names"
     )

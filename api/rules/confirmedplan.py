@@ -12,6 +12,8 @@ from api.errors import Conflict
 VARIABLE: Final = "SHOAL_CONFIRMED_PLAN"
 """If it is set, a dry run ends with the digest of its plan, and a real run requires the plan with this digest. The
 plan of a removal is the sorted list of the stack's services."""
+BEGUN_VARIABLE: Final = "SHOAL_BEGUN_FILE"
+"""If it is set, the command creates this file when it begins its revision. From then on it has its own time limits."""
 
 
 def digest_plan(plan: object) -> str:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import errno
 import os
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -225,3 +226,14 @@ async def test_a_revision_is_compared_with_the_last_good_one_without_values(stac
     assert (change.service, change.verb, change.differences) == ("shop_web", "update", ["Env.KEY: changed"])
     with pytest.raises(NotFound, match="shop has no revision 9"):
         await stacks.changes("shop", "9")
+
+
+@pytest.mark.parametrize("has_begun", [True, False])
+def test_only_a_command_that_has_not_begun_its_revision_has_a_deadline(tmp_path, monkeypatch, has_begun):
+    monkeypatch.setattr(stackcli, "DEPLOY_S", 0)
+    begun = tmp_path / "begun"
+    if has_begun:
+        begun.touch()
+    outcome = contextlib.nullcontext() if has_begun else pytest.raises(Unavailable, match="did not finish")
+    with subprocess.Popen(["echo", "deployed"], stdout=subprocess.PIPE, text=True) as process, outcome:
+        assert stackcli._wait_for_output(process, "shoal deploy", None, begun)[0] == "deployed\n"
