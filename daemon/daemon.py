@@ -70,6 +70,7 @@ from daemon.features.accesslog import AccessLogs
 from daemon.features.audit.log import AuditLog
 from daemon.features.containers.api import SwarmWideApi
 from daemon.features.deploychecks import responses
+from daemon.features.deploychecks.datachanges import SwarmDataChanges
 from daemon.features.deploychecks.listeners import SwarmListeners
 from daemon.features.history.service import SwarmHistory
 from daemon.features.history.store import HistoryStore
@@ -96,6 +97,8 @@ from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
 from daemon.system import System
+from daemon.takeover import loader as takeovers
+from daemon.takeover.program import TakeoverProgram
 from daemon.ui.embedded import EmbeddedUi
 from worker.engine.builder.importing import Importer
 from worker.engine.files import pathcalls
@@ -151,6 +154,8 @@ class Daemon:
         tasks = task_engine(
             self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
         )
+        data_changes = SwarmDataChanges(tasks.is_changing_data)
+        self._takeover_program = TakeoverProgram(config.exec_root, lambda: self._app)
         host_checks = HostChecks(config.data_root, self._engine, tasks.refused_logins)
         self._swarm = Swarm(
             config,
@@ -164,11 +169,13 @@ class Daemon:
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
                 (access_logs.run, "access-logs", OnFailure.RESTART),
                 (listeners.run, "listeners", OnFailure.RESTART),
+                (data_changes.run, "data-changes", OnFailure.RESTART),
                 (log_search.run, "log-search", OnFailure.RESTART),
                 (swarm_history.run, "history", OnFailure.RESTART),
                 (self._audit.serve, "audit", OnFailure.RESTART),
                 (self._access_port.run, "access-port", OnFailure.RESTART),
                 (host_checks.run, "host-checks", OnFailure.RESTART),
+                (partial(takeovers.run, self._takeover_program.run), "takeovers", OnFailure.RESTART),
                 (site_backup.run, "site-backup", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
@@ -223,6 +230,7 @@ class Daemon:
                 listeners.list_all,
                 partial(responses.probe_urls, self._swarm),
                 partial(responses.closed_ports, self._swarm),
+                data_changes.list_changing_tasks,
             ),
             *wireguard.routes(self._swarm),
             *httpproxy.routes(self._swarm, access_logs),
@@ -266,6 +274,7 @@ class Daemon:
             stack.push_async_callback(self._volumes.close)
             stack.push_async_callback(self._history.close)
             self._engine.events.restore(await self._history.events())
+            stack.callback(self._takeover_program.close)
             await self._swarm.start_up()
             stack.push_async_callback(self._swarm.close)
             self._audit.start()

@@ -19,6 +19,7 @@ from api.types.secret import DependencySpec, Kind
 from api.types.site import SiteBackup, SiteRestore, SiteSettings
 from api.types.stacks import Failure, Origin, Result, SetVariable
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
+from api.types.takeover import Restoration, VerdictOptions
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
 from api.types.values import Layout, ServiceUses, Value
@@ -207,6 +208,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     builds: dict[str, dict[str, str]] = {}
     certificate: str = ""
     """The client's, if that is a stack's. The leader fills it in."""
+    verdict: VerdictOptions | None = None
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):
@@ -217,6 +219,7 @@ class FinishRevision(Operation, frozen=True, kw_only=True):
     variables: list[SetVariable] | None = None
     addresses: dict[str, str] = {}
     failure: Failure | None = None
+    restoration: Restoration | None = None
 
 
 class ClearHistory(Operation, frozen=True, kw_only=True):

@@ -59,9 +59,9 @@ class Limit(NamedTuple):
 
 SECTIONS: dict[str, list[Limit]] = {
     "Deployments": [
-        Limit("a rollout, and each wait before it (`--timeout`)", "cli.swarm.deploy.options.TIMEOUT_S", seconds),
+        Limit("a rollout, and each wait before it (`--timeout`)", "api.types.stacks.TIMEOUT_S", seconds),
         Limit("the wait for a node with room for a task", "cli.swarm.deploy.apply.rollout.UNSCHEDULABLE_S", seconds),
-        Limit("failures of one replica that fail a new service", "cli.swarm.deploy.apply.progress.FAILURES_MAX", count),
+        Limit("failures of one replica that fail a new service", "api.rules.rollout.judge.FAILURES_MAX", count),
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds
         ),
@@ -81,6 +81,9 @@ SECTIONS: dict[str, list[Limit]] = {
             seconds,
         ),
         Limit("how long a stack stays locked after its client was killed", "api.types.stacks.LOCK_S", seconds),
+        Limit("the further time until the leader takes over", "daemon.takeover.loop.GRACE_S", seconds),
+        Limit("deployments that the leader checks at a time", "daemon.takeover.loop.PROGRAMS_MAX", count),
+        Limit("a node's search for a change of a starting task's data", "worker.exec.datachanges.SEARCH_S", seconds),
         Limit("revisions that a stack keeps", "manager.stacks.history.KEPT", count),
         Limit("the specs of one revision", "manager.stacks.history.REVISION_BYTES_MAX", size),
         Limit(

@@ -10,6 +10,7 @@ from api.types.dataplan import DataRequest
 from api.types.datarecords import DataRecord
 from api.types.objects import Meta
 from api.types.swarm import ServiceSpec
+from api.types.takeover import PendingVerdict, Restoration, VerdictOptions
 from api.types.values import ServiceUses
 from base.clock import NS
 
@@ -17,6 +18,8 @@ ONE_OFF_LABEL: Final = "com.docker.compose.oneoff"
 """On the temporary services of `shoal run`."""
 LOCK_S: Final = 30
 """A lock expires this long after its last renewal."""
+TIMEOUT_S: Final = 600
+"""The default time limit of a rollout."""
 
 
 class Result(enum.StrEnum):
@@ -57,6 +60,8 @@ class StackLock(Record, frozen=True, kw_only=True):
     """A new task need not open the routed ports that its predecessor has open."""
     ignores_majority: bool = False
     """Members of a replicated service may be stopped, however few serve."""
+    is_leaders: bool = False
+    """The leader holds it to give a verdict, and gives way to any client."""
 
     def is_live(self, now: int) -> bool:
         """An expiry too far ahead was set by a wrong clock, and must not block the stack."""
@@ -139,6 +144,9 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """By the ID of each image that a deployment has built for these services, a digest of each build argument."""
     other_commits: dict[str, str] = {}
     """By service, its commit if that is not `commit`, as after a deployment of only some services."""
+    pending: PendingVerdict | None = None
+    """None if it has a result, or if the leader would not give its verdict."""
+    judged_by_leader: bool = False
 
 
 class LockBody(Api, kw_only=True):
@@ -165,6 +173,8 @@ class RevisionBody(Api, kw_only=True):
     uses: dict[str, ServiceUses] = {}
     """This and the builds are as in `StackRevision`, but only for the services that the client has read from a file."""
     builds: dict[str, dict[str, str]] = {}
+    verdict: VerdictOptions | None = None
+    """Asks the leader to give the verdict if this client goes."""
 
 
 class ResultBody(Api, kw_only=True):
@@ -175,11 +185,15 @@ class ResultBody(Api, kw_only=True):
     variables: list[SetVariable] | None = None
     addresses: dict[str, str] = {}
     failure: Failure | None = None
+    restoration: Restoration | None = None
+    """With the result `running`: the deployment has failed, and its restoration begins."""
 
 
 class RevisionNumber(Api, kw_only=True):
     number: int = 0
     """0: the deployment has changed nothing, and is not kept."""
+    has_takeover: bool = False
+    """For a revision that has begun: the leader gives its verdict if the client goes."""
 
 
 class LockView(Api, kw_only=True):
@@ -208,6 +222,9 @@ class RevisionView(Api, kw_only=True):
     failure: Failure | None = None
     origin: Origin = Origin()
     other_commits: dict[str, str] = {}
+    judged_by_leader: bool = False
+    awaits_leader: bool = False
+    """It is interrupted, and the leader has yet to give its verdict."""
 
     def commit_of(self, service: str) -> str:
         return self.other_commits.get(service, self.commit)

@@ -46,7 +46,13 @@ from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
 from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from manager.cluster.raftkeys import FILE as KEYS_FILE
-from manager.cluster.recovery import check_log, force_new_cluster, read_manager_addresses, suspend_clients
+from manager.cluster.recovery import (
+    check_log,
+    drop_pending_verdicts,
+    force_new_cluster,
+    read_manager_addresses,
+    suspend_clients,
+)
 
 MAGIC = b"SHOALBK1"
 SECRET_BYTES_MIN = 8
@@ -298,6 +304,7 @@ def _put_in_place(
             _refuse_live_swarm(fresh, old, sealer)
         write_state(fresh, state)
         force_new_cluster(fresh, state.advertise_addr, SystemClock(), sealer)
+        drop_pending_verdicts(fresh, SystemClock(), sealer)
         if not keep_clients and (names := suspend_clients(fresh, SystemClock(), sealer)):
             output.warn(
                 f"the certificates of {', '.join(names)} are suspended, because the backup lacks later revocations. "

@@ -76,14 +76,14 @@ def _chosen_name(client: Client, args: argparse.Namespace) -> str | None:
 
 
 def _warn_about_deployments(client: Client, stack: str | None) -> None:
-    """The table has no row for a service that an interrupted deployment has removed. `stack`: None for all."""
+    """No row of the table shows what has become of an interrupted deployment. `stack`: None for all."""
     try:
         problems = client.get("/swarm/troubles", list[Problem])
     except ShoalError:  # a manager of an earlier release
         return
     for problem in problems:
         check, _, name = problem.key.partition("/")
-        if check == "deployment" and stack in (None, name):
+        if check in ("deployment", "deployment-failed", "deployment-incomplete") and stack in (None, name):
             output.warn(make_printable(f"{problem.what}: {problem.why}. To repair that, {problem.hint}"))
 
 

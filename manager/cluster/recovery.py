@@ -7,12 +7,15 @@ The leader puts the other managers' records right (`Membership._demote_removed_m
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
 from api.errors import Internal, NotFound, ShoalError, Unauthorized, Unavailable
 from api.types.access import ApiClient
+from api.types.stacks import StackRevision
 from base.clock import Clock
 from ca.autolock import KeySealer
 from manager.cluster import logarchive, raftkeys
@@ -22,6 +25,11 @@ from raft import recovery
 from raft.core.messages import Entry, EntryKind
 from raft.errors import StorageCorrupt
 from raft.storage.sqlite import SqliteStorage
+
+if TYPE_CHECKING:
+    from manager.store.store import Batch
+
+T = TypeVar("T")
 
 
 def check_log(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> int:
@@ -107,6 +115,28 @@ def force_new_cluster(state_dir: Path, addr: str, clock: Clock, sealer: KeySeale
 def suspend_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> list[str]:
     """Suspend the certificates of `shoal access` in the log, after `force_new_cluster`. Returns their names. It is
     done here, so that the manager never accepts them."""
+
+    def suspend(batch: Batch) -> list[str]:
+        for client in batch.view.all(ApiClient):
+            if not client.suspended_expiry:
+                batch.put(replace(client, expires_at=0, suspended_expiry=client.expires_at))
+        return sorted(client.id for client in batch.view.all(ApiClient))
+
+    return _append_to_log(state_dir, clock, sealer, suspend)
+
+
+def drop_pending_verdicts(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> None:
+    """After a restore. Whether the restored site works says nothing about a deployment that was under way."""
+
+    def drop(batch: Batch) -> None:
+        for revision in batch.view.all(StackRevision):
+            if revision.pending is not None:
+                batch.put(replace(revision, pending=None))
+
+    _append_to_log(state_dir, clock, sealer, drop)
+
+
+def _append_to_log(state_dir: Path, clock: Clock, sealer: KeySealer | None, change: Callable[[Batch], T]) -> T:
     from manager.store.store import Batch, Store, encode_batch  # late: a worker does not load the store
     from manager.store.transitions import Component
 
@@ -119,14 +149,12 @@ def suspend_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = No
             if entry.kind is EntryKind.DATA and entry.index > stored.snapshot.index:
                 store.apply(entry.index, entry.data)
         batch = Batch(store.view(), clock.now_ns())
-        for client in batch.view.all(ApiClient):
-            if not client.suspended_expiry:
-                batch.put(replace(client, expires_at=0, suspended_expiry=client.expires_at))
+        result = change(batch)
         if batch.actions:
             last = stored.entries[-1]
             entry = Entry(last.index + 1, last.term, EntryKind.DATA, encode_batch(Component.CONTROL_API, batch))
             storage.save(replace(stored.hard_state, commit=entry.index), None, (entry,))
-        return sorted(client.id for client in batch.view.all(ApiClient))
+        return result
     finally:
         storage.close()
 

@@ -1,5 +1,4 @@
-"""Deployments whose client has gone between the removal of a service and the creation of its successor. No other check
-sees that outage, because the service no longer exists. Pure."""
+"""Deployments whose client has gone, so that no command has told anybody their result. Pure."""
 
 from __future__ import annotations
 
@@ -11,17 +10,49 @@ from api.types.objects import Service, SwarmNetwork
 from api.types.overview import Problem
 from api.types.stacks import Result, StackRevision
 from manager.spec.checks import swarm_problem
-from manager.stacks import history, locks
+from manager.stacks import history, locks, takeover
 from manager.store.view import View
 
 
 def deployment_problems(view: View, now: int) -> Iterator[Problem]:
-    for stack in sorted({revision.stack for revision in view.all(StackRevision) if revision.result is Result.RUNNING}):
+    """Each lasts until the stack's next deployment or rollback."""
+    for stack in sorted({revision.stack for revision in view.all(StackRevision) if _may_be_reported(revision)}):
         *earlier, last = history.revisions_of_stack(view, stack)
         lock = locks.find_live_lock(view, stack, now)
-        is_interrupted = last.result is Result.RUNNING and (lock is None or lock.revision != last.number)
-        if is_interrupted and _has_stack(view, stack):
-            yield from _check_revision(view, last, earlier)
+        is_under_way = last.result is Result.RUNNING and lock is not None and lock.revision == last.number
+        if not _may_be_reported(last) or is_under_way or not _has_stack(view, stack):
+            continue
+        if last.result is not Result.RUNNING:
+            yield _describe_failure(last)
+        else:
+            yield from list(_check_removals(view, last, earlier)) or _check_completeness(last, now)
+
+
+def _may_be_reported(revision: StackRevision) -> bool:
+    return revision.result is Result.RUNNING or (revision.judged_by_leader and not revision.result.is_good)
+
+
+def _describe_failure(last: StackRevision) -> Problem:
+    """The reason stays in the history, because it can quote a program's output."""
+    restored = ", and has restored the stack" if last.result is Result.REVERTED else ""
+    why = f"its client had gone, so the leader has checked revision {last.number}{restored}"
+    hint = f"read the reason with shoal history {last.stack} {last.number}, and deploy a fix"
+    if last.result is Result.FAILED:
+        hint += f", or run shoal rollback {last.stack}"
+    return swarm_problem("deployment-failed", f"The deployment of {last.stack} has failed", why, hint, part=last.stack)
+
+
+def _check_completeness(last: StackRevision, now: int) -> Iterator[Problem]:
+    if last.judged_by_leader and last.failure is not None and last.failure.not_deployed:
+        names = sorted(set(last.failure.not_deployed) & set(last.planned))
+        why = f"revision {last.number} has not deployed {', '.join(names) or 'all of its changes'}"
+    elif last.pending is not None and not takeover.awaits_verdict(last, now):
+        why = f"the leader could not check revision {last.number} in time"
+    else:
+        return
+    hint = f"deploy again, or run shoal rollback {last.stack}"
+    what = f"The deployment of {last.stack} is incomplete"
+    yield swarm_problem("deployment-incomplete", what, why, hint, part=last.stack)
 
 
 def _has_stack(view: View, stack: str) -> bool:
@@ -30,7 +61,8 @@ def _has_stack(view: View, stack: str) -> bool:
     return has_network or bool(history.services_of(view, stack))
 
 
-def _check_revision(view: View, last: StackRevision, earlier: Sequence[StackRevision]) -> Iterator[Problem]:
+def _check_removals(view: View, last: StackRevision, earlier: Sequence[StackRevision]) -> Iterator[Problem]:
+    """No other check sees a service that was removed for a successor, because it no longer exists."""
     present = {service.spec.name for service in view.all(Service)}
     planned = {spec.name for spec in last.services}
     last_good = max((revision.number for revision in earlier if revision.result.is_good), default=0)

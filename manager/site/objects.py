@@ -29,7 +29,7 @@ from manager.labels.definitions import is_replicated
 from manager.migrations.datarecords import Migration
 from manager.site import contents
 from manager.site.successors import Successors
-from manager.spec import served
+from manager.startup.versions import routed_digest_of
 from manager.store.tables import StoreObject
 from manager.store.view import View
 
@@ -72,7 +72,8 @@ def iter_restore_groups(old: View, new: View, successors: Successors, now: int) 
     for certificate in old.all(HttpCertificate):
         yield [replace(certificate, order=None)]
     for revision in old.all(StackRevision):
-        yield [replace(revision, services=[successors.spec(spec) for spec in revision.services])]
+        # Whether the restored site works says nothing about a deployment that was under way.
+        yield [replace(revision, services=[successors.spec(spec) for spec in revision.services], pending=None)]
     for values in old.all(StackValues):
         yield [values]
     for receiver in old.all(AlertReceiver):
@@ -94,7 +95,7 @@ def _restore_service(old: View, new: View, service: Service, successors: Success
         logins=service.logins,
         slots={number: _restore_slot(slot) for number, slot in contents.kept_slots(service).items()},
         newest_build=service.newest_build,
-        served_digest=served.compute_digest(successors.spec(spec)),
+        served_digest=routed_digest_of(successors.spec(spec)),
         data=service.data,
     )
     created = revisions.prepare_new_service(new, created, now)

@@ -69,6 +69,8 @@ CHECKS: Final = HOST_CHECKS | {
     "certificate": Check("http", FAULT),
     "unprocessable": Check("tasks", FAULT),
     "deployment": Check("updates", FAULT, level=DOWN),
+    "deployment-failed": Check("updates", FAULT),
+    "deployment-incomplete": Check("updates", WARNING),
     "update": Check("updates", FAULT),
     "update-stalled": Check("updates", FAULT),
     "crash-loop": Check("tasks", FAULT),

@@ -11,19 +11,28 @@ from api.rules.references import KEYED, compute_fingerprint
 from api.types.access import VersionKey
 from api.types.labels import STACK_LABEL
 from api.types.secret import TYPES
-from api.types.stacks import LockBody, LockView, Result, ResultBody, RevisionBody, RevisionView, StackHistory
+from api.types.stacks import (
+    LockBody,
+    LockView,
+    Result,
+    ResultBody,
+    RevisionBody,
+    RevisionNumber,
+    RevisionView,
+    StackHistory,
+)
 from api.types.swarm import ServiceSpec
 from api.types.values import StackValues
 from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
-from manager.stacks import history, locks, outcome
+from manager.stacks import history, locks, outcome, takeover
 from manager.store.store import Store
 
 TEXT_MAX: Final = 200
 WARNINGS_MAX: Final = 500
 DIGEST_MAX: Final = 16
-_REPORTED: Final = (Result.SUCCEEDED, Result.SUBMITTED, Result.FAILED, Result.REVERTED)
+_REPORTED: Final = tuple(result for result in Result if result is not Result.FOUND)
 
 
 class StackApi:
@@ -46,7 +55,7 @@ class StackApi:
     async def unlock(self, stack: str, token: str) -> None:
         await self._execute_on_leader(stack, ops.UnlockStack(stack=stack, token=token))
 
-    async def begin_revision(self, stack: str, body: RevisionBody) -> int:
+    async def begin_revision(self, stack: str, body: RevisionBody) -> RevisionNumber:
         operation = ops.BeginRevision(
             stack=stack,
             token=body.token,
@@ -61,8 +70,14 @@ class StackApi:
             origin=outcome.limit_origin(body.origin),
             uses=body.uses,
             builds=outcome.limit_builds(body.builds),
+            verdict=body.verdict,
         )
-        return int(await self._execute_on_leader(stack, operation))
+        number = int(await self._execute_on_leader(stack, operation))
+        # A leader of release 0.6.0 records nothing for a takeover.
+        await self._leader.read_barrier()
+        revisions = history.revisions_of_stack(self._store.view(), stack)
+        has_takeover = any(revision.number == number and revision.pending is not None for revision in revisions)
+        return RevisionNumber(number=number, has_takeover=has_takeover)
 
     async def finish(self, stack: str, body: ResultBody) -> int:
         if body.result not in _REPORTED:
@@ -76,6 +91,7 @@ class StackApi:
             variables=None if body.variables is None else outcome.limit_variables(body.variables),
             addresses=outcome.limit_addresses(body.addresses),
             failure=None if body.failure is None else outcome.limit_failure(body.failure),
+            restoration=body.restoration,
         )
         return int(await self._execute_on_leader(stack, operation))
 
@@ -110,13 +126,15 @@ class StackApi:
                 history.present_specs(view, stack),
                 history.promoted_specs(view, stack),
             )
-        if (lock := locks.find_live_lock(view, stack, self._store.clock.now_ns())) is not None:
+        now = self._store.clock.now_ns()
+        if (lock := locks.find_client_lock(view, stack, now)) is not None:
             stack_history.lock = LockView(
                 holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)
             )
         before: list[ServiceSpec] = []
         unpromoted = history.unpromoted_by_revision(view, stack)
-        for revision in history.revisions_of_stack(view, stack):
+        revisions = history.revisions_of_stack(view, stack)
+        for revision in revisions:
             # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
             not_deployed = revision.failure.not_deployed if revision.failure is not None else []
@@ -141,6 +159,8 @@ class StackApi:
                     failure=revision.failure,
                     origin=revision.origin,
                     other_commits=revision.other_commits,
+                    judged_by_leader=revision.judged_by_leader,
+                    awaits_leader=left and revision is revisions[-1] and takeover.awaits_verdict(revision, now),
                 )
             )
             if specs:

@@ -24,8 +24,14 @@ def find_live_lock(view: View, stack: str, now: int) -> StackLock | None:
     return None
 
 
+def find_client_lock(view: View, stack: str, now: int) -> StackLock | None:
+    """The leader's own lock keeps nobody waiting: a new deployment or a rollback takes over from it at once."""
+    lock = find_live_lock(view, stack, now)
+    return None if lock is None or lock.is_leaders else lock
+
+
 def refuse_if_locked(view: View, stack: str, now: int) -> None:
-    if (lock := find_live_lock(view, stack, now)) is not None:
+    if (lock := find_client_lock(view, stack, now)) is not None:
         raise Conflict(f"{lock.holder} has been deploying {stack} since {rfc3339nano(lock.since)[:19]}Z")
 
 

@@ -21,7 +21,7 @@ from manager.data import records
 from manager.data.plan import admit
 from manager.spec import updatestatus
 from manager.spec.versionkey import initial_key
-from manager.stacks import history, locks, sources
+from manager.stacks import history, locks, sources, takeover
 from manager.stacks.values import revisions as value_revisions
 from manager.stacks.values import uses as value_uses
 from manager.store.store import Batch, Store
@@ -100,7 +100,9 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     revision = replace(revision, other_commits=sources.list_other_commits(revision, revisions, operation))
     if values is not None:
         revision = replace(revision, uses=value_revisions.uses_of_new(values, revisions, present, operation))
-    added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
+    revision = replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to)
+    accepting = [name for name, record in admission.records.items() if record.accepted is not None]
+    added.append(takeover.with_pending_verdict(batch.view, revision, operation, accepting, now))
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
     # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
     room = 2 * history.REVISION_BYTES_MAX - sum(len(encode(written)) for written in added)
@@ -109,7 +111,6 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
         if unpromoted[earlier.number] != earlier.unpromoted and (size := len(encode(earlier))) <= room:
             added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
             room -= size
-    accepting = [name for name, record in admission.records.items() if record.accepted is not None]
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
@@ -183,7 +184,11 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
     if not revisions or revisions[-1].number != lock.revision:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
-    revision = replace(revision, result=operation.result, addresses=operation.addresses, failure=operation.failure)
+    revision = replace(revision, addresses=operation.addresses, failure=operation.failure)
+    if operation.result in (Result.RUNNING, Result.INTERRUPTED):
+        batch.put(_without_result(revision, operation, lock))
+        return revision.number
+    revision = replace(revision, result=operation.result, pending=None, judged_by_leader=lock.is_leaders)
     broken = {} if operation.result.is_good else operation.addresses
     revision = replace(revision, worked={name: owner for name, owner in revision.worked.items() if name in broken})
     for service in history.services_of(batch.view, operation.stack):
@@ -211,6 +216,15 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
             return 0
     _store_and_prune_revisions(batch, [revision])
     return revision.number
+
+
+def _without_result(revision: StackRevision, operation: ops.FinishRevision, lock: StackLock) -> StackRevision:
+    """The revision stays `running`, which without a client's lock means interrupted, also to earlier releases."""
+    if operation.result is Result.INTERRUPTED and lock.is_leaders:
+        return replace(revision, pending=None, judged_by_leader=True)
+    if revision.pending is None or operation.restoration is None:
+        return revision
+    return replace(revision, pending=takeover.with_restoration(revision.pending, operation.restoration))
 
 
 def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRevision:

@@ -12,7 +12,17 @@ from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
 from api.rules import taskerrors
-from api.types import accesslog, audit, history, imagetransfer, logsearch, peers, remotecontainers, volumepeers
+from api.types import (
+    accesslog,
+    audit,
+    history,
+    imagetransfer,
+    logsearch,
+    peers,
+    readiness,
+    remotecontainers,
+    volumepeers,
+)
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
 from base.diskerrors import NO_SPACE
@@ -91,6 +101,7 @@ FILES_AND_MESSAGES = {
     "log line": LogLine,
     "node state": state.NodeState,
     "peer address": peers.PeerAddress,
+    "peer data changes": readiness.TaskIds,
     "peer failure": peers.PeerFailure,
     "peer greeting": peers.PeerGreeting,
     "peer hello": peers.PeerHello,

@@ -216,25 +216,27 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
     "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),
     "servicestatus.RolloutReport": Fields(
-        "State StartedAt UpdatedTasks ExtraWatchS", Message=own_text, LastFailure=mask_error
+        "State StartedAt UpdatedTasks ExtraWatchS Wait IsAutomaticRollback", Message=own_text, LastFailure=mask_error
     ),
     "servicestatus.RunReport": Fields("ScheduledAt StartedAt FinishedAt CompletedTasks FailedTasks"),
     "servicestatus.ScalingReport": Fields("Min Max Targets Paused LastChange LastReason"),
     "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
     "servicestatus.ServiceReport": Fields(
         "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
-        "CompletedTasks Problems Http HasServed AwaitedNodes Listens"
+        "CompletedTasks Problems Http HasServed AwaitedNodes Listens Waits"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes MinServing ServingNodes"),
     "servicestatus.WaitReport": Fields(
         "TaskID Slot Node Since Deadline", Reason=mask_error, Hint=own_text, Cause=mask_error
     ),
+    "waits.WaitCause": Fields("Code Awaited"),
     # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
     "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.Origin": Fields("Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues"),
     "stacks.RevisionView": Fields(
-        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits",
+        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "
+        "JudgedByLeader AwaitsLeader",
         Addresses=mask_options,
         Worked=mask_options,
     ),

@@ -130,6 +130,8 @@ ADMINS: Final = frozenset(
         "POST /exec/task/{id}/{exec}/{what:resize}",
         "POST /exec/{id}/resize",
         "POST /services/{id}/closed-ports",
+        "POST /services/{id}/data-changes",
+        "POST /services/{id}/progress",
         "POST /services/{id}/responses",
         "POST /session",
         "GET /swarm/volumes/locations",

@@ -24,7 +24,7 @@ class StackBackend(Protocol):
 
     async def unlock(self, stack: str, token: str) -> None: ...
 
-    async def begin_revision(self, stack: str, body: RevisionBody) -> int: ...
+    async def begin_revision(self, stack: str, body: RevisionBody) -> RevisionNumber: ...
 
     async def finish(self, stack: str, body: ResultBody) -> int: ...
 
@@ -51,10 +51,10 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
     async def begin(request: web.Request) -> web.StreamResponse:
         stacks, body = backend(), await read_json(request, RevisionBody)
         body.services = [await _pin_image(images, spec) for spec in body.services]
-        number = await stacks.begin_revision(request.match_info["name"], body)
+        begun = await stacks.begin_revision(request.match_info["name"], body)
         for spec in body.services:
             await images.on_spec_stored(spec)
-        return reply(request, RevisionNumber(number=number), status=201)
+        return reply(request, begun, status=201)
 
     async def finish(request: web.Request) -> web.StreamResponse:
         number = await backend().finish(request.match_info["name"], await read_json(request, ResultBody))

@@ -6,13 +6,15 @@ import argparse
 import contextlib
 import os
 from collections.abc import Callable
+from pathlib import Path
 
-from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument, ShoalError
+from api.client.client import Client, Unreachable
+from api.errors import Cancelled, InvalidArgument, ShoalError, Unavailable
 from api.rules import confirmedplan
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
+from api.types.takeover import VerdictOptions
 from cli import output, prompt
-from cli.swarm.deploy.apply import addresses, leftstate
+from cli.swarm.deploy.apply import addresses, leaderverdict, leftstate
 from cli.swarm.deploy.apply.executor import Executor
 from cli.swarm.deploy.apply.interruptions import find_unsettled
 from cli.swarm.deploy.apply.recovery import Recovery
@@ -62,7 +64,9 @@ class Deployment:
             and not self._args.yes
             and prompt.is_interactive()
         )
-        if has_verdict or asks:
+        # The user has asked for the removal, so a broken address is no failure. But the last line must name it.
+        only_removes = bool(changes.removed_names) and not site.has_verdict and not self._args.detach
+        if has_verdict or asks or only_removes:
             site.try_before()
         if asks:
             self._confirm_withdrawals(changes, site)
@@ -72,17 +76,24 @@ class Deployment:
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
         revision.allow_closed_ports = self._args.allow_broken_addresses
         revision.ignore_majority = self._args.ignore_majority
+        if not self._args.detach:
+            revision.verdict = VerdictOptions(atomic=atomic, timeout_s=self._args.timeout)
         self._lock.begin_revision(revision)
+        if marker := os.environ.get(confirmedplan.BEGUN_VARIABLE):
+            Path(marker).touch()
         try:
             self.store_values()
         except ShoalError as error:
             self._lock.finish(ResultBody(result=Result.REVERTED, failure=leftstate.to_failure(error.message, changes)))
             raise
         try:
-            rows = self._roll_out_and_verify(changes, site if has_verdict else None, before, atomic=atomic)
+            last_line = self._roll_out_and_verify(changes, site if has_verdict else None, before, atomic=atomic)
         except KeyboardInterrupt:
-            raise Cancelled(leftstate.describe_interruption(self._client, changes)) from None
-        return self._record_success(changes, rows)
+            message = leftstate.describe_interruption(self._client, changes, has_takeover=self._lock.has_takeover)
+            raise Cancelled(message) from None
+        if only_removes and (broken := ", ".join(address.name for address in site.find_broken())):
+            return f"{last_line}, but {broken} no longer works. To go back, run {output.program} rollback {self._name}"
+        return last_line
 
     def _confirm_withdrawals(self, changes: Changes, site: SiteCheck) -> None:
         """Two projects in directories of the same name are one stack, and a mistyped label removes a route. A service
@@ -100,15 +111,27 @@ class Deployment:
 
     def _roll_out_and_verify(
         self, changes: Changes, site: SiteCheck | None, before: StackHistory, *, atomic: bool
-    ) -> list[tuple[str, str]]:
-        """Rolls out, and waits for the verdict. Returns `addresses.report`."""
+    ) -> str:
+        """Rolls out, waits for the verdict, and records it. Returns the last line."""
         try:
             self._executor.roll_out(changes, atomic=atomic)
-            return self._await_verdict(changes, site)
+            rows = self._await_verdict(changes, site)
         except Cancelled:
             raise
         except ShoalError as error:
-            raise self._handle_failure(error, changes, before, site, atomic=atomic) from None
+            # Without its manager, this client knows nothing against the new version, and could restore nothing.
+            if self._lock.has_takeover and isinstance(error.__cause__ or error, Unreachable):
+                raise Unavailable(f"{error.message}\n{leftstate.describe_takeover(self._name)}") from None
+            if (last_line := self._read_leaders_verdict()) is not None:
+                return last_line
+            raise self.restore_after_failure(error, changes, before, site, atomic=atomic) from None
+        return self._read_leaders_verdict() or self._record_success(changes, rows)
+
+    def _read_leaders_verdict(self) -> str | None:
+        """Returns None unless the leader has taken over. Raises as `leaderverdict.read_verdict`."""
+        if not self._lock.has_takeover or not self._lock.is_lost():
+            return None
+        return leaderverdict.read_verdict(self._client, self._name, self._lock.revision, self._args.timeout)
 
     def _await_verdict(self, changes: Changes, site: SiteCheck | None) -> list[tuple[str, str]]:
         """Raises SiteBroken if an address that worked before the rollout no longer does."""
@@ -125,9 +148,7 @@ class Deployment:
             *rows,
             *((withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self.planner.withdrawals),
         ]
-        states: dict[str, str] = {}
-        for subject, text in rows:
-            states[subject] = f"{states[subject]}; {text}" if subject in states else text
+        states = addresses.by_subject(rows)
         result = Result.SUBMITTED if self._args.detach else Result.SUCCEEDED
         self._lock.finish(
             ResultBody(result=result, warnings=self.planner.warnings, variables=self.variables, addresses=states)
@@ -141,10 +162,16 @@ class Deployment:
             return f"{self._name} is {'back' if changes.lines else 'already'} at revision {self.planner.rollback_to}"
         return f"{self._name} is deployed"
 
-    def _handle_failure(
+    def restore_after_failure(
         self, error: ShoalError, failed: Changes, before: StackHistory, site: SiteCheck | None, *, atomic: bool
     ) -> ShoalError:
         """Restores what has to return, and records the result. Returns the error for the user."""
+        broken = error.addresses if isinstance(error, SiteBroken) else {}
+        if self._lock.has_takeover:  # a half restored stack may work, and would pass for an interrupted healthy one
+            failure, restoration = leftstate.to_failure(error.message, failed), leftstate.to_restoration(error, failed)
+            self._lock.finish(
+                ResultBody(result=Result.RUNNING, addresses=broken, failure=failure, restoration=restoration)
+            )
         result = Result.FAILED
         lines = [error.message]
         if atomic:
@@ -160,7 +187,6 @@ class Deployment:
             lines += leftstate.describe_kept(self._client, failed)
         lines += self.restore_values(failed)
         message = "\n".join(lines)
-        broken = error.addresses if isinstance(error, SiteBroken) else {}
         self._lock.finish(ResultBody(result=result, addresses=broken, failure=leftstate.to_failure(message, failed)))
         self._clean_up()
         return InvalidArgument(message)

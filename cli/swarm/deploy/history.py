@@ -11,7 +11,7 @@ from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.rules import revisiondiff
 from api.types.labels import STACK_LABEL
-from api.types.stacks import RevisionView, StackHistory
+from api.types.stacks import Result, RevisionView, StackHistory
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
@@ -81,6 +81,8 @@ def _describe_result(revision: RevisionView) -> list[str]:
     lines = format_report(list(revision.addresses.items()))
     if revision.failure is not None:
         lines += revision.failure.reason
+        if revision.result is Result.INTERRUPTED and revision.failure.not_deployed:
+            lines.append(f"not deployed: {', '.join(revision.failure.not_deployed)}")
         if revision.failure.log:
             lines += ["the end of the log:", *(f"  {LOG_PREFIX}{line}" for line in revision.failure.log)]
     return lines
@@ -110,6 +112,10 @@ def _format_table(stack: str, history: StackHistory) -> str:
 
 def _format_row(stack: str, revision: RevisionView) -> tuple[str, ...]:
     result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
+    if revision.awaits_leader:
+        result += " (the leader checks it)"
+    if revision.judged_by_leader:
+        result += " (checked by the leader)"
     if revision.origin.changed_values:
         result += f" (set {', '.join(revision.origin.changed_values)})"
     changed = ", ".join(name.removeprefix(f"{stack}_") for name in revision.changed)

@@ -45,6 +45,10 @@ class Lock:
         self.token = secrets.token_hex(16)
         self._held = self._begun = False
         self._released = threading.Event()
+        self.revision = 0
+        """The number of the one that this client has begun."""
+        self.has_takeover = False
+        """The leader gives that revision's verdict if this client goes."""
 
     def acquire(self, timeout_s: float) -> None:
         """Raises Conflict if another deployment keeps the lock."""
@@ -58,6 +62,15 @@ class Lock:
                     raise Conflict(f"nothing was deployed: {error.message}. Try again later") from None
                 poll.note(f"waiting: {error.message}")
             poll.pause()
+        self._hold()
+
+    def adopt(self, token: str) -> None:
+        """For a lock that the leader has taken, with its revision."""
+        self.token = token
+        self._begun = self.has_takeover = True
+        self._hold()
+
+    def _hold(self) -> None:
         self._held = True
         threading.Thread(target=self._renew_periodically, name="lock", daemon=True).start()
 
@@ -79,10 +92,19 @@ class Lock:
         body.token = self.token
         if self._held:
             try:
-                call_with_retries(lambda: self._client.post(f"{self._path}/revisions", RevisionNumber, body))
+                begun = call_with_retries(lambda: self._client.post(f"{self._path}/revisions", RevisionNumber, body))
                 self._begun = True
+                self.revision, self.has_takeover = begun.number, begun.has_takeover
             except InvalidArgument as error:
                 output.warn(f"this deployment is not recorded: {error.message}")
+
+    def is_lost(self) -> bool:
+        """Whether another holder is known to have taken over."""
+        try:
+            self.confirm()
+        except ShoalError as error:
+            return isinstance(error, Conflict)
+        return False
 
     def finish(self, body: ResultBody) -> None:
         """A failure here does not change the deployment's result."""

@@ -6,13 +6,13 @@ import argparse
 import getpass
 import os
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import InvalidArgument, ShoalError
+from api.errors import InvalidArgument
 from api.rules.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import Origin, RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
@@ -23,14 +23,14 @@ from cli.swarm.deploy import origin
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock
 from cli.swarm.deploy.options import manager_info
-from cli.swarm.deploy.plan.changes import Changes
-from cli.swarm.deploy.plan.revert import has_same_tasks, is_migration
+from cli.swarm.deploy.plan.revert import has_same_tasks
 from cli.swarm.deploy.plan.specstack import build_stack
 from cli.swarm.deploy.selection import select_services
 from cli.swarm.deploy.swarm import services_of
 from cli.swarm.deploy.values import requests
 from cli.swarm.deploy.values.fields import read_fields
-from cli.swarm.deploy.values.patch import Patch, find_password_files
+from cli.swarm.deploy.values.patch import Patch
+from cli.swarm.deploy.values.restore import find_passwords, list_keys, restore_values
 from cli.swarm.deploy.values.rollout import fetch_versions
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
 from cli.swarm.env import names
@@ -119,7 +119,9 @@ class _Change:
         if patch.unapplied:
             # Values that are set together may only work together, so none of them is applied.
             services = sorted(set().union(*patch.unapplied.values()))
-            return self._store_only(f"{_list(patch.unapplied)} can reach {', '.join(services)} only from the project")
+            return self._store_only(
+                f"{list_keys(patch.unapplied)} can reach {', '.join(services)} only from the project"
+            )
         if not patch.users:
             return self._store_only(_describe_unused(self._keys, history.present))
         used = set(map(describe_key, patch.users))
@@ -166,31 +168,10 @@ class _Change:
         deployment = Deployment(self._client, self._stack, self._lock, self._args)
         deployment.planner.declared_in = history.revisions[-1].number if history.revisions else 1
         deployment.store_values = partial(self._write, self._values)
-        deployment.restore_values = partial(self._restore, patch, history.present)
+        earlier = [self._before.latest.get(key, Value(file=key[0], name=key[1])) for key in self._keys]
+        passwords = find_passwords(history.present, self._before, earlier)
+        deployment.restore_values = partial(restore_values, self._client, self._lock, earlier, passwords)
         return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
-
-    def _restore(self, patch: Patch, present: Sequence[ServiceSpec], failed: Changes) -> list[str]:
-        """Returns a report. The new values become the previous ones, because a job may have used them."""
-        passwords = find_password_files(present, self._before) & set(self._keys)
-        # A route keeps the passwords that it has got. A file that has reached none goes back like any other value.
-        kept = {key for key in passwords if patch.users.get(key, set()) & failed.submitted.keys()}
-        returning = [key for key in self._keys if key not in kept]
-        report = [f"{_list(kept)} keeps its new content, so that no revoked password becomes valid"] if kept else []
-        for key in sorted(passwords):
-            if unchanged := ", ".join(sorted(patch.users.get(key, set()) - failed.submitted.keys())):
-                report.append(f"the earlier passwords still work for {unchanged}: set {describe_key(key)} again")
-        jobs = sorted(name for name, spec in failed.submitted.items() if is_migration(spec))
-        if jobs:
-            report.append(f"these jobs have already run with the new values: {', '.join(jobs)}")
-        try:
-            self._write([self._before.latest.get(key, Value(file=key[0], name=key[1])) for key in returning])
-        except ShoalError as error:
-            return [*report, f"the new {_list(returning)} is still stored: {error.message}"]
-        if returning:
-            report.append(
-                f"the earlier {_list(returning)} is stored again. shoal env get --previous prints the new one"
-            )
-        return report
 
 
 def _refuse_waiting_canary(changed: Sequence[ServiceSpec], history: StackHistory) -> None:
@@ -209,11 +190,7 @@ def _describe_unused(keys: Sequence[Key], present: Sequence[ServiceSpec]) -> str
     variables = {name for spec in present for field, name in read_fields(spec) if field is Field.ENV}
     if others := [key for key in keys if key[1] in variables]:
         return (
-            f"the services have {_list(others)} from the Compose file, or from an env file that git tracks "
+            f"the services have {list_keys(others)} from the Compose file, or from an env file that git tracks "
             "(to override that file, write FILE:NAME)"
         )
-    return f"no service uses {_list(keys)} yet"
-
-
-def _list(keys: Iterable[Key]) -> str:
-    return ", ".join(sorted(set(map(describe_key, keys))))
+    return f"no service uses {list_keys(keys)} yet"

@@ -286,6 +286,8 @@ RULES: Final[dict[str, Rule]] = {
     "GET /tasks/{id}/logs": _own_task,
     "GET /services/{id}/logs": _own_service,
     "POST /services/{id}/closed-ports": _own_service,
+    "POST /services/{id}/data-changes": _own_service,
+    "POST /services/{id}/progress": _own_service,
     "POST /services/{id}/responses": _own_service,
     "POST /services/{id}/update": _own_service,  # its handler uses the service's login before the leader is asked
     "GET /swarm/logs": _own_logs,

@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 KINDS = ("lose request", "lose response", "kill client", "second client", "lose request and scale", "kill leader")
+READS = ("/plan", "/progress", "/data-changes")
+"""These are sent with POST, but change nothing."""
 DEPLOYING = ("/update", "/update", "/services", "/secrets", "/revisions", "/result")
+
+
+def only_reads(request):
+    return request.startswith("GET") or any(path in request for path in READS)
 
 
 def draw(user, rng, targets=DEPLOYING):
@@ -16,7 +22,7 @@ def draw(user, rng, targets=DEPLOYING):
     seen = []
 
     def at_request(command, request):
-        if request.startswith("GET") or target not in request or "/plan" in request:
+        if only_reads(request) or target not in request:
             return None
         seen.append(request)
         if len(seen) != number:

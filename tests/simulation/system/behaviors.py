@@ -4,6 +4,8 @@ NEEDS names a service without which the program exits. STARTS is one of:
 
 - `quickly`
 - `after a migration`: it opens its port after three minutes
+- `after a migration with an open port`: it listens at once, and changes its data for three minutes
+- `never, and logs`: it listens, fails its check, and keeps writing a log and a PID file
 - `after its setup`: it opens its port after 40 s
 - `after a recovery`: unless its last run has ended in an orderly way, it listens at once, and is ready after a recovery
   that begins again at each start
@@ -16,12 +18,15 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 
 from base.clock import NS
 from worker.engine.containers.lifecycle.health import RETRIES, judge
 
 QUICKLY = "quickly"
 MIGRATES = "after a migration"
+LISTENS_AND_MIGRATES = "after a migration with an open port"
+ONLY_LOGS = "never, and logs"
 SETS_UP = "after its setup"
 RECOVERS = "after a recovery"
 NEVER = "never"
@@ -32,6 +37,7 @@ QUICK_S = 1.0
 MIGRATION_S = 180.0
 SETUP_S = 40.0
 RECOVERY_S = 100.0
+WRITE_S = 2.0
 CHECK_INTERVAL_S = 3
 """With three retries, the check allows a tenth of the recovery's time."""
 CHECK_OUTPUT = "no response"
@@ -49,20 +55,32 @@ def check_result(container):
     return (0, "") if container.is_ready else (1, CHECK_OUTPUT)
 
 
-async def start(container, host):
+async def start(container, host, world):
     kind = container.env["STARTS"]
     duration_s = {MIGRATES: MIGRATION_S, SETS_UP: SETUP_S, NEVER: math.inf, UNHEALTHY: math.inf}.get(kind, QUICK_S)
+    if kind in (LISTENS_AND_MIGRATES, ONLY_LOGS):
+        duration_s, names = (math.inf, ["server.log", "server.pid"]) if kind == ONLY_LOGS else (MIGRATION_S, ["table"])
+        host.kernel.spawn(_write_until_ready(container, world, names))
     if kind == RECOVERS:
         if container.data_volume in host.containers.needs_recovery:
             duration_s = RECOVERY_S
         host.containers.needs_recovery.add(container.data_volume)
-    container.has_port = kind in (RECOVERS, UNHEALTHY)
+    container.has_port = kind in (RECOVERS, UNHEALTHY, LISTENS_AND_MIGRATES, ONLY_LOGS)
     if container.health_check is not None:
         host.kernel.spawn(_check_until_healthy(container))
     if duration_s < math.inf:
         await asyncio.sleep(duration_s)
         container.is_ready = True
         container.has_port = container.role != "worker"
+
+
+async def _write_until_ready(container, world, names):
+    while container.running and not container.is_ready:
+        await asyncio.sleep(WRITE_S)
+        for name in names:
+            path = container.host.volume_path(container.data_volume) / name
+            path.write_text(str(world.now_s))
+            world.change_times_ns[path.stat().st_ino] = time.time_ns()
 
 
 async def _check_until_healthy(container):

@@ -13,9 +13,8 @@ from types import SimpleNamespace
 import yaml
 
 from tests.simulation.system import compose
-from tests.simulation.system.host import API_PORT
 from tests.simulation.system.loop import Process, Thread, current_process
-from tests.simulation.system.network import CLOSED
+from tests.simulation.system.network import API_PORT, CLOSED
 from worker.engine.images import reference
 from worker.engine.images.model import minimal_config
 from worker.engine.images.platforms import HOST
@@ -43,7 +42,7 @@ class Command:
     def output(self):
         return "".join(self.printed)
 
-    async def run(self, laptop, main):
+    async def run(self, laptop, main, process=None):
         """`main` returns the exit status."""
 
         async def in_thread():
@@ -55,7 +54,7 @@ class Command:
             finally:
                 self.ended.set()
 
-        process = Process(laptop)
+        process = process or Process(laptop)
         task = process.spawn(in_thread())
         await self.ended.wait()
         process.alive = False

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import time
 import typing
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -26,7 +27,7 @@ from api.types.container import (
     HealthResult,
     MountPoint,
 )
-from base.clock import NS
+from base.clock import NS, rfc3339nano
 from base.ids import hex_id
 from tests.simulation.system import behaviors, visitors
 from worker.engine.runtime.fence import REASON as FENCED
@@ -72,6 +73,7 @@ class Container:
     hostname: str = ""
     status: str = "created"
     health: str = ""
+    started_ns: int = 0
     exit_code: int = 0
     error: str = ""
     stopping: bool = False
@@ -177,7 +179,15 @@ class Containers:
                 continue
             volume = await self.engine.volumes.ensure(source, "", {}, {})
             await self.engine.volumes.hold(volume.name, container_id)
-            mounts.append(MountPoint(type="volume", name=volume.name, destination=path, rw=writable))
+            mounts.append(
+                MountPoint(
+                    type="volume",
+                    name=volume.name,
+                    source=str(self._host.volume_path(volume.name)),
+                    destination=path,
+                    rw=writable,
+                )
+            )
         await self.engine.store.hold(image.id, container_id)
         env = dict(line.split("=", 1) for line in [*image.config["Env"], *(body.env or ())])
         env["IMAGE"] = image.id
@@ -199,6 +209,7 @@ class Containers:
         for mount in container.volumes:
             await self.engine.volumes.mount(mount.name, ref)
         container.status, container.health = "running", "starting" if container.health_check else ""
+        container.started_ns = time.time_ns()
         self._observer.started(container)
         self._host.kernel.spawn(self._program(container))
         if container.fence is not None:
@@ -262,6 +273,7 @@ class Containers:
         container = self.get(ref)
         state = blank(ContainerState, status=container.status, running=container.running, error=container.error)
         state.exit_code, state.pid = container.exit_code, 7 if container.running else 0
+        state.started_at = rfc3339nano(container.started_ns)
         if container.health:
             exit_code, output = behaviors.check_result(container)
             log = [HealthResult(start="", end="", exit_code=exit_code, output=output)]
@@ -306,7 +318,7 @@ class Containers:
         else:
             self._write_row(container)
             if container.env.get("STARTS"):
-                await behaviors.start(container, self._host)
+                await behaviors.start(container, self._host, self._world)
                 return
             container.has_port = container.role != "worker" and container.env.get("LISTENS") != "late"
             await asyncio.sleep(HEALTHY_S)

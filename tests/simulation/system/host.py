@@ -43,11 +43,11 @@ from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
-from tests.simulation.system import visitors
+from tests.simulation.system import leader, visitors
 from tests.simulation.system.containers import Containers, blank
 from tests.simulation.system.disk import Disk
 from tests.simulation.system.loop import Computer, Process, current_process
-from tests.simulation.system.network import Stream
+from tests.simulation.system.network import API_PORT, Stream
 from tests.simulation.system.networks import Networks
 from worker.engine.events.bus import EventBus
 from worker.engine.images.service import ImageService
@@ -56,7 +56,6 @@ from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.engine.volumes.store import VolumeStore
 
-API_PORT = 2375
 HAS_SITE_BACKUP = importlib.util.find_spec("api.server.routers.site") is not None
 """The simulation also runs release 0.3.1, which has none."""
 VOLUMES_PACKAGE = "daemon.features.volumes" if HAS_SITE_BACKUP else "daemon.volumes"
@@ -106,7 +105,7 @@ class Host(Computer):
         self.no_room_for_images = False
         self.kernel = Process(self)
         """Runs the programs of containers."""
-        self.daemon = self.engine = self.swarm = None
+        self.daemon = self.engine = self.swarm = self._changing_tasks = None
         self.network.nodes[address] = self
 
     def volume_path(self, name):
@@ -170,9 +169,12 @@ class Host(Computer):
             site_backup = Site(engine, config, images, volumes, lambda: self.swarm.manager())
             services.append((site_backup.run, "site-backup", OnFailure.RESTART))
             site_routes = site.routes(site_backup.api)
+        tasks = task_engine(engine, images.source, TunnelApi(engine, None).reach, options=False)
+        for_verdicts, self._changing_tasks = leader.services(self._world, self, tasks)
+        services += for_verdicts
         self.swarm = Swarm(
             config,
-            task_engine(engine, images.source, TunnelApi(engine, None).reach, options=False),
+            tasks,
             partial(remove_task_containers, engine),
             self._description,
             clock,
@@ -206,7 +208,7 @@ class Host(Computer):
             *alerts.routes(lambda: cluster.manager().alerts),
             *overview.routes(cluster),
             *plan.routes(cluster, networks, images),
-            *visitors.routes(self._world, cluster),
+            *visitors.routes(self._world, cluster, self._changing_tasks),
             *wireguard.routes(cluster),
             *httpproxy.routes(cluster, SimpleNamespace()),
             *node.routes(cluster),

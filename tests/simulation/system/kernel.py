@@ -29,7 +29,7 @@ import worker.volumes.programs
 import worker.volumes.rsync
 from api.types.usage import NodeUsage
 from base import diskerrors, taskhealth
-from tests.simulation.system import client, programs, virtual
+from tests.simulation.system import client, judges, leader, programs, virtual
 from tests.simulation.system.host import Host
 from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
@@ -52,6 +52,8 @@ def install(world):
     _disks()
     _network(world)
     _programs(world)
+    judges.install(world)
+    leader.install(world)
 
 
 def _replace_everywhere(original, replacement):

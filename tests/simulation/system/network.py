@@ -11,6 +11,7 @@ CONNECT_S = 5.0
 """Until an attempt to connect to a silent host fails."""
 KEEPALIVE_S = 8.0
 """Until a connection to a silent host breaks."""
+API_PORT = 2375
 CLOSED = object()
 """The last message of each end."""
 

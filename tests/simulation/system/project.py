@@ -103,6 +103,7 @@ class Service:
     """`open` or `closed`: it has a second route."""
     check_interval: str = "1s"
     """Of the site's check. Empty: it has none."""
+    start_period: str = ""
     host: str = SITE
     in_maintenance: bool = False
     replicated: bool = False
@@ -175,6 +176,8 @@ class Service:
             entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": self.check_interval}
         if self.starts and self.has_check:
             entry["healthcheck"] = {"test": ["CMD", "check"], "interval": f"{CHECK_INTERVAL_S}s"}
+        if self.start_period:
+            entry["healthcheck"]["start_period"] = self.start_period
         if dependencies := [other for other in services if other.name in self.depends_on]:
             entry["depends_on"] = {other.name: _dependency_entry(other) for other in dependencies}
         if self.hostname:

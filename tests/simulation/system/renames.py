@@ -218,11 +218,12 @@ async def client_dies_while_the_old_database_stops(user):
     async with _no_outage(world):
         await _deploy(user, _web("www"), _db("pg"), status=None, accident=kill_after_removal)
         assert (await _specs(world)).keys() == {"web", "www"}
-        await world.sleep(90)
-        reason = "it has removed shop_db, and has not created shop_pg"
-        assert reason in world.receivers.hook.messages[-1].text
+        await world.sleep(33)  # the lock has expired, and the leader has not taken over yet
         for words in (["--all"], [STACK]):
-            assert reason in (await world.shoal("status", *words)).output
+            assert "it has removed shop_db, and has not created shop_pg" in (await world.shoal("status", *words)).output
+        await world.sleep(90)
+        assert "The deployment of shop has failed" in world.receivers.hook.messages[-1].text
+        assert "db" in await _specs(world)
         await _deploy(user, _web("www"), _db("pg"))
     assert (await _specs(world)).keys() == {"www", "pg"}
     assert "interrupted" not in (await world.shoal("status", "--all")).output

@@ -12,7 +12,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from tests.simulation.system import scenario
+from tests.simulation.system import leader, scenario
 from tests.simulation.system.host import HAS_SITE_BACKUP, VOLUMES_PACKAGE
 from tests.simulation.system.observer import INTERNAL_ERROR
 
@@ -27,6 +27,12 @@ LOADED_LATE = (
 )
 COMMANDS = ("alerts", "deploy.command", "deploy.rollback", "status", "volume", "wireguard")
 SITE_BACKUP = ("daemon.site.api", "daemon.site.loader", "cli.swarm.site.command")
+TAKEOVERS = (
+    "cli.swarm.deploy.takeover.verdict",
+    "daemon.features.deploychecks.datachanges",
+    "daemon.takeover.loader",
+    "daemon.takeover.loop",
+)
 
 
 def prepare():
@@ -35,6 +41,9 @@ def prepare():
         importlib.import_module(name)
     if HAS_SITE_BACKUP:
         for name in SITE_BACKUP:
+            importlib.import_module(name)
+    if leader.EXISTS:
+        for name in TAKEOVERS:
             importlib.import_module(name)
     gc.freeze()
 

@@ -8,6 +8,8 @@ import sys
 
 from tests.simulation.system import disasters
 from tests.simulation.system.cases import play_case
+from tests.simulation.system.project import STACK
+from tests.simulation.system.takeovers import after_updates
 from tests.simulation.system.user import CALM_S
 from tests.simulation.system.valuesteps import (
     GUARANTEE,
@@ -18,12 +20,23 @@ from tests.simulation.system.valuesteps import (
     set_value,
     storing_values,
 )
+from tests.simulation.system.verdictsteps import await_leader
 
 
 async def a_client_is_killed_at_each_request(user):
     async with storing_values(user, accident_at("lose response", "/values")):
         for target in ("/values", "/update", "/result"):
             await set_value(user, f"at-{target[1:]}", accident_at("kill client", target))
+
+
+async def the_leader_judges_a_value_whose_client_is_killed(user):
+    world, user.had_trouble = user.world, True
+    async with storing_values(user):
+        for words, result in (["API_KEY=second"], "succeeded"), (["API_KEY=bad", "CRASH=1"], "reverted"):
+            await world.shoal("env", "set", *words, f"--stack={STACK}", accident=after_updates(1))
+            revision = await await_leader(world)
+            user.require(revision["Result"] == result, GUARANTEE, f"{words} has got {revision}")
+            await check(user, "second")
 
 
 async def a_host_stays_down(user):
@@ -48,7 +61,15 @@ async def all_hosts_are_lost(user):
         await set_value(user, "third")
 
 
-CASES = {case.__name__: case for case in (a_client_is_killed_at_each_request, a_host_stays_down, all_hosts_are_lost)}
+CASES = {
+    case.__name__: case
+    for case in (
+        a_client_is_killed_at_each_request,
+        the_leader_judges_a_value_whose_client_is_killed,
+        a_host_stays_down,
+        all_hosts_are_lost,
+    )
+}
 
 
 def main(case):

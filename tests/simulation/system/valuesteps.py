@@ -9,6 +9,7 @@ import base64
 import contextlib
 from dataclasses import replace
 
+from tests.simulation.system.accidents import only_reads
 from tests.simulation.system.datasteps import harmless, is_sound
 from tests.simulation.system.project import STACK
 from tests.simulation.system.steps import step
@@ -25,7 +26,7 @@ def accident_at(kind, target):
     pending = [kind]
 
     def at_request(command, request):
-        if not pending or not request.startswith("POST") or target not in request or "/plan" in request:
+        if not pending or not request.startswith("POST") or target not in request or only_reads(request):
             return None
         if pending.pop() == "kill client":
             command.kill()

@@ -10,7 +10,15 @@ from dataclasses import replace
 
 from tests.simulation.system import behaviors, lastingfaults, visitors
 from tests.simulation.system.cases import play_case
-from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, kill, serving_settings, start_with
+from tests.simulation.system.degraded import (
+    SEED_WITH_A_WORKER,
+    deploy,
+    kill,
+    serving_settings,
+    start_with,
+    started_containers,
+)
+from tests.simulation.system.loop import EPOCH_S
 from tests.simulation.system.project import SITE, STACK, Project, Service
 
 URL = f"http://{SITE}"
@@ -209,6 +217,70 @@ async def the_last_lines_name_what_goes_away_and_the_nodes_with_data(user):
     assert "shop_web has its data on m2" in output, output
 
 
+@case
+async def a_start_period_that_is_over_extends_no_wait(user):
+    world = user.world
+    store = Service("store", "db", volume="data", dataset="store", starts=behaviors.QUICKLY, start_period="10m")
+    await start_with(user, WEB, store)
+    async with record_failures(world) as failures:
+        await deploy(user, replace(WEB, fails=visitors.WITH_500), replace(store, setting=2), status=1)
+    assert len(failures) / 4 < 90, len(failures)
+    await deploy(user, WEB, replace(store, starts=behaviors.SETS_UP))
+
+
+@case
+async def the_last_line_names_an_address_that_a_removal_has_broken(user):
+    web = replace(WEB, calls="api", check_interval="1s")
+    await start_with(user, web, API, WORKER)
+    assert (await deploy(user, web, API)).endswith("shop is deployed\n")
+    output = await deploy(user, web)
+    assert output.endswith(f"but {URL} no longer works. To go back, run shoal rollback shop\n"), output
+
+
+@case
+async def the_plan_does_not_call_a_failed_job_finished(user):
+    job = Service("migrate", "job", restart="no")
+    web = replace(WEB, check_interval="1s", depends_on=("migrate",))
+    await start_with(user, web, job)
+    assert "does not run again" in await deploy(user, replace(web, setting=2), job)
+    services = replace(web, setting=3), replace(job, build=2, broken=True)
+    await deploy(user, *services, status=1)
+    assert "does not run again" not in await deploy(user, *services, status=1)
+
+
+# --- migrations -------------------------------------------------------------------------------------------------------
+
+
+@case
+async def a_migration_with_an_open_port_outlasts_its_health_check(user):
+    world, web = user.world, replace(WEB_WITH_DATA, starts=behaviors.QUICKLY, node="w1")
+    await start_with(user, web)
+    output = await deploy(user, replace(web, setting=2, starts=behaviors.LISTENS_AND_MIGRATES))
+    assert "the program is changing its data" in output, output
+    assert len(started_containers(world, web)) == 2
+    began_s = world.now_s
+    output = await deploy(user, replace(web, setting=3, starts=behaviors.ONLY_LOGS), status=1)
+    assert "failed, rolling back" in output, output
+    assert world.containers(web.full_name)[0].started_ns / 1e9 - EPOCH_S - began_s < 30
+
+
+@case
+async def a_migration_with_an_open_port_outlasts_a_broken_address(user):
+    world = user.world
+    store = Service("store", "db", volume="data", dataset="store", port=5432, starts=behaviors.QUICKLY, has_check=False)
+    store = replace(store, node="w1")
+    await start_with(user, WEB, store)
+    await deploy(user, WEB, replace(store, setting=2, starts=behaviors.LISTENS_AND_MIGRATES))
+    migrating = replace(store, setting=3, starts=behaviors.LISTENS_AND_MIGRATES)
+    output = await deploy(user, WEB, migrating, options=["--atomic", "--timeout=70"], status=1)
+    assert "shop_store: is left running" in output, output
+    assert [found.env["SETTING"] for found in world.containers(store.full_name)] == ["3"]
+    await deploy(user, WEB, store)
+    output = await deploy(user, WEB, replace(store, starts=behaviors.ONLY_LOGS), status=1)
+    assert "and 60 s after it" in output or "and 61 s after it" in output, output
+    assert "shop_store: rolled back" in output, output
+
+
 # --- ports of routes --------------------------------------------------------------------------------------------------
 
 
@@ -239,6 +311,31 @@ async def a_successor_waits_for_the_ports_that_the_old_task_serves(user):
 
 
 @case
+async def a_rollback_to_a_slow_version_keeps_the_serving_task(user):
+    world, slow = user.world, replace(WEB, starts=behaviors.MIGRATES, has_check=False, check_interval="")
+    await start_with(user, slow)
+    await deploy(user, replace(slow, starts=behaviors.QUICKLY, setting=2))
+    async with record_failures(world) as failures:
+        command = await world.shoal("rollback", STACK)
+    assert command.status == 0, command.output
+    assert failures == []
+    assert serving_settings(world, slow) == {"1"}
+
+
+@case
+async def a_drain_keeps_the_serving_task_until_its_successor_listens(user):
+    world, web = user.world, replace(WEB, starts=behaviors.SETS_UP, has_check=False, check_interval="")
+    await start_with(user, web)
+    (old,) = world.containers(web.full_name)
+    async with record_failures(world) as failures:
+        await world.docker("node", "update", "--availability", "drain", old.host.name)
+        await world.sleep(behaviors.SETUP_S + 30)
+    assert failures == []
+    assert not old.running
+    await world.docker("node", "update", "--availability", "active", old.host.name)
+
+
+@case
 async def replicas_find_each_other_before_their_route_opens(user):
     world, web = user.world, replace(WEB, replicas=2, listens="late", check_interval="1s")
     await world.shoal("rm", STACK, "--yes", "--volumes")
@@ -259,7 +356,7 @@ async def interrupt_deployment(user, *services):
     updates = []
 
     def press_ctrl_c(command, request):
-        if len(updates) == 1 and "/swarm/status" in request:
+        if len(updates) == 1 and "/progress" in request:
             updates.append(request)
             raise KeyboardInterrupt
         if "/update" in request:

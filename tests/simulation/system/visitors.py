@@ -17,7 +17,7 @@ CRASH_S = 12.0
 _turns = itertools.count()
 
 
-def routes(world, cluster):
+def routes(world, cluster, changing_tasks):
     """The endpoints of the product, with this module in place of its sockets. Release 0.3.1 has none."""
     try:
         from api.server.routers import deploychecks
@@ -44,7 +44,9 @@ def routes(world, cluster):
     responses._fetch_status = status
     responses._accepts_connections = accepts
     of_service = partial(responses.probe_urls, cluster)
-    return deploychecks.routes(cluster, no_listeners, of_service, partial(responses.closed_ports, cluster))
+    return deploychecks.routes(
+        cluster, no_listeners, of_service, partial(responses.closed_ports, cluster), changing_tasks
+    )
 
 
 def accepts_at(container, port):

@@ -74,6 +74,12 @@ class World:
         """By service: the slots whose program crashes."""
         self.is_being_restored = False
         """All hosts were lost, and the new swarm is not the site yet."""
+        self.takeovers = []
+        """The runs of the leader's program, each with its order and its command."""
+        self.accident_of_leader = None
+        """As `Command.accident`, for that program."""
+        self.change_times_ns = {}
+        """By inode."""
         self.transcript = []
         self.observer = Observer(self)
         self._commands_running = 0

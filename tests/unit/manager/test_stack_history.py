@@ -26,10 +26,12 @@ from api.types.stacks import (
     StackRevision,
 )
 from api.types.swarm import PinnedImage, ServiceSpec
+from api.types.takeover import VerdictOptions
 from base.clock import NS
 from manager.images import pins, placement
+from manager.problems.interrupted import deployment_problems
 from manager.problems.rules import check_service
-from manager.stacks import history, locks, outcome
+from manager.stacks import history, locks, outcome, takeover
 from manager.stacks.api import StackApi
 from manager.store.store import Batch
 from manager.store.transitions import Component
@@ -241,7 +243,7 @@ async def test_a_revision_with_an_invalid_spec_is_refused_for_every_client(swarm
     invalid = replace(web(1), labels=web(1).labels | {"shoal.volumes": "sometimes"})
     with pytest.raises(InvalidArgument, match="sometimes"):
         await api.begin_revision("shop", RevisionBody(token="t", services=[invalid]))
-    assert await api.begin_revision("shop", RevisionBody(token="t", services=[web(1)])) == 1
+    assert (await api.begin_revision("shop", RevisionBody(token="t", services=[web(1)]))).number == 1
 
 
 @pytest.mark.parametrize(
@@ -270,3 +272,43 @@ async def test_a_deployment_without_a_change_ends_the_report_of_a_failed_update(
     await stacks(swarm.first).lock("shop", LockBody(token="t", holder="ann"))
     await stacks(swarm.first).begin_revision("shop", RevisionBody(token="t", **body))
     assert bool(problems()) == is_reported
+
+
+async def abandon(swarm: Swarm, version: int, **fields) -> bool:
+    """Returns whether the leader would take over."""
+    api = stacks(swarm.first)
+    await api.lock("shop", LockBody(token="t", holder="ann"))
+    begun = await api.begin_revision("shop", RevisionBody(token="t", services=[web(version)], **fields))
+    await api.unlock("shop", "t")
+    return begun.has_takeover
+
+
+async def test_the_leader_judges_only_a_recent_deployment_that_has_asked_for_it(swarm: Swarm) -> None:
+    store, options = swarm.first.manager.store, VerdictOptions(timeout_s=100)
+    await deploy(swarm, 1)
+    assert not await abandon(swarm, 2)
+    assert not await abandon(swarm, 2, verdict=options, rollback_to=1)
+    assert not takeover.find_abandoned(store.view(), store.clock.now_ns())
+    assert await abandon(swarm, 2, verdict=options)
+    (revision,) = takeover.find_abandoned(store.view(), store.clock.now_ns())
+    assert revision.pending.before == history.present_specs(store.view(), "shop")
+    late_ns = store.clock.now_ns() + 601 * NS
+    assert not takeover.find_abandoned(store.view(), late_ns)
+    assert [problem.key for problem in deployment_problems(store.view(), late_ns)] == ["deployment-incomplete/shop"]
+
+
+async def test_a_client_takes_the_lock_from_the_leader_and_cannot_pose_as_it(swarm: Swarm) -> None:
+    api, store = stacks(swarm.first), swarm.first.manager.store
+    await deploy(swarm, 1)
+    await abandon(swarm, 2, verdict=VerdictOptions(timeout_s=100))
+    (revision,) = takeover.find_abandoned(store.view(), store.clock.now_ns())
+    await store.update(
+        Component.CONTROL_API, lambda batch: batch.put(takeover.lock_for_leader(batch.view, revision, "l", batch.now))
+    )
+    await api.lock("shop", LockBody(token="t", holder=takeover.HOLDER))
+    with pytest.raises(Conflict):
+        await api.finish("shop", ResultBody(token="l", result="failed"))
+    assert not takeover.find_abandoned(store.view(), store.clock.now_ns())
+    await api.begin_revision("shop", RevisionBody(token="t", services=[web(3)]))
+    await api.finish("shop", ResultBody(token="t", result="interrupted"))
+    assert not (await api.history("shop", specs=False)).revisions[-1].judged_by_leader

@@ -72,6 +72,13 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
     return [*data, *urls, *ports]
 
 
+def by_subject(rows: Sequence[tuple[str, str]]) -> dict[str, str]:
+    states: dict[str, str] = {}
+    for subject, text in rows:
+        states[subject] = f"{states[subject]}; {text}" if subject in states else text
+    return states
+
+
 def format_report(rows: Sequence[tuple[str, str]]) -> list[str]:
     width = max((len(subject) for subject, _ in rows), default=0)
     return [f"{subject:<{width}}  {text}" for subject, text in rows]

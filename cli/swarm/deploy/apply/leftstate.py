@@ -8,9 +8,11 @@ from typing import Final
 from api.client.client import Client
 from api.errors import ShoalError
 from api.types.stacks import Failure
+from api.types.takeover import Restoration
 from cli import output
 from cli.swarm.deploy.apply.explain import LOG_PREFIX
 from cli.swarm.deploy.apply.readback import describe_deviations
+from cli.swarm.deploy.apply.sitecheck import SiteBroken
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.swarm import services_of
@@ -32,7 +34,7 @@ def find_updated(client: Client, changes: Changes) -> list[str]:
     return updated
 
 
-def describe_interruption(client: Client, changes: Changes) -> str:
+def describe_interruption(client: Client, changes: Changes, *, has_takeover: bool) -> str:
     stack = changes.stack.name
     try:
         updated = find_updated(client, changes)
@@ -42,6 +44,8 @@ def describe_interruption(client: Client, changes: Changes) -> str:
     # A request that was under way can still take effect.
     unknown = sorted(changes.changed - {*updated, *unsent})
     lines = ["interrupted. Nothing is restored, and updates that have started continue"]
+    if has_takeover:
+        lines = ["interrupted. Updates that have started continue", describe_takeover(stack)]
     for title, names in (("have the new version", updated), ("may have been sent", unknown), ("not deployed", unsent)):
         if names:
             lines.append(f"{title}: {', '.join(names)}")
@@ -52,6 +56,10 @@ def describe_interruption(client: Client, changes: Changes) -> str:
     else:
         lines.append(f"To complete it, run the command again. To remove the stack, run {output.program} rm {stack}")
     return "\n".join(lines)
+
+
+def describe_takeover(stack: str) -> str:
+    return f"The leader checks them, and rolls back what fails. {output.program} history {stack} shows its verdict"
 
 
 def describe_kept(client: Client, changes: Changes) -> list[str]:
@@ -82,3 +90,16 @@ def to_failure(message: str, changes: Changes) -> Failure:
         else:
             failure.reason.append(line)
     return failure
+
+
+def to_message(failure: Failure) -> str:
+    return "\n".join([*failure.reason, *(f"  {LOG_PREFIX}{line}" for line in failure.log)])
+
+
+def to_restoration(error: ShoalError, failed: Changes) -> Restoration:
+    return Restoration(
+        returning=sorted(error.returning) if isinstance(error, SiteBroken) else None,
+        left_starting=sorted(failed.left_starting),
+        serving=sorted(failed.serving),
+        ready=sorted(failed.ready),
+    )

@@ -29,6 +29,7 @@ from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply import verdict
 from cli.swarm.deploy.apply.addresses import describe_status
 from cli.swarm.deploy.apply.explain import read_log
+from cli.swarm.deploy.apply.progress import is_changing_data
 from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN, Address
 from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.plan.changes import Changes
@@ -76,11 +77,16 @@ class SiteCheck:
         addresses = self._try_services(self._changes.current.values())
         self.working = {name: address for name, address in addresses.items() if address.works}
         for revision in self._unsettled:
-            for name, service in revision.worked.items():
-                self.working.setdefault(name, Address(name=name, service=service, works=True))
+            self.expect(revision.worked, ())
         if self.working:
             existing = self._suspects.keys() & self._changes.current.keys()
             self._has_listened = {name for name in existing if is_listening(self._client, name)}
+
+    def expect(self, worked: Mapping[str, str], listened: Collection[str]) -> None:
+        """Adds what a revision has recorded: addresses with their services, and the services that had opened a port."""
+        for name, service in worked.items():
+            self.working.setdefault(name, Address(name=name, service=service, works=True))
+        self._has_listened.update(listened)
 
     def await_verdict(self, timeout_s: float) -> None:
         """Returns once each address that worked works again, or has left the stack. Raises SiteBroken."""
@@ -117,17 +123,32 @@ class SiteCheck:
             pass  # the report of the failure matters more
         return []
 
+    def find_broken(self) -> list[Address]:
+        """Tries once. For a deployment without a verdict."""
+        with contextlib.suppress(ShoalError):
+            services = services_of(self._client, self._changes.stack.name) if self.working else {}
+            pending = self._find_pending(self._try_services(services.values()), self.working)
+            return [address for address in pending if not address.works]
+        return []
+
     def _find_pending(self, addresses: Mapping[str, Address], names: Collection[str]) -> list[Address]:
         return [address for name, address in addresses.items() if name in names and not address.is_off_on_purpose]
 
     def _judge_address(self, address: Address, broken: list[Address], poll: Poll) -> None:
         """Raises SiteBroken if the address has had its time."""
-        if not poll.expired and poll.elapsed_s < verdict.patience_s(address, self._suspects.values()):
+        if not poll.expired and poll.elapsed_s < verdict.patience_s(address):
             return
         # Without a health check a task runs from its first moment, but its program may migrate for minutes.
         starting = [name for name in self._suspects if self._may_be_starting(name, address)]
-        if poll.expired or not starting:
-            raise self._describe_failure(broken, starting, poll.elapsed_s)
+        if not poll.expired and (starting or self._is_changing_data(address.service)):
+            return
+        # Another service's writes do not explain the address, so they delay nothing. But that service is not stopped.
+        starting += [name for name in self._suspects if name not in starting and self._is_changing_data(name)]
+        raise self._describe_failure(broken, starting, poll.elapsed_s)
+
+    def _is_changing_data(self, name: str) -> bool:
+        has_data = name in self._suspects and has_writable_data(mounts_of(self._suspects[name]))
+        return has_data and is_changing_data(self._client, name)
 
     def _may_be_starting(self, name: str, address: Address) -> bool:
         is_new = name not in self._changes.current

@@ -23,6 +23,7 @@ from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
 from cli.swarm.common.retry import apply_once, call_with_retries
+from cli.swarm.deploy.apply.progress import ProgressReader, is_stuck
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.plan import plantext
@@ -188,9 +189,19 @@ class Changes:
             if change.kind == "services" and change.verb != "remove":
                 lines += self._format_details(result)
         if self.stack.is_from_file:
-            self.notes += unchanged_jobs(self.stack, self.changed)
+            self.notes += unchanged_jobs(self.stack, self.changed | self._find_failed_jobs())
             self.notes += notes_on_placement(self.stack, self.current)
         return refusals
+
+    def _find_failed_jobs(self) -> set[str]:
+        """Returns the unchanged jobs that the rollout runs again."""
+        jobs = {service.spec.name for service in self.stack.services if service.spec.mode.is_job}
+        reader, failed = ProgressReader(self._client), set()
+        for name in sorted((jobs & self.current.keys()) - self.changed):
+            with contextlib.suppress(NotFound):  # the rollout reports a job that has been removed
+                if is_stuck(reader, self._client.get(f"/services/{self.current[name].id}", ServiceView)):
+                    failed.add(name)
+        return failed
 
     def _format_details(self, result: PlannedResult) -> list[str]:
         """The lines about a created or updated service, apart from its differences."""

@@ -144,12 +144,14 @@ def _passes_on(uses: ServiceUses, name: str, is_variable_file: bool) -> bool:
     )
 
 
-def find_password_files(specs: Iterable[ServiceSpec], stored: Stored) -> set[Key]:
-    """Returns the values of htpasswd files. They never go back, so that a removed user does not regain access."""
-    keys: set[Key] = set()
+def find_password_files(specs: Iterable[ServiceSpec], stored: Stored) -> dict[Key, set[str]]:
+    """Returns the values of htpasswd files, each with the services that use it. They never go back, so that a removed
+    user does not regain access."""
+    users: dict[Key, set[str]] = {}
     for spec in specs:
         for use in stored.uses.get(spec.name, ServiceUses()).fields:
             is_used = any(trust.is_version_of(reference.name, use.key) for reference in password_files(spec))
             if use.field is Field.SECRET and is_used:
-                keys |= stored.keys_in(use)
-    return keys
+                for key in stored.keys_in(use):
+                    users.setdefault(key, set()).add(spec.name)
+    return users

@@ -1,0 +1,63 @@
+"""Stores the earlier values again after `shoal env set` has failed."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from api.client.client import Client
+from api.errors import ShoalError
+from api.types.stacks import RevisionView
+from api.types.swarm import ServiceSpec
+from api.types.values import Value, ValuesBody
+from cli.swarm.deploy.lock import Lock
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.revert import is_migration
+from cli.swarm.deploy.values import requests, returns
+from cli.swarm.deploy.values.patch import find_password_files
+from cli.swarm.deploy.values.stored import Key, Stored, describe_key
+
+
+def restore_values(
+    client: Client,
+    lock: Lock,
+    earlier: Sequence[Value],
+    passwords: Mapping[Key, Collection[str]],
+    failed: Changes,
+) -> list[str]:
+    """Returns a report. The new values become the previous ones, because a job may have used them.
+
+    `passwords`: the htpasswd files among the values, each with the services that use it.
+    """
+    # A route keeps the passwords that it has got. A file that has reached none goes back like any other value.
+    kept = {key for key, users in passwords.items() if not failed.submitted.keys().isdisjoint(users)}
+    returning = [value for value in earlier if value.key not in kept]
+    report = [f"{list_keys(kept)} keeps its new content, so that no revoked password becomes valid"] if kept else []
+    for key, users in sorted(passwords.items()):
+        if unchanged := ", ".join(sorted(set(users) - failed.submitted.keys())):
+            report.append(f"the earlier passwords still work for {unchanged}: set {describe_key(key)} again")
+    if jobs := sorted(name for name, spec in failed.submitted.items() if is_migration(spec)):
+        report.append(f"these jobs have already run with the new values: {', '.join(jobs)}")
+    names = list_keys(value.key for value in returning)
+    try:
+        requests.write(client, failed.stack.name, lock, ValuesBody(values=returning))
+    except ShoalError as error:
+        return [*report, f"the new {names} is still stored: {error.message}"]
+    if returning:
+        report.append(f"the earlier {names} is stored again. shoal env get --previous prints the new one")
+    return report
+
+
+def restore_stored_by(client: Client, lock: Lock, revision: RevisionView, failed: Changes) -> list[str]:
+    """As `restore_values`, for the values that another client has stored with this revision."""
+    stored = requests.read(client, failed.stack.name)
+    earlier = returns.find_earlier_values(stored, {revision.number}, ())
+    return restore_values(client, lock, earlier, find_passwords(revision.services, stored, earlier), failed)
+
+
+def find_passwords(specs: Sequence[ServiceSpec], stored: Stored, values: Iterable[Value]) -> dict[Key, set[str]]:
+    keys = {value.key for value in values}
+    return {key: users for key, users in find_password_files(specs, stored).items() if key in keys}
+
+
+def list_keys(keys: Iterable[Key]) -> str:
+    return ", ".join(sorted(set(map(describe_key, keys))))

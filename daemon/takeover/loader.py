@@ -1,0 +1,25 @@
+"""Loads the loop on demand. Workers and single hosts do without it."""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
+
+from api.types.takeover import Takeover
+
+if TYPE_CHECKING:
+    from daemon.swarm.node import SwarmMember
+
+RunProgram = Callable[[Takeover], Awaitable[None]]
+"""Returns when the program has ended. A cancellation kills it."""
+
+
+async def run(run_program: RunProgram, member: SwarmMember) -> None:
+    """With its first argument, a `daemon.swarm.node.MemberService`."""
+    await member.wait_until_manager()
+    await asyncio.to_thread(importlib.import_module, "daemon.takeover.loop")
+    from daemon.takeover.loop import TakeoverLoop
+
+    await TakeoverLoop(member, run_program).run()

@@ -1,0 +1,87 @@
+"""Finds the deployments whose client has gone, and runs one program for each while this manager leads."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from api.errors import OutOfSequence, Unavailable
+from api.types.stacks import StackRevision
+from api.types.takeover import Takeover
+from base.clock import NS
+from base.supervise import TaskOwner
+from daemon.swarm.node import SwarmMember
+from manager.stacks import takeover
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+
+LOOK_S: Final = 2.0
+GRACE_S: Final = 10.0
+"""A lock also expires during an election. A client that still lives renews it within this time, and continues."""
+PROGRAMS_MAX: Final = 4
+"""At a time. Each is a Python process, and a manager may be a small host."""
+
+
+class TakeoverLoop:
+    def __init__(self, member: SwarmMember, run_program: Callable[[Takeover], Awaitable[None]]) -> None:
+        self._member = member
+        self._run_program = run_program
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await self._member.wait_until_manager()
+            if (store := self._store_if_leading()) is not None:
+                await self._run_while_leading(store)
+            await asyncio.sleep(LOOK_S)
+
+    def _store_if_leading(self) -> Store | None:
+        manager = self._member.manager
+        try:
+            return manager.store if manager is not None and manager.raft.status().is_leader else None
+        except Unavailable:  # the manager has stopped
+            return None
+
+    async def _run_while_leading(self, store: Store) -> None:
+        owner = TaskOwner("takeovers")
+        running: dict[str, asyncio.Task[None]] = {}
+        abandoned_since: dict[str, float] = {}
+        try:
+            while self._store_if_leading() is store:
+                running = {stack: task for stack, task in running.items() if not task.done()}
+                found = takeover.find_abandoned(store.view(), store.clock.now_ns())
+                idle = [revision for revision in found if revision.stack not in running]
+                now_s = time.monotonic()
+                # A program that ends without a result is started again after the same pause.
+                abandoned_since = {revision.id: abandoned_since.get(revision.id, now_s) for revision in idle}
+                for revision in sorted(idle, key=lambda revision: abandoned_since[revision.id]):
+                    if now_s - abandoned_since[revision.id] >= GRACE_S and len(running) < PROGRAMS_MAX:
+                        running[revision.stack] = owner.spawn(self._take_over(store, revision), name="takeover")
+                        del abandoned_since[revision.id]
+                await asyncio.sleep(LOOK_S)
+        finally:
+            await owner.close()
+
+    async def _take_over(self, store: Store, revision: StackRevision) -> None:
+        try:
+            order = await store.update(Component.CONTROL_API, partial(_lock, revision.id, secrets.token_hex(16)))
+        except (Unavailable, OutOfSequence):  # as at any change of leader
+            return
+        if order is not None:
+            await self._run_program(order)
+
+
+def _lock(revision_id: str, token: str, batch: Batch) -> Takeover | None:
+    """Returns None if a client has come first."""
+    for revision in takeover.find_abandoned(batch.view, batch.now):
+        if revision.id == revision_id and revision.pending is not None:
+            batch.put(takeover.lock_for_leader(batch.view, revision, token, batch.now))
+            age_s = max(batch.now - revision.time, 0) / NS
+            return Takeover(
+                stack=revision.stack, revision=revision.number, token=token, age_s=age_s, pending=revision.pending
+            )
+    return None

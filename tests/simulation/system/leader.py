@@ -1,0 +1,67 @@
+"""The parts of the daemon for verdicts: the leader's program, and the search for changes of data."""
+
+from __future__ import annotations
+
+import importlib.util
+import logging
+from functools import partial
+from types import SimpleNamespace
+
+from base.supervise import OnFailure
+from tests.simulation.system import client
+from tests.simulation.system.loop import Process
+
+EXISTS = importlib.util.find_spec("daemon.takeover") is not None
+"""The simulation also runs release 0.3.1."""
+
+
+class _Child(Process):
+    """It ends with its daemon."""
+
+    def __init__(self, parent):
+        self._parent = parent
+        super().__init__(parent.computer)
+
+    @property
+    def alive(self):
+        return self._alive and self._parent.alive
+
+    @alive.setter
+    def alive(self, value):
+        self._alive = value
+
+
+def services(world, host, tasks):
+    """Returns those of a member, and the function for the route of data changes."""
+    if not EXISTS:
+        return [], None
+    from daemon.features.deploychecks.datachanges import SwarmDataChanges
+    from daemon.takeover import loader
+
+    changes = SwarmDataChanges(tasks.is_changing_data)
+    takeovers = partial(loader.run, partial(_run_program, world, host))
+    listed = [(takeovers, "takeovers", OnFailure.RESTART), (changes.run, "data-changes", OnFailure.RESTART)]
+    return listed, changes.list_changing_tasks
+
+
+async def _run_program(world, host, order):
+    from cli.swarm.deploy.takeover import verdict
+
+    entry = world.note(f"# {host.name} takes over revision {order.revision} of {order.stack}")
+    command, process = client.Command(host, accident=world.accident_of_leader), _Child(host.daemon)
+    entry.printed = command.printed
+    world.takeovers.append(SimpleNamespace(order=order, command=command))
+    try:
+        await command.run(host, partial(verdict.main, f"tcp://{host.address}:2375", order), process)
+    finally:
+        process.alive = False
+        host.network.changed()
+    logging.getLogger(__name__).info("exit status %s\n%s", command.status, command.output)
+
+
+def install(world):
+    """Files have the time of the real clock, so programs note the virtual time of their writes."""
+    if EXISTS:
+        from worker.exec import datachanges
+
+        datachanges.change_time_ns = lambda status: world.change_times_ns.get(status.st_ino, 0)
