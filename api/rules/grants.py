@@ -15,6 +15,8 @@ KINDS: Final = (
     *("volume-option", "network-option", "log-option", "registry", "image", "tag", "download", "build"),
     *("capability", "sysctl", "ulimit", "resource", "security", "label", "name", "fill"),
 )
+EXEC: Final = "exec"
+"""The one grant without a value: commands in the stack's tasks, and the stack's access log and timeline."""
 GRANT_MAX: Final = 1000
 _WILDCARDS: Final = {"host": "[^.]*", "tag": "[^/]*"}
 """What `*` stands for. In other grants it is an ordinary character."""
@@ -48,6 +50,8 @@ class Need(NamedTuple):
     is_grantable: bool = True
     is_unused: bool = False
     """No other stack is known to use what it names."""
+    is_running: bool = False
+    """The service's tasks have it, whether or not the request names it."""
 
 
 def ungrantable_need(what: str) -> Need:
@@ -85,9 +89,12 @@ class Scope(NamedTuple):
             return any(_matches_pattern(grant, wildcard, wanted) for grant in self.grants)
         return wanted in self.grants or (wanted.startswith(_MOUNTS) and wanted.removesuffix(":ro") in self.grants)
 
+    def allows(self, needs: Iterable[Need]) -> bool:
+        return all(need.is_grantable and self.has(need.text) for need in needs)
+
     def require(self, subject: str, needs: Iterable[Need]) -> None:
         """Raises Forbidden, with the command that would allow it."""
-        missing = sorted({need for need in needs if not (need.is_grantable and self.has(need.text))})
+        missing = sorted({need for need in needs if not self.allows([need])})
         for need in missing:
             if not need.is_grantable:
                 raise self.refusal(f"{subject} with {need.text}")
@@ -115,7 +122,13 @@ def _describe_risks(needs: Sequence[Need]) -> Iterator[str]:
     """What an administrator must know before granting them."""
     if as_root := [need.text for need in needs if equals_root(need.text)]:
         yield f"{'The grant' if len(as_root) == 1 else 'Each of'} {', '.join(as_root)} equals root on the nodes"
-    foreign = [need.text for need in needs if is_foreign(need.text) and not need.is_unused]
+    foreign = [need.text for need in needs if is_foreign(need.text) and not need.is_unused and not need.is_running]
+    running = [need.text for need in needs if is_foreign(need.text) and need.is_running and need.text not in foreign]
+    if running:
+        yield (
+            f"The running service has {', '.join(running)}, for example after a change by hand. No grant is needed "
+            "for that once an administrator has deployed the service without it"
+        )
     hosts = [grant for grant in foreign if grant.startswith("shared-host:") and "*" not in grant]
     if hosts:
         names = ", ".join(grant.partition(":")[2] for grant in hosts)
@@ -137,9 +150,13 @@ def check_stacks(pattern: str) -> None:
 
 
 def check_grant(grant: str) -> None:
+    if grant == EXEC:
+        return
     kind, _, value = grant.partition(":")
     if kind not in KINDS or not value or len(grant) > GRANT_MAX or not grant.isprintable():
-        raise InvalidArgument(f"invalid grant {grant[:80]!r}: write KIND:VALUE, with one of {', '.join(KINDS)}")
+        raise InvalidArgument(
+            f"invalid grant {grant[:80]!r}: write {EXEC}, or KIND:VALUE with one of {', '.join(KINDS)}"
+        )
     if kind == "port" and not re.fullmatch(r"([1-9][0-9]{0,4}|auto)(/udp|/sctp)?", value):
         raise InvalidArgument(f"invalid grant {grant[:80]!r}: write port:8080, port:53/udp or port:auto")
     if kind in _WILDCARDS and value.count("*") > 1:

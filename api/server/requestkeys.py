@@ -28,3 +28,7 @@ REDACT: web.RequestKey[Callable[[bytes], bytes]] = web.RequestKey("redact")
 """Reduces a document of a stream to what the client may see."""
 WHOLE: web.RequestKey[bool] = web.RequestKey("whole", bool)
 """The response is filtered after the handler has returned, so it must not be a stream."""
+VISIBLE_RUNS: web.RequestKey[frozenset[str]] = web.RequestKey("visible_runs", frozenset)
+"""The IDs of the services and tasks of `shoal run` whose output this client gets, although it is no administrator."""
+GRANT_USE: web.RequestKey[tuple[str, str]] = web.RequestKey("grant_use", tuple)
+"""The action and the object for the audit log, if a grant allows a read that is otherwise not recorded."""

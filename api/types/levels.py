@@ -23,6 +23,8 @@ ASSETS_LEVEL = 8
 """`shoal.assets`. An earlier manager would forget the previous image, and an earlier node would ignore it."""
 VALUES_LEVEL = 8
 """A stack's stored values. An earlier manager would lose them, and accept a deployment without them."""
+EXEC_GRANT_LEVEL = 8
+"""The grant `exec`. An earlier manager would refuse its uses, and each change of that certificate's grants."""
 
 
 class Need(NamedTuple):

@@ -20,7 +20,7 @@ from api.server.access.notes import NOTES, Notes
 from api.server.access.routes import AUDITED, AUDITED_FOR_ADMINS
 from api.server.errormap import status_of
 from api.server.http import Route, is_admin, stack_client, version_of
-from api.server.requestkeys import BODY, IDENTITY
+from api.server.requestkeys import BODY, GRANT_USE, IDENTITY
 from api.types.audit import UI_USER_HEADER, AuditEntry
 from api.types.swarm import ServiceSpec
 
@@ -169,6 +169,14 @@ def record_denial(backend: AuditBackend, request: web.Request, route: Route | No
                 action = action_of(route) or action
                 target = _find_target(backend, request, action)
             backend.record(_build_entry(request, action, target, [f"{request.method} {request.path}"], "denied", 403))
+
+
+def record_grant_use(backend: AuditBackend, request: web.Request) -> None:
+    """At the beginning of the request, because a client may follow a log for days."""
+    if GRANT_USE in request:
+        action, name = request[GRANT_USE]
+        with _log_audit_errors():
+            backend.record(_build_entry(request, action, Target(name), [], "ok", 200))
 
 
 def _find_target(backend: AuditBackend, request: web.Request, action: str) -> Target:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import Final, Protocol
 from urllib.parse import unquote
 
@@ -85,8 +86,13 @@ class AccessControl:
         if who.role is Role.STACK and self._gate is not None:
             is_search = READERS.get(f"{route.method} {route.path}") == Unfiltered(searches=True)
             async with self._limits.account_of(who).search() if is_search else nullcontext():
-                return await self._gate().serve(request, route, who.user, work)
+                return await self._gate().serve(request, route, who.user, partial(self._work_for_stack, request, work))
         return await readers.serve(request, route, who, self._limits.account_of(who), work)
+
+    async def _work_for_stack(self, request: web.Request, work: readers.Work) -> web.StreamResponse:
+        if self._audit_log is not None:
+            audit.record_grant_use(self._audit_log, request)
+        return await work()
 
 
 class ForwardedAccess(AccessControl):

@@ -15,6 +15,7 @@ from api.server.access import runlogs
 from api.server.backends import ClusterBackend
 from api.server.http import Route, is_admin, query_flag, query_integer, query_text, reply
 from api.server.queries import parse_timestamp
+from api.server.requestkeys import VISIBLE_RUNS
 from api.server.streams import send_all
 from api.types.history import ENTRIES_MAX, KINDS, Rates, Timeline, TimelineQuery
 from api.types.logsearch import LogSearch, LogSearchMessage
@@ -38,7 +39,7 @@ def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBack
     async def search_logs(request: web.Request) -> web.StreamResponse:
         backend.control()
         async with aclosing(logs.search(_search(request), query_text(request, "node"))) as messages:
-            shown = (message async for message in messages if is_admin(request) or not runlogs.is_run(message.task))
+            shown = (message async for message in messages if _may_read(request, message))
             lines = (msgspec.json.encode(message) + b"\n" async for message in shown)
             return await send_all(request, lines, "application/x-ndjson")
 
@@ -58,6 +59,10 @@ def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBack
         Route("GET", "/swarm/rates", rates),
         Route("GET", "/swarm/timeline", timeline),
     ]
+
+
+def _may_read(request: web.Request, message: LogSearchMessage) -> bool:
+    return is_admin(request) or not runlogs.is_run(message.task) or message.task_id in request.get(VISIBLE_RUNS, ())
 
 
 def _timeline_query(request: web.Request) -> TimelineQuery:

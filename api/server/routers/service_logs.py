@@ -14,6 +14,7 @@ from api.server.access import runlogs
 from api.server.backends import ClusterBackend
 from api.server.http import Route, is_admin, query_flag, query_text, stream_type
 from api.server.queries import log_options
+from api.server.requestkeys import VISIBLE_RUNS
 from api.server.streams import send_all
 from api.types.logs import INCOMPLETE, LogBatchView, LogLineView, LogPiece, LogsMessage, LogsWanted
 from api.types.stream import LogOptions
@@ -98,7 +99,7 @@ async def _without_attributes(messages: AsyncIterator[LogsMessage]) -> AsyncIter
 def _build_logs_request(
     request: web.Request, options: LogOptions, spec: TaskSpec, *, service_id: str, task_id: str = ""
 ) -> LogsWanted:
-    if not is_admin(request):
+    if not is_admin(request) and service_id not in request.get(VISIBLE_RUNS, ()):
         options = runlogs.options_for_reader(options, spec.container_spec.labels)
     return LogsWanted(
         service_id=service_id,

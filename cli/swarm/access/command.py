@@ -93,7 +93,7 @@ def _build_parser() -> Parser:
         "allow",
         help="add grants to a stack's certificate",
         description="Let a stack's certificate use something outside its stack. A refusal names the grant.",
-        examples=["ci port:8080 host:shop.example.com"],
+        examples=["ci port:8080 host:shop.example.com", "bob exec"],
     )
     deny = commands.add_parser(
         "deny",
@@ -103,7 +103,7 @@ def _build_parser() -> Parser:
     )
     for command in (allow, deny):
         command.add_argument("name", help="as given to add")
-        command.add_argument("grants", nargs="+", metavar="GRANT", help="KIND:VALUE")
+        command.add_argument("grants", nargs="+", metavar="GRANT", help="exec, or KIND:VALUE")
     runs = (
         (add, _add_client),
         (allow, _add_grants),

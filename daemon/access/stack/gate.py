@@ -10,8 +10,9 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from api.rules.grants import Need, Scope, check_stacks, equals_root
+from api.rules.grants import EXEC, Need, Scope, check_stacks, equals_root
 from api.server.access.readers import Work
+from api.server.access.runlogs import is_run
 from api.server.http import Route
 from api.server.routers.swarm_volume import SwarmVolumeBackend
 from api.types.access import StackNeeds
@@ -22,12 +23,14 @@ from api.types.secret import Config, Secret
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 from api.types.volumeviews import SwarmVolume
+from daemon.access.stack.call import Call
 from daemon.access.stack.images import ScopedImages
-from daemon.access.stack.routes import RULES, Call
+from daemon.access.stack.routes import RULES
 from manager import canary
 from manager import operations as ops
+from manager.access.stack.commands import list_volume_mounts
 from manager.access.stack.fields import needs_of
-from manager.access.stack.ownership import Ownership, client_of, image_of, mounts_of, stack_of
+from manager.access.stack.ownership import Ownership, client_of, image_of, stack_of
 from manager.access.stack.references import new_name
 from manager.access.stack.specs import is_unchanged, specs_of_tasks
 from manager.access.stack.volumes import needs_of_mounts
@@ -40,10 +43,8 @@ from worker.engine.builder.cache import build_key
 from worker.engine.images.model import Index
 from worker.engine.registry.registries import Registries
 
-_COMMANDS: Final = "commands in containers (shoal exec, shoal run)"
 _FEATURES: Final = {
-    r"\b(exec|attach)\b": _COMMANDS,
-    r"/swarm/http/logs": "the HTTP proxy's access log, which has the requests of all stacks",
+    r"\b(exec|attach)\b": "docker exec and attach. Use shoal exec, with the grant exec",
     r"/swarm/http\b": "the HTTP proxy's routes and settings, which all stacks share",
 }
 """By a part of the path: refused requests that users make with ordinary commands."""
@@ -79,7 +80,8 @@ class ScopeGate:
         if name not in RULES:
             raise owner.scope.refusal(_describe_request(request, route))
         with use_scoper(partial(self._scope_operation, client)):
-            return await RULES[name](Call(request, name, work, owner, self.images(client), self._list_volumes))
+            call = Call(request, name, work, owner, self.images(client), self._list_volumes, self._manager())
+            return await RULES[name](call)
 
     async def _scope_operation(self, client: str, operation: ops.Operation) -> ops.Scoped:
         """The leader's transaction knows neither this manager's images nor the nodes' volumes."""
@@ -94,9 +96,9 @@ class ScopeGate:
             specs = [canary.promoted_spec(service) or service.previous_spec or service.spec]
         elif isinstance(operation, ops.CreateService | ops.UpdateService):
             owner, spec = self._ownership_of(client), operation.spec
-            if ONE_OFF_LABEL in spec.labels and spec.task_template.container_spec.wait_for_attach:
-                # `shoal run` would be refused only when it attaches, after it has created this service.
-                raise owner.scope.refusal(_COMMANDS)
+            if _is_from_shoal_run(spec):
+                # Otherwise the client would learn only later that it can neither attach nor read the output.
+                owner.scope.require("shoal run", [Need(EXEC)])
             if isinstance(operation, ops.UpdateService) and not spec.name:
                 # Mounts can depend on the name, which the leader would fill in only after these checks.
                 spec = msgspec.structs.replace(spec, name=find_service(owner.view, operation.ref).spec.name)
@@ -140,7 +142,7 @@ class ScopeGate:
     async def _volume_needs(self, owner: Ownership, spec: ServiceSpec, before: Service | None = None) -> list[Need]:
         """Also for the tasks of `before`, in which new labels can run commands."""
         specs = [spec, *specs_of_tasks(owner, before)] if before is not None else [spec]
-        mounts = [mount for user in specs for mount in mounts_of(user) if mount.source and mount.type != "bind"]
+        mounts = list_volume_mounts(specs)
         if not mounts:
             return []
         return list(needs_of_mounts(owner, mounts, await self._list_volumes()))
@@ -179,6 +181,12 @@ class ScopeGate:
 def _describe_request(request: web.Request, route: Route) -> str:
     features = (text for pattern, text in _FEATURES.items() if re.search(pattern, route.path))
     return next(features, f"{request.method} {request.path[:200]}")
+
+
+def _is_from_shoal_run(spec: ServiceSpec) -> bool:
+    """With `--detach`, only the name of its task tells."""
+    is_attached = spec.task_template.container_spec.wait_for_attach
+    return ONE_OFF_LABEL in spec.labels and (is_attached or is_run(f"{spec.name}.1"))
 
 
 def _without_needless_pin(owner: Ownership, spec: ServiceSpec) -> ServiceSpec:

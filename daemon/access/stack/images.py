@@ -91,7 +91,7 @@ class ScopedImages:
     async def check_image_allowed(self, use: ImageUse, login: AuthConfig | None) -> None:
         """For a spec. Raises Forbidden."""
         owner, name = self._owner(), parse_name(use.name)
-        if use in owner.images:
+        if use in owner.images or _is_image_of_stack(owner, use):
             return
         subject = f"the image {use.name}"
         is_own = bool(use.ids) and all(map(self.may_use, use.ids))
@@ -139,6 +139,14 @@ class ScopedImages:
     def record_approval(self, name: Reference) -> None:
         """The registry has just given this name to the client."""
         self._verified.append((name, time.monotonic()))
+
+
+def _is_image_of_stack(owner: Ownership, use: ImageUse) -> bool:
+    """`shoal run` leaves out the label with the image's ID. It sends the service's name for the image, or else that ID.
+    Without a pin, a node gives it the same image as it gives the service."""
+    return not use.ids and any(
+        use.name in known.ids or (use.name == known.name and not known.is_pinned) for known in owner.images
+    )
 
 
 def _has_repository(spec: ServiceSpec, name: Reference) -> bool:

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-import msgspec
 from aiohttp import web
 
-from api.errors import Internal, NotFound
+from api.errors import NotFound
 from api.rules.grants import Need, registry_needs
-from api.server.access.readers import Work
-from api.server.access.redact import redact_json
-from api.server.access.routes import READERS, Json
 from api.server.http import query_text, read_json, reply
 from api.server.requestkeys import WHOLE
 from api.types.access import GrantCheck
@@ -21,13 +17,14 @@ from api.types.auth import AuthConfig
 from api.types.container import ContainerBrief
 from api.types.dataplan import DataRequest
 from api.types.network import NetworkCreate
-from api.types.objects import Service
+from api.types.objects import Service, Task
 from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
-from api.types.volumeviews import RemovalBody, SwarmVolume
+from api.types.volumeviews import RemovalBody
 from base import decoding
 from daemon.access.stack.beforebuild import find_needs
-from daemon.access.stack.images import ScopedImages
+from daemon.access.stack.call import Call, Rule, fetch_full_and_masked
+from daemon.access.stack.execgrant import records, tasks
 from manager.access.stack import specs
 from manager.access.stack.labels import PROJECT_LABEL
 from manager.access.stack.ownership import Ownership, stack_of
@@ -38,19 +35,6 @@ from worker.engine.builder.scope import is_built_by
 from worker.engine.images.model import no_such_image_error
 from worker.engine.images.reference import combine, parse
 from worker.engine.registry.login import registry_of
-
-
-class Call(NamedTuple):
-    request: web.Request
-    route: str
-    work: Work
-    """Responds as to an administrator."""
-    owner: Ownership
-    images: ScopedImages
-    volumes: Callable[[], Awaitable[list[SwarmVolume]]]
-
-
-Rule = Callable[[Call], Awaitable[web.StreamResponse]]
 
 
 async def allow_always(call: Call) -> web.StreamResponse:
@@ -67,17 +51,8 @@ async def leave_to_builder(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
-async def _fetch_full_and_masked(call: Call) -> tuple[Any, Any]:
-    """The response for an administrator, and that for a reader."""
-    call.request[WHOLE] = True
-    response, rule = await call.work(), READERS[call.route]
-    if not (isinstance(rule, Json) and isinstance(response, web.Response) and isinstance(response.body, bytes)):
-        raise Internal("the response cannot be filtered")
-    return msgspec.json.decode(response.body), msgspec.json.decode(redact_json(rule.kind, response.body))
-
-
 async def respond_as_reader(call: Call) -> web.StreamResponse:
-    return reply(call.request, (await _fetch_full_and_masked(call))[1])
+    return reply(call.request, (await fetch_full_and_masked(call))[1])
 
 
 def _own_in_full(labels_of: Callable[[Ownership, Any], Mapping[str, str]]) -> Rule:
@@ -87,7 +62,7 @@ def _own_in_full(labels_of: Callable[[Ownership, Any], Mapping[str, str]]) -> Ru
         def choose_view(full: Any, masked: Any) -> Any:
             return full if call.owner.owns(labels_of(call.owner, full)) else masked
 
-        full, masked = await _fetch_full_and_masked(call)
+        full, masked = await fetch_full_and_masked(call)
         return reply(
             call.request, list(map(choose_view, full, masked)) if isinstance(full, list) else choose_view(full, masked)
         )
@@ -108,7 +83,7 @@ def _name_of(owner: Ownership, ref: str) -> str:
 
 async def _compose_containers(call: Call) -> web.StreamResponse:
     """A deployment looks for the data that Compose has left."""
-    _, rows = await _fetch_full_and_masked(call)
+    _, rows = await fetch_full_and_masked(call)
     covers = call.owner.scope.covers
     return reply(call.request, [row for row in rows if covers((row["Labels"] or {}).get(PROJECT_LABEL, ""))])
 
@@ -130,11 +105,26 @@ async def _own_service(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
-async def _own_task(call: Call) -> web.StreamResponse:
+async def _own_service_logs(call: Call) -> web.StreamResponse:
+    service_id = call.request.match_info["id"] = _own_service_id(call, call.request.match_info["id"])
+    return await records.read_logs(call, _own_services(call.owner, [service_id]))
+
+
+def _own_services(owner: Ownership, refs: Iterable[str]) -> list[Service]:
+    """Those that exist, by whole IDs or names."""
+    found = (owner.view.get(Service, ref) or owner.view.service_named(ref) for ref in refs)
+    return [service for service in found if service is not None and owner.owns(service.spec.labels)]
+
+
+def _find_own_task(call: Call) -> Task:
     task = find_task(call.owner.view, call.request.match_info["id"])
     call.owner.require_stack(stack_of(task.labels))
     call.request.match_info["id"] = task.id
-    return await call.work()
+    return task
+
+
+async def _own_task_logs(call: Call) -> web.StreamResponse:
+    return await records.read_logs(call, _own_services(call.owner, [_find_own_task(call).service_id]))
 
 
 async def _own_container(call: Call) -> web.StreamResponse:
@@ -142,7 +132,8 @@ async def _own_container(call: Call) -> web.StreamResponse:
     if call.request.match_info["what"] != "json":  # `top` runs a program on the host
         raise call.owner.scope.refusal(call.request.path)
     call.request[WHOLE] = True
-    response = await _own_task(call)
+    _find_own_task(call)
+    response = await call.work()
     assert isinstance(response, web.Response)
     assert isinstance(response.body, bytes)
     if response.status != 200:
@@ -156,12 +147,16 @@ async def _own_logs(call: Call) -> web.StreamResponse:
     services, stack, task = (query_text(request, name) for name in ("services", "stack", "task"))
     if stack or not (services or task):
         owner.require_stack(stack)
+    selected = {service.id for service in owner.view.all(Service) if stack and stack_of(service.spec.labels) == stack}
     if task:
-        owner.require_stack(stack_of(find_task(owner.view, task).labels))
+        found = find_task(owner.view, task)
+        owner.require_stack(stack_of(found.labels))
+        selected.add(found.service_id)
     if services:
         foreign = [ref for ref in services.split(",") if not owner.owns(_service_labels(owner, ref))]
         specs.check_names(owner, [_name_of(owner, ref) for ref in foreign])
-    return await call.work()
+        selected |= {service.id for service in _own_services(owner, services.split(","))}
+    return await records.read_logs(call, _own_services(owner, sorted(selected)))
 
 
 async def _create_network(call: Call) -> web.StreamResponse:
@@ -283,13 +278,22 @@ RULES: Final[dict[str, Rule]] = {
     "GET /tasks/{id}": _BY_SERVICE,
     "GET /containers/json": _compose_containers,
     "GET /containers/task/{id}/{what:json|logs|stats|top}": _own_container,
-    "GET /tasks/{id}/logs": _own_task,
-    "GET /services/{id}/logs": _own_service,
+    "GET /tasks/{id}/logs": _own_task_logs,
+    "GET /services/{id}/logs": _own_service_logs,
     "POST /services/{id}/closed-ports": _own_service,
     "POST /services/{id}/responses": _own_service,
     "POST /services/{id}/update": _own_service,  # its handler uses the service's login before the leader is asked
     "GET /swarm/logs": _own_logs,
     "GET /swarm/logs/search": _own_logs,
+    "GET /swarm/http/logs": records.read_access_log,
+    "GET /swarm/timeline": records.read_timeline,
+    "POST /containers/task/{id}/{what:exec}": tasks.create_exec,
+    "POST /exec/task/{id}/{exec}/start": tasks.start_exec,
+    "GET /exec/task/{id}/{exec}/{what:json}": tasks.use_exec,
+    "POST /exec/task/{id}/{exec}/{what:resize}": tasks.use_exec,
+    "POST /containers/task/{id}/attach": tasks.attach,
+    "POST /containers/task/{id}/{what:resize}": tasks.resize,
+    "POST /containers/task/{id}/connect": tasks.connect,
     "GET /swarm/stacks/{name}/revisions": _own_stack,
     "GET /swarm/stacks/{name}/value-names": _own_stack,
     "GET /swarm/stacks/{name}/values": _own_stack,

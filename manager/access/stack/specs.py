@@ -85,7 +85,7 @@ def check_service(owner: Ownership, spec: ServiceSpec, before: Service | None, i
         owner.require_stack(stack_of(before.spec.labels))
         if is_unchanged(owner, before.spec, spec):
             return
-        needs += needs_of_tasks(owner, specs_of_tasks(owner, before))
+        needs += [need._replace(is_running=True) for need in needs_of_tasks(owner, specs_of_tasks(owner, before))]
     if image_of(spec) not in images and image_of(spec) not in owner.images:
         needs.append(ungrantable_need("an image that no manager has verified"))
     owner.scope.require(f"service {spec.name}", needs)

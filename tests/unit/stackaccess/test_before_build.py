@@ -67,10 +67,10 @@ async def test_running_settings_and_invalid_dockerfiles_need_no_grant(tmp_path):
 
 
 async def test_a_refusal_names_the_command_instead_of_a_path_or_an_id(tmp_path):
-    paths = ["/containers/task/{id}/{what:exec}", "/swarm/http"]
+    paths = ["/containers/{name}/exec", "/swarm/http"]
     routes = [*(Route("POST", path, None) for path in paths), Route("GET", "/swarm/logs", None)]
     async with world_in(tmp_path, routes) as world:
-        await world.refuses("POST", "/containers/task/a/exec", saying="allows commands in containers")
+        await world.refuses("POST", "/containers/a/exec", saying="Use shoal exec")
         await world.refuses("POST", "/swarm/http", saying="allows the HTTP proxy's routes")
         blog = world.manager.store.view().service_named("blog_web")
         await world.refuses("GET", f"/swarm/logs?services={blog.id}", saying="allows the service blog_web")

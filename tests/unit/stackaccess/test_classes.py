@@ -266,7 +266,8 @@ async def test_every_route_is_refused_for_another_stack_or_shows_what_readers_se
             while not (tasks := world.manager.store.view().all(Task)):
                 await watch.next()
         objects = {"services": "blog_web", "networks": "blog_net", "swarm": "blog", "images": "blog-web"}
-        objects |= {"tasks": tasks[0].id, "containers": tasks[0].id}
+        objects |= {"tasks": tasks[0].id, "containers": tasks[0].id, "exec": tasks[0].id}
+        await world.allow("exec")  # it adds nothing in other stacks
         body = spec("blog_new") | {"Token": "t", "Holder": "ci", "Result": "failed", "Stack": "blog"}
         body["serveraddress"] = "other.test"
         for route in every:

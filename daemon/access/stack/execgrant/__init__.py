@@ -1,0 +1,1 @@
+"""The rules of the routes that the grant `exec` opens (docs/design/access.md)."""
