@@ -10,6 +10,7 @@ import socket
 import termios
 import tty
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from typing import Final
 
 from api.wire.stdcopy import Deframer
@@ -24,8 +25,22 @@ def has_terminal() -> bool:
     return os.isatty(STDIN) and os.isatty(STDOUT)
 
 
-def pump(stream: socket.socket, *, terminal: bool, resize: Callable[[int, int], bool]) -> None:
+@dataclass
+class Input:
+    """How far `pump` has come with the standard input."""
+
+    is_piped: bool = field(default_factory=lambda: not os.isatty(STDIN))
+    """It is not typed, so a part of it is no use. Asked at the start, because a closed terminal counts as none."""
+    has_begun: bool = False
+    is_complete: bool = False
+    """All of it was sent, and then its end."""
+
+
+def pump(
+    stream: socket.socket, *, terminal: bool, resize: Callable[[int, int], bool], progress: Input | None = None
+) -> None:
     """Until the container's output ends. `resize` takes rows and columns, and returns whether it could apply them."""
+    progress = progress or Input()
     stream.setblocking(False)
     frames, pending, reading, size = Deframer(), b"", True, None
     with _raw_mode() if terminal else contextlib.nullcontext():
@@ -50,6 +65,8 @@ def pump(stream: socket.socket, *, terminal: bool, resize: Callable[[int, int], 
                 elif STDIN in readable and not (pending := os.read(STDIN, CHUNK_BYTES)):
                     reading = False
                     stream.shutdown(socket.SHUT_WR)
+                    progress.is_complete = True
+                progress.has_begun |= bool(pending)
             except OSError:  # the other end takes no more input, or ours is closed: the output still counts
                 pending, reading = b"", False
                 with contextlib.suppress(OSError):

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import errno
 import os
 import secrets
 import signal
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final, NoReturn
 
 from api.client.client import Client
@@ -24,10 +26,11 @@ from cli.swarm.common.logins import auth_header
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply.progress import describe_task_reason
-from cli.swarm.deploy.model import IMAGE_ID
+from cli.swarm.deploy.model import IMAGE_ID, STACK
 from cli.swarm.deploy.swarm import Deployed, to_deployed
 from cli.swarm.deploy.translate.lookups import local_image
-from cli.swarm.oneoff import leftovers, livedata
+from cli.swarm.oneoff import leftovers, livedata, unattended
+from cli.swarm.oneoff.connectionwatch import ConnectionWatch
 from cli.swarm.oneoff.spec import Overrides, make_one_off_spec
 
 FAILED: Final = 125
@@ -37,17 +40,26 @@ UNSCHEDULABLE_S: Final = 10.0
 STATUS_S: Final = 15.0
 """From the end of the output until the node has reported the exit status."""
 _ENDED: Final = ("complete", "failed", "rejected", "shutdown", "orphaned", "remove")
+_HANGUP: Final = 128 + signal.SIGHUP
+
+
+class _Disconnected(Exception):
+    """This client is no longer connected to its command, and the user has not asked to stop that."""
+
+    def __init__(self, reason: str, status: int = FAILED) -> None:
+        self.reason, self.status = reason, status
 
 
 def _build_parser() -> Parser:
     parser = Parser(
         "run",
-        examples=["shop_web -- ./manage.py migrate", "-u root shop_web -- sh"],
+        examples=["shop_web -- ./manage.py migrate", "-u root shop_web -- sh", "-d shop_web -- ./manage.py reindex"],
         description="Run a command once with a service's image, environment, secrets, volumes and networks.",
     )
     add = parser.add_argument
     add("service", metavar=SERVICE, help="name or ID, such as shop_web")
     add("command", nargs="*", help="after --; it replaces the service's command, and follows its entrypoint")
+    add("-d", "--detach", action="store_true", help="return once it has started, without input; say how to follow it")
     add("-e", "--env", action="append", default=[], help="NAME=VALUE, or NAME to pass on your own value; repeatable")
     add("-u", "--user", help="instead of the service's user")
     add("-w", "--workdir", help="instead of the service's working directory")
@@ -100,18 +112,48 @@ def _run_one_off_command(client: Client, args: argparse.Namespace) -> int:
         env=[parse_variable(assignment) for assignment in args.env],
         user=args.user,
         workdir=args.workdir,
-        tty=terminal.has_terminal() and not args.no_tty,
+        tty=terminal.has_terminal() and not args.no_tty and not args.detach,
+        is_detached=args.detach,
     )
     spec = make_one_off_spec(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
     headers = auth_header(container.image) if args.with_registry_auth else {}
-    leftovers.remove_abandoned(client, time.time_ns())
+    leftovers.remove_abandoned(client, spec.labels.get(STACK, ""), time.time_ns())
+    keeps_running, progress = False, terminal.Input()
     try:
         identifier = client.post("/services/create", ServiceCreated, spec, headers, localImage=bool(build)).id
-        task = _wait_until_prepared(client, identifier)
-        _attach_to_task(client, task.id, tty=overrides.tty)
+        if args.detach:
+            _wait_for_task(client, identifier, _has_started)
+            keeps_running = True
+            output.print_line(spec.name)
+            _print_next_steps(args, spec.name)
+            return 0
+        task = _wait_for_task(client, identifier, _is_prepared)
+        _attach_to_task(client, task.id, progress, tty=overrides.tty)
         return _wait_for_exit_status(client, task.id)
+    except _Disconnected as disconnected:
+        # A command with a terminal would wait for its user forever. One with a part of its input must not act on that.
+        is_cut_off = progress.has_begun and not progress.is_complete and progress.is_piped
+        keeps_running = not overrides.tty and not is_cut_off
+        with contextlib.suppress(OSError):  # the terminal may be gone
+            if keeps_running:
+                survival = unattended.describe_survival(
+                    has_sent_input=progress.is_piped and progress.has_begun,
+                    expects_input=progress.is_piped and not progress.is_complete,
+                )
+                output.print_error(f"{disconnected.reason}. {survival}")
+                _print_next_steps(args, spec.name)
+            else:
+                output.print_error(f"{disconnected.reason}. {unattended.describe_stop(is_cut_off=is_cut_off)}")
+        return disconnected.status
     finally:
-        _remove_service(client, spec.name)
+        if not keeps_running:
+            _remove_service(client, spec.name)
+
+
+def _print_next_steps(args: argparse.Namespace, name: str) -> None:
+    target = ["--context", args.context] if args.context else ["-H", args.host] if args.host else []
+    for line in unattended.list_next_steps(output.program, target, name):
+        output.note(line)
 
 
 def parse_variable(text: str) -> str:
@@ -132,21 +174,38 @@ def _node_of(client: Client, service: Deployed) -> str:
     return next((task.node_id for task in reversed(running) if task.node_id and task.node_id in active), "")
 
 
-def _wait_until_prepared(client: Client, service_id: str) -> TaskView:
-    """The task, once it has a container. That waits for our connection."""
+def _wait_for_task(client: Client, service_id: str, is_ready: Callable[[TaskView], bool]) -> TaskView:
     poll = Poll(UNSCHEDULABLE_S)
     while True:
         for task in tasks_of(client, service_id):
-            status = task.status
-            stuck = status.state == "pending" and status.err and poll.expired
-            if stuck or status.state in _ENDED:
-                raise InvalidArgument(f"cannot start the task: {describe_task_reason(task)}")
-            if status.container_status:
+            if is_ready(task):
                 return task
+            if task.status.state in _ENDED or (task.status.state == "pending" and task.status.err and poll.expired):
+                raise InvalidArgument(f"cannot start the task: {describe_task_reason(task)}")
         poll.pause(min(POLL_S + poll.elapsed_s / 20, 1))
 
 
-def _attach_to_task(client: Client, task_id: str, *, tty: bool) -> None:
+def _is_prepared(task: TaskView) -> bool:
+    """Whether it has a container, which waits for our connection."""
+    return bool(task.status.container_status) and task.status.state not in _ENDED
+
+
+def _has_started(task: TaskView) -> bool:
+    return task.status.state == "running" or _has_exited(task)
+
+
+def _has_exited(task: TaskView) -> bool:
+    """Whether its command has run, and has ended by itself."""
+    return task.status.state == "complete" or task.status.err == non_zero_exit(_exit_code_of(task))
+
+
+def _exit_code_of(task: TaskView) -> int:
+    return (task.status.container_status.exit_code or 0) if task.status.container_status else 0
+
+
+def _attach_to_task(client: Client, task_id: str, progress: terminal.Input, *, tty: bool) -> None:
+    """Until its output ends. Raises _Disconnected."""
+
     def resize(rows: int, columns: int) -> bool:
         try:
             client.request("POST", f"/containers/task/{task_id}/resize", h=rows, w=columns)
@@ -154,8 +213,34 @@ def _attach_to_task(client: Client, task_id: str, *, tty: bool) -> None:
             return False
         return True
 
-    with client.hijack(f"/containers/task/{task_id}/attach", stream=1, stdin=1, stdout=1, stderr=1) as stream:
-        terminal.pump(stream, terminal=tty, resize=resize)
+    attach = partial(client.hijack, f"/containers/task/{task_id}/attach", stream=1, stdin=1, stdout=1, stderr=1)
+    if tty:
+        with attach() as stream:
+            terminal.pump(stream, terminal=True, resize=resize)
+        return
+    with contextlib.closing(ConnectionWatch(client)) as watch, attach() as stream, _disconnecting_on_hangup():
+        watch.start(stream)
+        terminal.pump(stream, terminal=False, resize=resize, progress=progress)
+        # The command may have ended by now, but its status would hide that input or output is missing.
+        if watch.was_lost():
+            raise _Disconnected(f"lost the connection to task {task_id}")
+
+
+@contextlib.contextmanager
+def _disconnecting_on_hangup() -> Iterator[None]:
+    """Unlike SIGINT and SIGTERM, the end of a terminal is no request to stop. A write may fail before its signal."""
+    try:
+        yield
+    except SystemExit as leaving:
+        if leaving.code != _HANGUP:
+            raise
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    else:
+        return
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # both the shell and the kernel send one
+    raise _Disconnected("the terminal was closed", _HANGUP)
 
 
 def _wait_for_exit_status(client: Client, task_id: str) -> int:
@@ -163,15 +248,14 @@ def _wait_for_exit_status(client: Client, task_id: str) -> int:
     while not poll.expired:
         with contextlib.suppress(Unavailable):
             task = client.get(f"/tasks/{task_id}", TaskView)
-            status = task.status
-            code = (status.container_status.exit_code or 0) if status.container_status else 0
-            if status.state == "complete" or status.err == non_zero_exit(code):
+            code = _exit_code_of(task)
+            if _has_exited(task):
                 return code
-            if status.state in _ENDED:
+            if task.status.state in _ENDED:
                 output.print_error(f"the task did not finish: {describe_task_reason(task)}")
                 return code if code > 0 else FAILED
         poll.pause()
-    raise Unavailable(f"lost the connection to task {task_id}. It is being stopped, and may not have finished")
+    raise _Disconnected(f"lost the connection to task {task_id}")
 
 
 def _remove_service(client: Client, name: str) -> None:
@@ -181,4 +265,4 @@ def _remove_service(client: Client, name: str) -> None:
     except NotFound:
         pass
     except ShoalError as error:
-        output.warn(f"cannot remove the temporary service {name}: {error.message}")
+        output.warn(f"cannot remove the temporary service {name}: {error.message}. Run docker service rm {name}")

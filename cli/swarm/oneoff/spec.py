@@ -33,6 +33,8 @@ class Overrides(msgspec.Struct, frozen=True, kw_only=True):
     user: str | None = None
     workdir: str | None = None
     tty: bool = False
+    is_detached: bool = False
+    """No client attaches, so it starts at once and has no input."""
     read_only: Collection[str] = ()
     """The paths in the container whose mounts become read-only."""
 
@@ -64,8 +66,8 @@ def make_one_off_spec(service: ServiceSpec, overrides: Overrides, suffix: str, n
         labels=own,
         healthcheck=HealthCheck(test=["NONE"]),
         tty=overrides.tty,
-        open_stdin=True,
-        wait_for_attach=True,
+        open_stdin=not overrides.is_detached,
+        wait_for_attach=not overrides.is_detached,
     )
     task = replace(
         task,

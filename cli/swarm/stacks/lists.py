@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.servicestatus import ServiceReport
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm_views import NodeView, ServiceView, SpecView, TaskView
 from base.clock import parse_time
 from cli import output
@@ -48,10 +49,12 @@ def list_stacks(words: Sequence[str]) -> str:
         services = client.get("/services", list[SpecView])
         reports = client.get("/swarm/status", list[ServiceReport])
     stack_of = {service.id: (service.spec.get("Labels") or {}).get(STACK_LABEL, "") for service in services}
+    # The service of a detached `shoal run` stays after its end, and is no missing task.
+    one_offs = {service.id for service in services if ONE_OFF_LABEL in (service.spec.get("Labels") or {})}
     rows = {name: StackRow(name=name) for name in sorted(set(stack_of.values()) - {""})}
     for report in reports:
         row = rows.get(stack_of.get(report.id, ""))
-        if row is None:
+        if row is None or report.id in one_offs:
             continue
         row.services += 1
         if not report.mode.endswith("job"):  # a job that has ended is not missing

@@ -10,9 +10,9 @@ from cli.swarm.oneoff.leftovers import remove_abandoned
 
 NOW = 1_000_000 * NS
 TASKS = {
-    "web-run-000001": [("complete", 3601)],
-    "web-run-000002": [("failed", 3601)],
-    "web-run-000003": [("complete", 60)],
+    "web-run-000001": [("complete", 86_401)],
+    "web-run-000002": [("failed", 86_401)],
+    "web-run-000003": [("complete", 50_000)],
     "web-run-000004": [("running", 90_000)],
     "web-run-000005": [("orphaned", 90_000)],
     "web-run-000006": [],
@@ -38,8 +38,10 @@ class Manager:
         self.requests.append(f"{method} {path}")
 
 
-def test_only_a_service_whose_command_exited_an_hour_ago_is_removed(capsys):
+def test_only_a_service_whose_command_exited_a_day_ago_is_removed(capsys):
     manager = Manager()
-    remove_abandoned(manager, NOW)
+    remove_abandoned(manager, "another-stack", NOW)
+    assert not manager.requests
+    remove_abandoned(manager, "", NOW)
     assert manager.requests == ["DELETE /services/web-run-000001", "DELETE /services/web-run-000002"]
     assert "removed web-run-000001, which an earlier shoal run has left (" in capsys.readouterr().err
