@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 
 from api.types.labels import ANONYMOUS_LABEL, STACK_LABEL
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
+from api.types.volumelocations import SHARE_LABEL
 
 TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
 """Often mounted without `:ro`, but they hold no data."""
@@ -131,11 +132,12 @@ def shared_mount(first: Iterable[Mount], second: Iterable[Mount]) -> Mount | Non
 
 
 def start_first_warning(spec: ServiceSpec) -> str:
-    """The warning for a service whose old and new task can write to one local volume at once; empty for others."""
+    """The warning for a service whose old and new task can write to one local volume at once; empty for others,
+    and if its user has declared that two tasks may write."""
     volumes = writable_local_volumes(spec.task_template.container_spec.mounts)
     configs = {"update": spec.update_config, "rollback": spec.rollback_config}
     kinds = [kind for kind, config in configs.items() if config is not None and config.order == "start-first"]
-    if not volumes or not kinds:
+    if not volumes or not kinds or spec.labels.get(SHARE_LABEL) == "true":
         return ""
     if STACK_LABEL in spec.labels:  # its next deployment would undo what a flag has changed
         settings = " and ".join(f"deploy.{kind}_config.order: stop-first" for kind in kinds)
@@ -144,7 +146,7 @@ def start_first_warning(spec: ServiceSpec) -> str:
     return (
         f"the order start-first is used with the writable local volume {volumes[0]}: the old and the new task "
         "will write to it at the same time, which corrupts a database. "
-        f"Use {settings} unless the program supports concurrent writers."
+        f"Use {settings}, or set the label {SHARE_LABEL}=true if the program supports concurrent writers."
     )
 
 

@@ -30,8 +30,9 @@ services:
       test: [CMD, wget, -qO, /dev/null, "http://127.0.0.1:8000/health"]
       interval: 5s
     deploy:
-      update_config: {order: start-first} # two tasks may write these files at once. Never do this for a database
+      update_config: {order: start-first}
       labels:
+        shoal.share-volumes: "true" # two tasks may write these files at once. Never do this for a database
         shoal.http.host: ${SHOP_HOST:-shop.example.com}
         shoal.http.path: /uploads
         shoal.http.port: "8000"

@@ -63,5 +63,7 @@ def test_start_first_with_a_writable_local_volume_gets_a_warning():
         replace(service(LOCAL).spec, rollback_config=START_FIRST)
     )
     assert start_first_warning(service(LOCAL).spec) == ""
+    declared = replace(service(LOCAL, START_FIRST).spec, labels={"shoal.share-volumes": "true"})
+    assert start_first_warning(declared) == ""
     for mount in (replace(LOCAL, read_only=True), replace(LOCAL, source="{{.Task.ID}}"), Mount(target="/d"), NFS):
         assert start_first_warning(service(mount, START_FIRST).spec) == ""
