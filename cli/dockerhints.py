@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-_ON_ANY_NODE: Final = "on a manager's socket /run/shoal/swarm.sock, which reaches the containers of all nodes"
 _ADVICE: Final = {
     "up": "shoal deploy",
     "down": "shoal rm STACK",
@@ -14,8 +13,8 @@ _ADVICE: Final = {
     "compose": "shoal deploy, ps, logs and exec: docker compose does not see a deployed stack",
     "config": "docker compose config to check the file, or docker config for the swarm's configs",
     "inspect": "shoal status SERVICE, or docker service inspect STACK_SERVICE",
-    "cp": f"docker cp {_ON_ANY_NODE}",
-    "stats": f"docker stats {_ON_ANY_NODE}",
+    "cp": "shoal exec -T SERVICE -- cat PATH >FILE: docker cp reaches only the containers of one node",
+    "stats": "shoal open, which shows each service's CPU and memory: docker stats shows only one node",
 }
 """For the verbs with which a user of Compose means the project, and docker the containers of one host."""
 _DOCKER: Final = """

@@ -19,8 +19,9 @@ from typing import Any
 
 from api.client.client import Client
 from api.client.relay import open_relay_socket
-from api.errors import Conflict, NotSupported
-from api.types.access import READER, ROLE_HEADER, ROLE_LABEL
+from api.client.target import resolve
+from api.errors import Conflict, Forbidden, NotSupported, ShoalError
+from api.types.access import READER, ROLE_HEADER, ROLE_LABEL, STACK
 from api.wire.hosts import DEFAULT_HOST
 from base import logsetup
 from cli import output
@@ -71,7 +72,18 @@ def _own_daemon() -> str:
         return ""
     if named:
         output.warn("DOCKER_HOST is not a unix socket, so this is the web UI of this host's daemon")
+    elif context := _current_context():
+        output.warn(f"this is the web UI of this host's daemon. For the current context, pass --context {context}")
     return DEFAULT_HOST
+
+
+def _current_context() -> str:
+    """Its name, if other commands would reach another daemon than this host's."""
+    try:
+        target = resolve()
+    except ShoalError:  # then it leads nowhere, and this host's daemon does not need it
+        return ""
+    return target.context if target.host != DEFAULT_HOST else ""
 
 
 def _link_of_daemon(client: Client, user: str, *, is_reader: bool) -> str:
@@ -84,7 +96,10 @@ def _link_of_daemon(client: Client, user: str, *, is_reader: bool) -> str:
 def _is_reader(client: Client, *, wanted: bool) -> bool:
     """Whether the daemon will serve the session as a reader."""
     info = client.get("/info", dict[str, Any], {ROLE_HEADER: READER} if wanted else None)
-    is_reader = f"{ROLE_LABEL}={READER}" in (info.get("Labels") or ())
+    labels = info.get("Labels") or ()
+    if f"{ROLE_LABEL}={STACK}" in labels:  # each of its pages would be refused
+        raise Forbidden("the web UI shows all stacks, so it needs an administrator's or a reader's certificate")
+    is_reader = f"{ROLE_LABEL}={READER}" in labels
     if wanted and not is_reader:
         raise NotSupported(NO_READERS)
     return is_reader
