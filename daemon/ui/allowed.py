@@ -25,7 +25,7 @@ _READS = (
     f"tasks(/{_REF}(/logs)?)?",
     "swarm/(status|timeline|rates|logs|logs/search|alerts)",
     "audit",
-    f"swarm/stacks/{_REF}/revisions",
+    f"swarm/stacks/{_REF}/(revisions|value-names)",
     "secrets",
     "configs",
 )

@@ -1,4 +1,4 @@
-// The overview of a stack: its problems, addresses, services, data, jobs and usage.
+// The overview of a stack: its problems, commit, addresses, services, data, jobs and usage.
 
 import { get } from "./api.js";
 import { bytes, el, fill, image, seconds, section, table } from "./dom.js";
@@ -8,6 +8,7 @@ import { remarks, taskCount, troubleList } from "./overview.js";
 import { cpus, rates, sparkline } from "./rates.js";
 import { MARKS, runsOf } from "./runs.js";
 import { routeLink } from "./service.js";
+import { stackLive } from "./stacklive.js";
 import { isJob, servicesOf, shortName, stackLink, stackState } from "./stackstate.js";
 import { timeOf } from "./timeline.js";
 import { volumeList } from "./volumes.js";
@@ -54,6 +55,7 @@ export function stackStatus(context, stack) {
     records = new Map((await get("swarm/timeline", { limit: 0 }, signal)).Services.map((each) => [each.ID, each]));
     draw();
   });
+  const live = stackLive(context, stack);
   const data = volumeList(context, { stack });
   const usage = rates(() => servicesOf(model, stack).map((service) => service.ID), { loaded(_, byService) {
     for (const [id, used] of byService) usages.set(id, used);
@@ -106,6 +108,6 @@ export function stackStatus(context, stack) {
     fill(jobs, all.some(isJob) && section("Jobs", table("Jobs", ["Job", "Schedule", "Last run", "Result", "Next run", ""], all.filter(isJob).map(jobRow))));
   }
 
-  return { update: draw, close: () => [poll, data, usage].forEach((part) => part.close()),
-    element: el("div.detail.status", null, errors, trouble, section("Addresses", addresses), section("Services", services), section("Data", data.element), jobs, usage.element) };
+  return { update: draw, showHistory: live.showHistory, close: () => [poll, live, data, usage].forEach((part) => part.close()),
+    element: el("div.detail.status", null, errors, trouble, live.element, section("Addresses", addresses), section("Services", services), section("Data", data.element), jobs, usage.element) };
 }

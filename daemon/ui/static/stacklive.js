@@ -1,0 +1,73 @@
+// What a stack runs now: its commit, who deployed it, and the names of its stored values.
+
+import { get } from "./api.js";
+import { el, facts, fill, section } from "./dom.js";
+import { polled } from "./forms.js";
+import { shortName, stackLink } from "./stackstate.js";
+import { timeOf } from "./timeline.js";
+
+const REFRESH_MS = 5000;
+const DEPLOYED = ["succeeded", "submitted"];
+
+/** By file, the variables that are set. A file that is one value has none. `values`: all versions, the oldest first. */
+function namesByFile(values) {
+  const latest = new Map(values.map((value) => [JSON.stringify([value.File, value.Name]), value]));
+  const files = new Map();
+  for (const { File: file, Name: name, Data: data } of latest.values()) {
+    if (data != null) files.set(file, [...files.get(file) ?? [], ...(name ? [name] : [])]);
+  }
+  return [...files].sort(([one], [other]) => one.localeCompare(other));
+}
+
+/** The same revision as a plan compares its commit with. */
+function revisionFacts(stack, revisions) {
+  const live = revisions.findLast((revision) => DEPLOYED.includes(revision.Result));
+  if (!live) return [["Commit", "no deployment has succeeded with shoal deploy"]];
+  const link = (revision) => el("a", { href: stackLink(stack, "deployments") }, `revision ${revision.Number}`);
+  const author = (revision) => [revision.User || "an unknown user", ", ", timeOf(revision.Time), ", ", link(revision)];
+  // `shoal env set` makes a revision with the same commit, but its user has not deployed that code.
+  const deployment = revisions.findLast((revision) => DEPLOYED.includes(revision.Result) && !revision.Origin?.ChangedValues?.length);
+  // A revision that was undone has left nothing behind. Any other later one may have changed some services.
+  const later = revisions.findLast((revision) => revision.Number > live.Number && revision.Result !== "reverted");
+  const others = Object.entries(live.OtherCommits ?? {}).filter(([, commit]) => commit);
+  return [
+    ["Commit", live.Commit ? [el("code", null, live.Commit), " ", live.Origin?.Subject] : "none is recorded"],
+    ["Deployed by", deployment && author(deployment)],
+    ["Values changed by", deployment === live ? null : author(live)],
+    ["At other commits", others.length ? others.map(([name, commit]) => el("div", null, `${shortName(stack, name)} `, el("code", null, commit))) : null],
+    ["Services may differ since", later && [link(later), ` (${later.Result === "found" ? "changed by other commands" : later.Result})`]],
+  ];
+}
+
+export function stackLive({ reader }, stack) {
+  const [list, errors] = [el("div"), el("div")];
+  let [history, files] = [null, []];
+  // This route has no values, so none reaches the browser. Readers may not use it.
+  const poll = polled(errors, REFRESH_MS, async (signal) => {
+    if (reader || !history?.HasValues) return;
+    files = namesByFile((await get(`swarm/stacks/${encodeURIComponent(stack)}/value-names`, {}, signal)).Values);
+    fill(errors);
+    draw();
+  });
+
+  function storedValues() {
+    if (!history.HasValues) return "none";
+    if (reader) return "their names are not shown to readers";
+    return files.map(([file, names]) => el("div", null, el("code", null, file), names.length > 0 && `: ${names.toSorted().join(", ")}`));
+  }
+
+  const draw = () => fill(list, facts([...revisionFacts(stack, history.Revisions), ["Stored values", storedValues()]]));
+
+  return {
+    element: section("Live", list, errors),
+    showHistory(now) {
+      const isNew = now.HasValues !== history?.HasValues;
+      history = now;
+      draw();
+      if (!isNew) return;
+      fill(errors);
+      poll.now();
+    },
+    close: poll.close,
+  };
+}
