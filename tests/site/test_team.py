@@ -1,9 +1,12 @@
-"""Two developers and a CI job with their own git clones of examples/shop, and the commands of the manual."""
+"""Two developers and a CI job with their own git clones of examples/shop, and the commands of the manual. A third
+developer has only a certificate for the stack, with the grant exec."""
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
+import sys
 
 import pytest
 
@@ -16,6 +19,11 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(3000)]
 HOST, STAGING = "shop.example.com", "staging.example.com"
 README, SECRETS, STAGING_GUIDE = "examples/shop/README.md", "docs/guides/secrets.md", "docs/guides/staging.md"
+DAILY = "docs/guides/command-line.md"
+ASK_POSTGRES = (  # whether it speaks TLS, which it answers with one letter
+    "import socket; s = socket.create_connection(('127.0.0.1', 5432)); "
+    "s.sendall(bytes.fromhex('0000000804d2162f')); assert s.recv(1) in (b'N', b'S')"
+)
 GIT = "git -c user.name=Test -c user.email=test@example.com"
 
 
@@ -49,6 +57,25 @@ def run_ci_job(job):
     script = re.search(r"run: \|\n(.*?)```", (ROOT / "docs/guides/ci.md").read_text(), re.DOTALL)[1]
     commands = [line for line in script.splitlines() if "pipx install" not in line]
     return job.run("\n".join([f"SHOAL_CONTEXT=$(base64 <{job.context})", *commands]))
+
+
+def do_daily_work(member):
+    """All commands of the guide. Those that run until Ctrl-C get it once they have shown that they work."""
+    interrupted = {
+        "shoal logs -f": "grep -q 'shop_web.*|' out",
+        "shoal forward": f"grep -q forwarding out && {sys.executable} -c {shlex.quote(ASK_POSTGRES)}",
+    }
+    output = ""
+    for heading in re.findall(r"^## (.*)", (ROOT / DAILY).read_text(), re.MULTILINE):
+        for line in "".join(read_commands(DAILY, heading)).splitlines():
+            command = line.partition("#")[0].strip()
+            works = next((check for start, check in interrupted.items() if command.startswith(start)), "")
+            if works:
+                command = f"{command} >out &\ntrap 'kill $!' EXIT; until {works}; do kill -0 $!; sleep 1; done"
+            elif command == "shoal exec web":
+                command = f"echo 'echo $((6 * 7)) in the console' | {command}"
+            output += member.run(command)
+    return output
 
 
 def production(owner):
@@ -115,6 +142,17 @@ def test_a_team_deploys_from_fresh_clones_and_changes_no_value_by_accident(owner
     job = Member(owner, "ci", "--stack 'shop*' --yes")
     assert "shop is deployed" in run_ci_job(job)
     assert production(owner)[1] == rotated[1]
+
+    carol = Member(owner, "carol", "--stack shop --allow exec --yes").log_in()
+    output = do_daily_work(carol)
+    for expected in ("42 in the console", f"GET {HOST}/", "began a deployment"):
+        assert expected in output
+    assert "corrupts a database" not in output
+    detached = re.search(r"shoal ps shop_web-run-\w+", output)[0]
+    until(lambda: "complete" in carol.run(detached), what="the end of the detached command")
+    assert "static/" in carol.run("cmp manage-live.py app/manage.py; tar -tf static.tar")
+    assert "no grant allows" in carol.run("shoal access ls", status=1)
+    assert "task.forward" in owner.run("shoal audit --user carol")
 
     owner.run("""shoal exec -T shop_db -- psql -U postgres -c "INSERT INTO products (name) VALUES ('Mate')" """)
     bob.run("rm compose.override.yaml")
