@@ -242,10 +242,11 @@ async def the_plan_does_not_call_a_failed_job_finished(user):
     job = Service("migrate", "job", restart="no")
     web = replace(WEB, check_interval="1s", depends_on=("migrate",))
     await start_with(user, web, job)
-    assert "does not run again" in await deploy(user, replace(web, setting=2), job)
-    services = replace(web, setting=3), replace(job, build=2, broken=True)
+    services = replace(web, setting=2), replace(job, build=2, broken=True)
     await deploy(user, *services, status=1)
     assert "does not run again" not in await deploy(user, *services, status=1)
+    await deploy(user, web, job)
+    assert "does not run again" in await deploy(user, replace(web, setting=3), job)
 
 
 # --- migrations -------------------------------------------------------------------------------------------------------
