@@ -25,8 +25,8 @@ class Restoration(Spec, frozen=True, kw_only=True):
 
 
 class PendingVerdict(Spec, frozen=True, kw_only=True):
-    """Stored with a revision until it has a result. The managers read all specs and states in it from the store, so a
-    stack's certificate cannot have the leader deploy a spec of its choice."""
+    """Stored with a revision until it has a result. The managers read all specs and states in it from the store. For a
+    stack's certificate, they store none unless that could itself deploy those specs."""
 
     options: VerdictOptions
     allows_closed_ports: bool = False
@@ -50,6 +50,12 @@ class PendingVerdict(Spec, frozen=True, kw_only=True):
     listening: list[str] = []
     """The services whose tasks had opened a port."""
     restoration: Restoration | None = None
+    certificate: str = ""
+    """The client's, if that is a stack's."""
+
+    @property
+    def restorable(self) -> list[ServiceSpec]:
+        return [*self.before, *self.promoted]
 
 
 class Takeover(Spec, frozen=True, kw_only=True):

@@ -47,6 +47,7 @@ def with_pending_verdict(
         allows_closed_ports=operation.allow_closed_ports,
         ignores_majority=operation.ignore_majority,
         accepting=accepting,
+        certificate=operation.certificate,
         since=now,
         selected=sorted(present.keys() & set(declared)),
         changed=revision.planned,

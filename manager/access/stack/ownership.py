@@ -92,7 +92,11 @@ class Ownership:
     def _specs(self) -> list[ServiceSpec]:
         """All that run, or that a rollback can bring back."""
         specs = [spec for service in self.view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
-        return specs + [spec for revision in self.view.all(StackRevision) for spec in revision.services]
+        for revision in self.view.all(StackRevision):
+            specs += revision.services
+            if revision.pending is not None:
+                specs += revision.pending.restorable
+        return specs
 
     @cached_property
     def own_specs(self) -> list[ServiceSpec]:

@@ -41,7 +41,10 @@ def with_scoped(store: Store, handlers: ops.Handlers) -> ops.Handlers:
             _check_writes(owner, batch, images)
 
         # Also beforehand, because a handler's own errors tell about other stacks, as when it compares secret data.
-        check_request(Ownership.of_client(store.view(), scoped.client), operation, images)
+        owner = Ownership.of_client(store.view(), scoped.client)
+        check_request(owner, operation, images)
+        if isinstance(operation, ops.BeginRevision) and not _may_restore(owner, operation):
+            operation = msgspec.structs.replace(operation, verdict=None)
         with check_transactions(check):
             return msgspec.msgpack.encode(await handlers[type(operation)](operation))
 
@@ -102,6 +105,18 @@ def _check_revision(owner: Ownership, operation: ops.BeginRevision, images: Coll
         specs.check_data_request(owner, operation.stack, operation.data)
 
 
+def _may_restore(owner: Ownership, operation: ops.BeginRevision) -> bool:
+    """Whether the client could deploy each spec to which the leader may return for it. The leader has all rights."""
+    names = {*(spec.name for spec in operation.services), *operation.removed}
+    services = filter(None, map(owner.view.service_named, sorted(names)))
+    earlier = [spec for service in services for spec in canary.specs_in_use(service)]
+    revisions = [revision for revision in owner.view.all(StackRevision) if revision.stack == operation.stack]
+    last = max(revisions, key=lambda revision: revision.number, default=None)
+    if last is not None and last.pending is not None:  # the new revision may continue that one
+        earlier += last.pending.restorable
+    return owner.scope.allows(needs_of(owner, earlier))
+
+
 def _check_writes(owner: Ownership, batch: Batch, images: Collection[ImageUse]) -> None:
     """The objects in their final form, whatever the handler has derived from the request."""
     for action, after in batch.decoded:
@@ -111,6 +126,9 @@ def _check_writes(owner: Ownership, batch: Batch, images: Collection[ImageUse]) 
             continue  # each deployment also removes the expired rows of other stacks
         for row in filter(None, (before, after)):
             owner.require_stack(_stack_of_row(row))
+        if isinstance(after, StackRevision) and after.pending is not None and before is None:
+            # In case a service has changed since `_may_restore`.
+            owner.scope.require(f"the earlier services of {after.stack}", needs_of(owner, after.pending.restorable))
         if isinstance(after, Service):
             specs.check_service(owner, after.spec, before, images)
             if before is not None:
