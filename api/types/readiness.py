@@ -11,6 +11,8 @@ LISTENERS_SERVICE: Final = "listeners"
 """On the peer channel. The node sends its `NodeListeners`."""
 DATA_CHANGES_SERVICE: Final = "data-changes"
 """On the peer channel. A manager sends `TaskIds`, and the node returns those of the tasks that change their data."""
+DATA_QUIET_S: Final = 60
+"""Data counts as changing for this long after a write, because a migration may compute between two writes."""
 
 
 class PortCheck(enum.StrEnum):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import importlib
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any
 
 from api.types.takeover import Takeover
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
 
-RunProgram = Callable[[Takeover], Awaitable[None]]
+RunProgram = Callable[[Takeover], Coroutine[Any, Any, None]]
 """Returns when the program has ended. A cancellation kills it."""
 
 

@@ -5,16 +5,17 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Collection
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from api.errors import OutOfSequence, Unavailable
-from api.types.stacks import StackRevision
+from api.types.stacks import StackLock, StackRevision
 from api.types.takeover import Takeover
 from base.clock import NS
-from base.supervise import TaskOwner
+from base.supervise import TaskOwner, run_alongside
 from daemon.swarm.node import SwarmMember
+from daemon.takeover.loader import RunProgram
 from manager.stacks import takeover
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -24,10 +25,17 @@ GRACE_S: Final = 10.0
 """A lock also expires during an election. A client that still lives renews it within this time, and continues."""
 PROGRAMS_MAX: Final = 4
 """At a time. Each is a Python process, and a manager may be a small host."""
+PER_CERTIFICATE_MAX: Final = 2
+"""Previews that never start must not keep the verdict from the other stacks."""
+
+
+class _Run(NamedTuple):
+    task: asyncio.Task[None]
+    certificate: str
 
 
 class TakeoverLoop:
-    def __init__(self, member: SwarmMember, run_program: Callable[[Takeover], Awaitable[None]]) -> None:
+    def __init__(self, member: SwarmMember, run_program: RunProgram) -> None:
         self._member = member
         self._run_program = run_program
 
@@ -48,19 +56,21 @@ class TakeoverLoop:
 
     async def _run_while_leading(self, store: Store) -> None:
         owner = TaskOwner("takeovers")
-        running: dict[str, asyncio.Task[None]] = {}
+        running: dict[str, _Run] = {}
         abandoned_since: dict[str, float] = {}
         try:
             while self._store_if_leading() is store:
-                running = {stack: task for stack, task in running.items() if not task.done()}
+                running = {stack: run for stack, run in running.items() if not run.task.done()}
                 found = takeover.find_abandoned(store.view(), store.clock.now_ns())
                 idle = [revision for revision in found if revision.stack not in running]
                 now_s = time.monotonic()
                 # A program that ends without a result is started again after the same pause.
                 abandoned_since = {revision.id: abandoned_since.get(revision.id, now_s) for revision in idle}
                 for revision in sorted(idle, key=lambda revision: abandoned_since[revision.id]):
-                    if now_s - abandoned_since[revision.id] >= GRACE_S and len(running) < PROGRAMS_MAX:
-                        running[revision.stack] = owner.spawn(self._take_over(store, revision), name="takeover")
+                    certificate = revision.pending.certificate if revision.pending is not None else ""
+                    if now_s - abandoned_since[revision.id] >= GRACE_S and _has_room(running.values(), certificate):
+                        task = owner.spawn(self._take_over(store, revision), name="takeover")
+                        running[revision.stack] = _Run(task, certificate)
                         del abandoned_since[revision.id]
                 await asyncio.sleep(LOOK_S)
         finally:
@@ -71,8 +81,24 @@ class TakeoverLoop:
             order = await store.update(Component.CONTROL_API, partial(_lock, revision.id, secrets.token_hex(16)))
         except (Unavailable, OutOfSequence):  # as at any change of leader
             return
-        if order is not None:
-            await self._run_program(order)
+        if order is None:
+            return
+        # Without its lock the program can change nothing, but it may wait for long before it notices that.
+        async with run_alongside(self._run_program(order)) as program:
+            while not program.done() and _has_lock(store, order):
+                await asyncio.wait([program], timeout=LOOK_S)
+            if program.done():
+                program.result()
+
+
+def _has_room(running: Collection[_Run], certificate: str) -> bool:
+    own = [run for run in running if certificate and run.certificate == certificate]
+    return len(running) < PROGRAMS_MAX and len(own) < PER_CERTIFICATE_MAX
+
+
+def _has_lock(store: Store, order: Takeover) -> bool:
+    lock = store.view().get(StackLock, order.stack)
+    return lock is not None and lock.token == order.token
 
 
 def _lock(revision_id: str, token: str, batch: Batch) -> Takeover | None:

@@ -46,6 +46,8 @@ def _check_completeness(last: StackRevision, now: int) -> Iterator[Problem]:
     if last.judged_by_leader and last.failure is not None and last.failure.not_deployed:
         names = sorted(set(last.failure.not_deployed) & set(last.planned))
         why = f"revision {last.number} has not deployed {', '.join(names) or 'all of its changes'}"
+    elif last.judged_by_leader:
+        why = f"revision {last.number} has no verdict, because another command has changed the stack"
     elif last.pending is not None and not takeover.awaits_verdict(last, now):
         why = f"the leader could not check revision {last.number} in time"
     else:

@@ -19,14 +19,13 @@ from msgspec import UNSET
 from api.errors import ShoalError
 from api.types.container import ContainerInspect
 from api.types.mountsharing import holds_data
+from api.types.readiness import DATA_QUIET_S
 from base.clock import NS, parse_time
 from worker.engine.containers.lifecycle.health import INTERVAL_NS, RETRIES
 from worker.engine.files import pathcalls, walk
 
 log = logging.getLogger(__name__)
 
-QUIET_S: Final = 60
-"""A migration may compute for a while between two writes."""
 SEARCH_S: Final = 10.0
 """A volume can have millions of files, and a failed version must not wait for all of them to be read."""
 _CLOCK_ERROR_NS: Final = 60 * NS
@@ -71,7 +70,7 @@ def _quiet_ns(container: ContainerInspect) -> int:
     """After its last write, the program gets at least the time that its check allows for an ordinary start."""
     check = container.config.healthcheck
     allowed_ns = (check.interval or INTERVAL_NS) * (check.retries or RETRIES) if check else 0
-    return max(QUIET_S * NS, allowed_ns)
+    return max(DATA_QUIET_S * NS, allowed_ns)
 
 
 def _list_data_paths(container: ContainerInspect) -> list[str]:

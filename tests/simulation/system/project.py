@@ -75,6 +75,7 @@ class Service:
     overlap: str = ""
     order: str = ""
     parallelism: int | None = None
+    monitor: str = ""
     exclusive: bool = False
     port: int = 0
     """It is published."""
@@ -104,6 +105,7 @@ class Service:
     check_interval: str = "1s"
     """Of the site's check. Empty: it has none."""
     start_period: str = ""
+    has_sessions: bool = False
     host: str = SITE
     in_maintenance: bool = False
     replicated: bool = False
@@ -121,6 +123,7 @@ class Service:
         values |= {"ADMIN": int(self.has_admin), "HANG": int(self.hangs), "LISTENS": self.listens}
         values |= {"STARTS": self.starts, "NEEDS": self.needs and f"{STACK}_{self.needs}"}
         values |= {"FAILS": self.fails, "CALLS": self.calls and f"{STACK}_{self.calls}"}
+        values["SESSIONS"] = int(self.has_sessions)
         values["CLOSED"] = DEBUG_PORT if self.debug_port == "closed" else ""
         return {name: str(value) for name, value in values.items() if value}
 
@@ -167,7 +170,7 @@ class Service:
         }
         if self.replicas is not None:
             deploy["replicas"] = self.replicas
-        update = {"order": self.order, "parallelism": self.parallelism}
+        update = {"order": self.order, "parallelism": self.parallelism, "monitor": self.monitor}
         if update := {name: value for name, value in update.items() if value not in ("", None)}:
             deploy |= {"update_config": update, "rollback_config": update}
         if self.role == "job":

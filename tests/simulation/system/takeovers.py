@@ -100,6 +100,14 @@ async def a_healthy_deployment_stays_and_becomes_a_rollback_target(user):
 
 
 @case
+async def a_long_monitor_time_fails_no_healthy_deployment(user):
+    web = replace(WEB, check_interval="1s", monitor="90s")
+    await start_with(user, web)
+    await abandon(user, replace(web, setting=2), options=["--atomic", "--timeout=120"])
+    assert (await await_leader(user.world))["Result"] == "succeeded"
+
+
+@case
 async def the_leader_sends_no_further_service_and_warns(user):
     world, web = user.world, replace(WEB, depends_on=("api",))
     await start_with(user, web, API)
@@ -194,6 +202,18 @@ async def the_leader_completes_a_restoration(user):
 
 
 @case
+async def a_hot_fix_ends_an_interrupted_restoration(user):
+    world, web = user.world, replace(BROKEN, depends_on=("api",))
+    await start_with(user, replace(WEB, depends_on=("api",)), API, WORKER)
+    await abandon(user, web, replace(API, setting=2), WORKER, options=["--atomic"], updates=3)
+    await world.docker("service", "update", "--detach", "--label-add", "by=hand", WORKER.full_name)
+    revision = await await_leader(world)
+    assert revision["Failure"]["Reason"][-1].endswith("another command has changed shop_worker"), revision
+    assert serving_settings(world, web) == {"2"}
+    await deploy(user, replace(WEB, setting=3), API, WORKER)
+
+
+@case
 async def a_client_that_returns_reads_the_result(user):
     def sleep(command):
         """As a laptop does: the thread that renews the lock gets nothing through either."""
@@ -222,6 +242,7 @@ async def the_leader_leaves_a_hot_fix_a_rollback_and_detach_alone(user):
     revision = await await_leader(world)
     assert "another command has changed shop_worker" in revision["Failure"]["Reason"][0]
     assert serving_settings(world, WEB) == {"2"}
+    assert "has no verdict" in await list_problems(world)
     await deploy(user, BROKEN, WORKER, options=["--detach"])
     await world.sleep(60)
     await deploy(user, WEB, WORKER)

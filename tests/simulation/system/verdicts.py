@@ -282,6 +282,17 @@ async def a_migration_with_an_open_port_outlasts_a_broken_address(user):
     assert "shop_store: rolled back" in output, output
 
 
+@case
+async def the_requests_of_the_verdict_are_no_migration(user):
+    world, web = user.world, replace(WEB_WITH_DATA, check_interval="", has_sessions=True)
+    await start_with(user, web)
+    began_s = world.now_s
+    output = await deploy(user, replace(web, setting=2, fails=visitors.WITH_500), status=1)
+    assert "shop_web: rolled back" in output, output
+    assert world.now_s - began_s < 120
+    await deploy(user, replace(web, setting=3))
+
+
 # --- ports of routes --------------------------------------------------------------------------------------------------
 
 

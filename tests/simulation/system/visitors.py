@@ -1,12 +1,14 @@
 """The HTTP proxy and the routing mesh, for the requests with which a deployment tries its addresses.
 
 The variable FAILS makes a program respond `with 500` or crash `after 12 s`. CLOSED names a port that it never opens.
-A program responds with 502 while the service that CALLS names has no serving task.
+A program responds with 502 while the service that CALLS names has no serving task. With SESSIONS, each request
+changes its data.
 """
 
 from __future__ import annotations
 
 import itertools
+import time
 from functools import partial
 from urllib.parse import urlsplit
 
@@ -74,6 +76,10 @@ def request(world, host, url):
     if not backends:
         return 503
     container = backends[next(_turns) % len(backends)]
+    if container.env.get("SESSIONS"):
+        session = container.host.volume_path(container.data_volume) / "session"
+        session.touch()
+        world.change_times_ns[session.stat().st_ino] = time.time_ns()
     called = container.env.get("CALLS")
     if called and not any(other.serving and other.env.get("FAILS") != WITH_500 for other in world.containers(called)):
         return 502

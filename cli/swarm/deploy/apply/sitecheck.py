@@ -15,7 +15,7 @@ from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.rules import httplabels, publishing
 from api.types.mountsharing import has_writable_data
-from api.types.readiness import UrlResponse
+from api.types.readiness import DATA_QUIET_S, UrlResponse
 from api.types.servicestatus import ServiceReport
 from api.types.stacks import RevisionView
 from api.types.swarm import PortConfig
@@ -39,6 +39,7 @@ PASSES: Final = 3
 """In a row. A single good response may come from an old task that is just leaving the proxies."""
 PASS_PAUSE_S: Final = 0.15
 RETRY_S: Final = 1.0
+DATA_POLL_S: Final = 5.0
 
 
 class SiteBroken(InvalidArgument):
@@ -65,6 +66,7 @@ class SiteCheck:
         specs = [*changes.changed_specs(), *(changes.current[name].spec for name in inherited - changes.changed)]
         self._suspects = verdict.find_suspects(specs, changes.current, changes.replaced | inherited)
         self._has_listened: set[str] = set()
+        self._has_stopped_writing: set[str] = set()
         self.working: dict[str, Address] = {}
         """By name, the addresses that worked before the rollout."""
 
@@ -140,7 +142,11 @@ class SiteCheck:
             return
         # Without a health check a task runs from its first moment, but its program may migrate for minutes.
         starting = [name for name in self._suspects if self._may_be_starting(name, address)]
-        if not poll.expired and (starting or self._is_changing_data(address.service)):
+        if not poll.expired and starting:
+            return
+        if not poll.expired and self._is_changing_data(address.service):
+            if address.is_program_error:
+                self._watch_data_without_requests(address.service, poll)
             return
         # Another service's writes do not explain the address, so they delay nothing. But that service is not stopped.
         starting += [name for name in self._suspects if name not in starting and self._is_changing_data(name)]
@@ -148,7 +154,17 @@ class SiteCheck:
 
     def _is_changing_data(self, name: str) -> bool:
         has_data = name in self._suspects and has_writable_data(mounts_of(self._suspects[name]))
-        return has_data and is_changing_data(self._client, name)
+        return has_data and name not in self._has_stopped_writing and is_changing_data(self._client, name)
+
+    def _watch_data_without_requests(self, name: str, poll: Poll) -> None:
+        """A program that responds may write a session for each request, also for those of this check."""
+        poll.note(f"waiting for {name}, which gives errors, but has no health check and is changing its data")
+        pause = Poll(DATA_QUIET_S + DATA_POLL_S, DATA_POLL_S)
+        while not pause.expired and not poll.expired:
+            pause.pause()
+            if not self._is_changing_data(name):
+                self._has_stopped_writing.add(name)
+                return
 
     def _may_be_starting(self, name: str, address: Address) -> bool:
         is_new = name not in self._changes.current

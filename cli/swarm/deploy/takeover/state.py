@@ -103,6 +103,15 @@ class AbandonedDeployment:
             for removed, names in self.extent.successors.items()
         }
 
+    def list_restored(self) -> set[str]:
+        """Returns the services that have their earlier tasks. A restoration adapts the labels, as for new passwords."""
+        earlier = self._order.pending.restorable
+        return {
+            spec.name
+            for spec in earlier
+            if spec.name in self._present and has_same_tasks(spec, self._present[spec.name])
+        }
+
     def list_updating(self) -> set[str]:
         return {name for name in self._present if self._services[name].update_state == "updating"}
 

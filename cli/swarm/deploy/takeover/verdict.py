@@ -10,7 +10,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.client.target import Target
-from api.errors import InvalidArgument, ShoalError, Unavailable
+from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from api.types.stacks import Failure, Result, ResultBody
 from api.types.takeover import Restoration, Takeover
 from cli import output
@@ -28,7 +28,7 @@ from cli.swarm.deploy.takeover.state import AbandonedDeployment
 from cli.swarm.deploy.values.restore import restore_stored_by
 
 WATCH_MIN_S: Final = 60
-"""If the time limit has passed meanwhile, the leader still has to see the tasks run for their monitoring period."""
+"""The leader watches the tasks for their whole `monitor` time again, and gets at least this much more."""
 
 
 def main(host: str, order: Takeover) -> int:
@@ -94,15 +94,17 @@ class _Verdict:
                     f"deployed {', '.join(successors)}"
                 )
         timeout_s = self._pending.options.timeout_s
-        remaining_s = max(round(timeout_s - self._order.age_s), min(timeout_s, WATCH_MIN_S))
         names = state.extent.sent | (set(self._pending.selected) - state.extent.unsent)
-        self._follow(state, changes, names, remaining_s)
+        self._follow(state, changes, names, round(timeout_s - self._order.age_s))
         self._check_site(state, changes).await_verdict(timeout_s)
 
     def _follow(self, state: AbandonedDeployment, changes: Changes, names: Collection[str], timeout_s: int) -> None:
+        watches = state.list_watches(changes, names)
+        monitor_s = max((watch.monitor_s for watch in watches.values()), default=0)
+        timeout_s = max(timeout_s, round(monitor_s) + WATCH_MIN_S)
         with Progress(sys.stdout) as display:
             rollout = Rollout(self._client, changes, display, self._lock.confirm, send_logins=False)
-            rollout.follow(state.list_watches(changes, names), timeout_s, atomic=self._pending.options.atomic)
+            rollout.follow(watches, timeout_s, atomic=self._pending.options.atomic)
 
     def _check_site(self, state: AbandonedDeployment, changes: Changes) -> SiteCheck:
         site = SiteCheck(self._client, changes, [])
@@ -123,6 +125,8 @@ class _Verdict:
         """A service whose restoration was sent has its earlier spec again, but its tasks may not have that yet."""
         error = _recorded_error(state, known)
         try:
+            if others := ", ".join(sorted(state.extent.changed_by_others - state.list_restored())):
+                raise Conflict(f"another command has changed {others}")
             returning = state.list_updating() & (state.extent.unsent | state.extent.changed_by_others)
             self._follow(state, state.to_changes(), returning, self._pending.options.timeout_s)
         except Unavailable:
