@@ -45,7 +45,7 @@ services:
       timeout: 15s
       retries: 6
 
-  # Fails if the database writes more WAL between two backups than it keeps.
+  # Fails if WAL is missing, or the database writes more of it between two backups than it keeps.
   check-wal:
     build: .
     command: check-wal

@@ -8,6 +8,27 @@ from pathlib import Path
 import psycopg2
 from database import transaction
 
+# Each run records its position in the WAL. The oldest record that stays is from before the last nightly backup.
+RECORD_WAL_POSITION = """
+CREATE TABLE IF NOT EXISTS wal_positions (taken timestamptz NOT NULL, lsn pg_lsn NOT NULL);
+INSERT INTO wal_positions VALUES (now(), pg_current_wal_lsn());
+DELETE FROM wal_positions WHERE taken < (SELECT max(taken) FROM wal_positions WHERE taken < now() - interval '1 day');
+"""
+# A file's name begins with 8 digits for the timeline, which a recovery changes.
+MEASURE_WAL = """
+WITH span AS (
+    SELECT min(lsn) - '0/0' AS first, max(lsn) - '0/0' AS last,
+        pg_size_bytes(current_setting('wal_segment_size')) AS size
+    FROM wal_positions
+), missing AS (
+    SELECT substr(pg_walfile_name('0/1'::pg_lsn + start), 9)
+    FROM span, generate_series(first - first % size, last - 1, size) AS start
+    EXCEPT SELECT substr(name, 9) FROM pg_ls_waldir()
+)
+SELECT div(100 * (last - first), pg_size_bytes(current_setting('wal_keep_size'))), (SELECT count(*) FROM missing)
+FROM span
+"""
+
 
 def migrate() -> None:
     """Applies the new files of migrations/ in one transaction, so a failure leaves the schema as it was."""
@@ -51,13 +72,11 @@ def report() -> None:
 def check_wal() -> None:
     """A mistake can be undone only while the database has all WAL since a backup. See docs/guides/undo.md."""
     with transaction() as cursor:
-        cursor.execute(
-            "SELECT div(100 * coalesce(sum(size), 0), pg_size_bytes(current_setting('wal_keep_size'))) "
-            "FROM pg_ls_waldir() WHERE modification > now() - interval '25 hours'"
-        )
-        percent = cursor.fetchone()[0]
-    print(f"the WAL of the last 25 hours takes {percent}% of wal_keep_size")
-    if percent >= 75:
+        cursor.execute(RECORD_WAL_POSITION)
+        cursor.execute(MEASURE_WAL)
+        percent, missing = cursor.fetchone()
+    print(f"the WAL of the last day takes {percent}% of wal_keep_size; missing files: {missing}")
+    if percent >= 75 or missing:
         sys.exit(1)
 
 

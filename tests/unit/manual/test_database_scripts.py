@@ -76,8 +76,11 @@ def test_the_service_for_writes_is_healthy_only_if_its_commit_succeeds(run):
     assert passed.stdout[passed.stdout.index("host=") :] in guide
 
 
-@pytest.mark.parametrize(("psql", "passes"), [("echo 74", True), ("echo 75", False), ("exit 2", False)])
-def test_the_job_for_the_wal_fails_before_a_day_no_longer_fits(run, psql, passes):
+@pytest.mark.parametrize(
+    ("psql", "passes"),
+    [("echo 74 0", True), ("echo 75 0", False), ("echo 0 1", False), ("exit 2", False), ("true", False)],
+)
+def test_the_job_for_the_wal_fails_if_a_file_is_missing_or_before_a_day_no_longer_fits(run, psql, passes):
     assert (run("bin/check-wal", psql=psql).returncode == 0) == passes
 
 
