@@ -66,6 +66,22 @@ def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
     assert hands_over(0)
 
 
+def test_a_standby_is_not_restarted_because_its_primary_keeps_crashing(run, tmp_path):
+    def is_healthy(primary_started):
+        curl = f"""case "$*" in
+            */liveness) exit 0;;
+            *db-2:8008/primary) echo '{{"state": "running", "postmaster_start_time": "{primary_started}"}}';;
+            *) exit 22;;
+        esac"""
+        return not run("bin/check-patroni", curl=curl, psql="", **{"hand-over-if-full": ""}).returncode
+
+    (tmp_path / "tmp/joined").touch()
+    assert is_healthy("14:00:00")
+    assert is_healthy("14:00:07")
+    assert not is_healthy("14:00:07")
+    assert is_healthy("14:00:20")
+
+
 def test_the_service_for_writes_is_healthy_only_if_its_commit_succeeds(run):
     services = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]
     _, script = services["writes"]["healthcheck"]["test"]
