@@ -180,6 +180,8 @@ class SiteSnapshotView(Api, kw_only=True):
     """Grows with each take-over."""
     services: int | None = None
     """How many it restores; unknown for a snapshot of release 0.4.0."""
+    failed: bool = False
+    """Its backup has failed, so it may not restore."""
 
 
 class SiteForgetBody(Api, kw_only=True):

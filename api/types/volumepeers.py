@@ -86,6 +86,8 @@ class Snapshot(Record, frozen=True, kw_only=True):
     """By volume, the checksum of the paths and the content of its regular files."""
     origins: dict[str, str] = {}
     """By volume, which data it has (`manager.data.origins`). Empty for a snapshot of a release before 0.6.0."""
+    failed: bool = False
+    """Its backup has failed, so it may not restore."""
 
 
 class RestoreOrder(Record, frozen=True, kw_only=True):

@@ -162,6 +162,8 @@ class SnapshotView(Api, kw_only=True):
     """Bytes; -1 if unknown."""
     files: int = -1
     warning: str = ""
+    failed: bool = False
+    """Its backup has failed, so it may not restore."""
 
 
 class Restored(Api, kw_only=True):

@@ -346,6 +346,7 @@ def _list_backups(client: Client, args: argparse.Namespace) -> str:
 def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
     with show_elapsed_time(f"restoring {args.name}"):
         restored = _post(client, "/restore", Restored, _backup_body(args))
+    output.warn(restored.snapshot.warning)
     line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.transfer is not None:
         output.warn(restored.transfer.warning)

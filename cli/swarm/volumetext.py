@@ -101,7 +101,7 @@ def snapshot_table(snapshots: Sequence[SnapshotView]) -> str:
     rows = [
         (
             *(
-                snapshot.id,
+                f"{snapshot.id} (failed)" if snapshot.failed else snapshot.id,
                 format_time(snapshot.time),
                 snapshot.name,
                 ",".join(snapshot.volumes),

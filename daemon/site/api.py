@@ -137,7 +137,8 @@ class SiteApi:
             raise NotFound(f"{body.swarm!r} is no other swarm of this site: shoal site snapshots lists their IDs")
         # The other swarm may have taken over since the leader last read the repository.
         is_replaced = snapshots.find_replacing_swarm(listed, cluster.id, backup.ancestors)
-        if is_replaced or backup.check_error or all(snapshot.owner != cluster.id for snapshot in listed):
+        has_good_backup = any(snapshot.owner == cluster.id and not snapshot.failed for snapshot in listed)
+        if is_replaced or backup.check_error or not has_good_backup:
             raise Conflict("the site needs a good backup by this swarm first: run shoal site backup --check")
         if held := report(view).held:
             raise Conflict(f"the restore of {', '.join(held)} is not complete: run shoal site restore again")

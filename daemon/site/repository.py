@@ -13,7 +13,7 @@ from api.rules.backups import RETENTION_UNITS
 from base.clock import parse_time
 from base.text import parse_whole_number
 from manager.site.snapshots import SiteSnapshot
-from worker.volumes.restic import ListedSnapshot, Restic, decoded_output
+from worker.volumes.restic import FAILED, ListedSnapshot, Restic, decoded_output
 
 TAG: Final = "shoal-site"
 STATE: Final = "state"
@@ -26,15 +26,11 @@ class SiteRepository(Restic):
         tags = [TAG, f"owner={facts.owner}", f"key={facts.key}", f"term={facts.term}", f"services={facts.services}"]
         tags += [f"after={ancestor}" for ancestor in facts.ancestors]
         options = ["--json", "--quiet", "--force", "--host=site", f"--tag={','.join(tags)}"]
-        summary = await self._make_snapshot([*options, "--", STATE, BLOBS], directory)
-        return summary.snapshot_id[:8]
+        return await self._make_snapshot(TAG, [*options, "--", STATE, BLOBS], directory)
 
     async def site_snapshots(self) -> list[SiteSnapshot]:
         """Of all swarms, the oldest first."""
-        data = await self._run_command(["snapshots", "--json", "--no-lock", f"--tag={TAG}"])
-        return sorted(
-            map(_to_site_snapshot, decoded_output(data, list[ListedSnapshot])), key=lambda snapshot: snapshot.time
-        )
+        return sorted(map(_to_site_snapshot, await self._list(TAG)), key=lambda snapshot: snapshot.time)
 
     async def newest_time(self, owner: str) -> int:
         """Of that swarm's snapshots, of the site or of a volume; 0 without any."""
@@ -75,4 +71,5 @@ def _to_site_snapshot(listed: ListedSnapshot) -> SiteSnapshot:
         ancestors=tuple(value for name, value in pairs if name == "after"),
         stated_term=parse_whole_number(dict(pairs).get("term", "")),
         services=parse_whole_number(dict(pairs).get("services", "")),
+        failed=TAG + FAILED in listed.tags,
     )

@@ -49,6 +49,7 @@ def snapshot_view(snapshot: SiteSnapshot) -> SiteSnapshotView:
         restored_from=next(iter(snapshot.ancestors), ""),
         term=snapshot.term,
         services=snapshot.services,
+        failed=snapshot.failed,
     )
 
 
@@ -66,8 +67,10 @@ class Restore:
         saved: state.SiteState,
         old: View,
         swarms: Collection[str],
+        notes: Sequence[str],
     ) -> None:
-        """`swarms`: the IDs of all that the site has had, also beside or after the old one."""
+        """`swarms`: the IDs of all that the site has had, also beside or after the old one. `notes`: for the plan."""
+        self._notes = notes
         self._manager, self._host, self._body = manager, host, body
         self._settings, self._snapshot, self._saved, self._old = settings, snapshot, saved, old
         cluster, backup = old.cluster(), old.site_backup()
@@ -97,6 +100,7 @@ class Restore:
         fingerprint = await asyncio.to_thread(state.fingerprint_key, key)
         listed = await repository.site_snapshots()
         snapshot = snapshots.choose_snapshot(listed, fingerprint, wanted)
+        notes = snapshots.describe_skipped(listed, snapshot)
         content = await repository.sealed_state(snapshot.id)
         saved, old = await asyncio.to_thread(state.decrypt_state, content, key, manager.store.clock)
         if begun is None:
@@ -114,7 +118,7 @@ class Restore:
         # Anybody with the credentials can give an old state a new time in the repository.
         snapshot = snapshot._replace(time=saved.taken_at)
         swarms = snapshots.swarms_of_site(listed, [snapshot.owner])
-        return cls(manager, host, volumes, body, settings, snapshot, saved, old, swarms)
+        return cls(manager, host, volumes, body, settings, snapshot, saved, old, swarms, notes)
 
     def _successor_ids(self, new: View) -> dict[str, str]:
         begun, chosen = new.site_restore(), successors.choose_successors(self._old, new, self._body.nodes)
@@ -244,7 +248,7 @@ class Restore:
             builds=len(self._saved.builds),
             nodes=[NodeSuccessor(old=lost.shown_name, new=node.shown_name) for lost, node in self._successors.pairs],
             data=self._volumes.rows(),
-            notes=[*self._volumes.notes(), *objects.describe_differences(old, new, self._successors)],
+            notes=[*self._notes, *self._volumes.notes(), *objects.describe_differences(old, new, self._successors)],
             blocked=expected.blocked,
             starting=expected.starting,
             suspended=expected.suspended,

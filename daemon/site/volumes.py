@@ -20,6 +20,7 @@ from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
 from daemon.features.volumes.api import PATHS_MAX, VolumeApi
 from daemon.site.repository import SiteRepository
+from manager.data.failedbackups import describe_skipped, without_failed
 from manager.labels.volumelabels import inherits_repository
 from manager.manager import Manager
 from manager.site import coverage, data
@@ -48,6 +49,8 @@ class Item:
     message: str = ""
     newer: Source | None = None
     """A snapshot of another volume with this name, which is newer than `source`."""
+    skipped: str = ""
+    """A sentence about a failed backup that is newer than `source`."""
 
 
 class SiteVolumes:
@@ -80,7 +83,8 @@ class SiteVolumes:
         names = {service.spec.name for service in waiting}
         new = await self._manager.current_view()
         users = {member.service for members in data.list_places(self._old).values() for member in members}
-        snapshots, errors = await self._snapshots_by_service(users if names else set())
+        listed, errors = await self._snapshots_by_service(users if names else set())
+        snapshots = {name: without_failed(of_service) for name, of_service in listed.items()}
         pieces = {}
         present = {
             member
@@ -117,6 +121,7 @@ class SiteVolumes:
                 own = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
                 item.state, item.source = RESTORE, own or piece.source
                 item.newer = data.find_newer_other_data(self._old, item.place, item.members, snapshots, self._owners)
+                item.skipped = describe_skipped(listed[item.source.member.service], item.source.snapshot)
             elif failures and (piece.state == SCHEDULED or not item.place.is_directory):
                 item.state, item.message = FAILED, failures[0]  # the repository may well have a snapshot
             elif is_there:
@@ -329,6 +334,7 @@ class SiteVolumes:
 
     def notes(self) -> Iterator[str]:
         yield from self.newer_elsewhere
+        yield from dict.fromkeys(item.skipped for item in self._items if item.skipped)
         for item in self._items:
             if item.newer is not None:
                 command = _format_restore_command(item.newer)

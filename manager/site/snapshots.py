@@ -27,6 +27,8 @@ class SiteSnapshot(NamedTuple):
     stated_term: int | None = None
     """None, like the next field, for a snapshot of release 0.4.0."""
     services: int | None = None
+    failed: bool = False
+    """Its backup has failed, so it may not restore. It still shows which swarm is the site."""
 
     @property
     def term(self) -> int:
@@ -89,6 +91,8 @@ def _has_outlived(one: SiteSnapshot, other: SiteSnapshot) -> bool:
 def choose_snapshot(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> SiteSnapshot:
     """The wanted one, or the newest of the site that has this key. `snapshots`: the oldest first.
 
+    That of a failed backup is chosen only if its swarm has no other.
+
     Raises NotFound, and InvalidArgument wherever the choice would be a guess.
     """
     if not snapshots:
@@ -108,7 +112,17 @@ def choose_snapshot(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "
         was_replaced = other.owner in site and other.term < last.term and has_stopped
         if other.owner != newest.owner and not was_replaced:
             raise InvalidArgument(f"the key fits the backups of several swarms: {CHOOSE}")
-    return newest
+    # Only among this swarm's: an earlier swarm's state would also bring back that swarm's older data.
+    good = [snapshot for snapshot in own if snapshot.owner == newest.owner and not snapshot.failed]
+    return good[-1] if good else newest
+
+
+def describe_skipped(snapshots: Sequence[SiteSnapshot], chosen: SiteSnapshot) -> list[str]:
+    """Name the swarm's newest snapshot if it is of a failed backup, because it may still restore."""
+    newest = [snapshot for snapshot in snapshots if snapshot.owner == chosen.owner][-1]
+    if newest == chosen or not newest.failed:
+        return []
+    return [f"snapshot {newest.id} has a newer state, but its backup failed. To try it, pass --snapshot {newest.id}"]
 
 
 def find_irreplaceable(
@@ -126,21 +140,22 @@ def find_irreplaceable(
     present = {
         (snapshot.name, volume): snapshot
         for snapshot in of_volumes
-        if snapshot.owner == own
+        if snapshot.owner == own and not snapshot.failed
         for volume in snapshot.volumes
     }
     backed_up = {
         key for key, candidates in present.items() if candidates.files
     }  # as in the retention, an empty one is no backup
     # As in the retention, a volume that has taken the name of another does not displace that one's snapshots.
+    # Nor does a failed backup displace a good one.
     newest = {
-        (snapshot.name, volume, snapshot.data): snapshot.id
+        (snapshot.name, volume, snapshot.data, snapshot.failed): snapshot.id
         for snapshot in of_volumes
         if snapshot.owner == swarm
         for volume in snapshot.volumes
     }
     kept: dict[str, list[str]] = {}
-    for (name, volume, _), snapshot in newest.items():
+    for (name, volume, *_), snapshot in newest.items():
         if volume not in restored.get(snapshot, ()) or (name, volume) not in backed_up:
             kept.setdefault(snapshot, []).append(f"{volume} of {name}")
     return kept

@@ -207,8 +207,8 @@ MUTATIONS = (
     Mutation(
         name="a-failed-check-passes",
         file="worker/volumes/restic.py",
-        old="if not has_links or _CHECK_FINISHED not in errors or _CHECK_ERROR.search(errors):",
-        new="if False:",
+        old='raise Upstream(f"restic check failed: ',
+        new='Upstream(f"restic check failed: ',
         loses="the data of a snapshot that was reported as good, but does not restore",
         test="tests/integration/volumes/test_backups.py::test_snapshots_are_removed_only_after_a_check_has_passed[2-2]",
         fails_with="DID NOT RAISE",

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -84,10 +85,31 @@ def hide_snapshots(location: str, parent: Path) -> Iterator[Path]:
         yield view
 
 
-def is_link_to_size(location: str, name: str, size: int) -> bool:
-    """Whether a data file is a link to a file of `size` bytes. `name` may be the beginning of its name."""
-    paths = Path(location, "data", name[:2]).glob(f"{name}*")
-    return any(path.is_symlink() and path.is_file() and path.stat().st_size == size for path in paths)
+def show_sizes_of_linked_files(location: str, view: Path) -> bool:
+    """Give each linked data file the size of its target in a view of `hide_snapshots`. Return whether there are any.
+
+    restic takes the size of a link for that of its data file, although such a file restores. A check without snapshots
+    reads no data file, so sparse files can take their place.
+    """
+    directories = _list_data_subdirectories(Path(location, "data"))
+    with_links = set(filter(_list_file_links, directories))
+    if not with_links:
+        return False
+    (view / "data").unlink()
+    (view / "data").mkdir()
+    for directory in directories:
+        place = view / "data" / directory.name
+        if directory not in with_links:
+            place.symlink_to(directory)
+            continue
+        place.mkdir()
+        for file in directory.iterdir():
+            with suppress(FileNotFoundError):  # restic reports the file if its index needs it
+                status = file.stat()
+                if stat.S_ISREG(status.st_mode):
+                    (place / file.name).touch()
+                    os.truncate(place / file.name, status.st_size)
+    return True
 
 
 def _has_complete_file(directory: Path) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import logging
 import os
 import re
 import socket
@@ -15,7 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
-from api.errors import Forbidden, Internal, InvalidArgument, Upstream
+from api.errors import Forbidden, Internal, InvalidArgument, ShoalError, Upstream
 from api.rules import backups
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
@@ -29,9 +30,13 @@ from worker.engine.reserve.usage import host_memory
 from worker.engine.runtime import bubblewrap
 from worker.volumes import localrepository, programs, sftp, watchdog
 
+log = logging.getLogger(__name__)
+
 T = TypeVar("T")
 
 TAG = "shoal"
+FAILED = "-failed"
+"""Is appended to the first tag of a failed backup's snapshot. Retention, and earlier releases, then pass it by."""
 LOCK_WAIT_S = 35 * 60
 """restic takes another host's lock for stale after 30 minutes."""
 LOCK_RETRY_S = 5.0
@@ -47,11 +52,8 @@ _DAMAGED = re.compile(
     re.IGNORECASE,
 )
 """restic also says "repository contains errors" if it could not download a file. These reasons show damage."""
-_WRONG_SIZE = re.compile(r"pack (\w+): unexpected file size.*expected (\d+)")
-_CHECK_ERROR = re.compile(r"^(?:error\b|pack \w+: (?!not referenced))", re.MULTILINE)
 _CHECK_OUTPUT_BYTES = 64 << 20
-"""A check prints a line for each linked data file, and any of its lines may show damage."""
-_CHECK_FINISHED = "repository contains errors"
+"""A check prints a line for each faulty data file, and any of its lines may show damage."""
 REPAIR = "run restic repair index (before restic 0.16, rebuild-index), and back up again"
 """restic stores nothing that its index has. This removes lost files from it, so their content is stored again."""
 _MISSING = "Is there a repository at the following location?"
@@ -65,7 +67,7 @@ _WRONG_PASSWORD = "wrong password or no key found"
 _NO_SESSION = "unable to start the sftp session"
 _READING = ("cat", "dump", "restore", "snapshots", "stats")
 """The commands that write nothing to a repository, if they take no lock."""
-_WITHOUT_DATA_FILES = ("cat", "init", "snapshots", "unlock")
+_WITHOUT_DATA_FILES = ("cat", "init", "snapshots", "tag", "unlock")
 """The commands that read no file below `data`, as they are used here."""
 _CAPABILITIES = {
     "backup": ("DAC_OVERRIDE", "FOWNER", "SYS_ADMIN"),
@@ -82,6 +84,8 @@ class ListedSnapshot(msgspec.Struct):
     hostname: str = ""
     paths: list[str] = []
     tags: list[str] = []
+    original: str = ""
+    """Its first ID, if its tags were changed."""
 
 
 class _Config(msgspec.Struct):
@@ -178,13 +182,15 @@ class Restic:
             [_format_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())]
         )
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
-        summary = await self._make_snapshot([*options, "--", *contents.volumes], directory)
-        if summary.total_files_processed != contents.files:
-            raise Internal(f"restic stored {summary.total_files_processed} of {contents.files} files")
-        return summary.snapshot_id[:8]
+        return await self._make_snapshot(TAG, [*options, "--", *contents.volumes], directory, contents.files)
 
-    async def _make_snapshot(self, arguments: Sequence[str], directory: Path) -> Summary:
-        """Every backup goes through here. A local repository is checked, because a part of it can be unmounted."""
+    async def _make_snapshot(
+        self, tag: str, arguments: Sequence[str], directory: Path, files: int | None = None
+    ) -> str:
+        """Every backup goes through here. A local repository is checked, because a part of it can be unmounted.
+
+        `tag`: that of its kind of snapshots. `files`: how many it must have. Returns its ID.
+        """
         is_local = self._location.startswith("/")
         if is_local:
             check_data = functools.partial(localrepository.check_data_is_present, self._location)
@@ -193,51 +199,58 @@ class Restic:
         summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
         if not summary.snapshot_id:
             raise Internal("restic did not report a snapshot")
-        # After the backup, because the snapshot may not need a missing file, and is then worth having.
-        if is_local:
-            await self._check_index(summary.snapshot_id[:8])
-        return summary
+        try:
+            if files is not None and summary.total_files_processed != files:
+                raise Internal(f"restic stored {summary.total_files_processed} of {files} files")
+            # After the backup, because the snapshot may not need a missing file, and is then worth having.
+            if is_local:
+                await self._check_index()
+        except ShoalError as error:
+            outcome = await self._mark_as_failed(summary.snapshot_id, tag)
+            raise type(error)(f"{outcome}: {error.message}") from None
+        return summary.snapshot_id[:8]
 
-    async def _check_index(self, snapshot: str) -> None:
+    async def _mark_as_failed(self, snapshot: str, tag: str) -> str:
+        """The snapshot stays, because it may still restore. Returns what the user must know about it."""
+        try:
+            await self._run_command(["tag", "--quiet", f"--remove={tag}", f"--add={tag}{FAILED}", snapshot], wait_s=0)
+            marked = await self._list(tag)
+        except ShoalError as error:
+            log.warning("failed to mark a snapshot as failed snapshot=%s error=%s", snapshot[:8], error.message)
+            marked = []
+        # A snapshot with other tags has another ID.
+        for listed in marked:
+            if listed.original.startswith(snapshot):
+                return f"snapshot {listed.id[:8]} may not restore, and is marked as failed"
+        return f"snapshot {snapshot[:8]} may not restore, and could not be marked as failed"
+
+    async def _check_index(self) -> None:
         """Compare the index with the names and sizes of the data files. Raises Damaged, or Upstream for other failures.
 
         restic stores nothing that its index has, so a new snapshot can depend on any file that the index names.
+        Only restic's exit status decides. Its words choose the advice.
         """
-        self._unprunable, errors = "", ""
+        errors, places = "", [self._location, Path(self._location, "data")]
         # A lock would wait for other nodes. Without one, their backups and prunes can fail a check, so it is repeated.
         for _ in range(2):
             # restic would also read the listings of all snapshots, which takes longer with each backup.
             with localrepository.hide_snapshots(self._location, self._cache) as view:
+                show_sizes = functools.partial(localrepository.show_sizes_of_linked_files, self._location, view)
+                has_links = await pathcalls.run_long(places, show_sizes)
                 words = ["check", "--quiet", "--no-lock", "--with-cache", f"--repo={view}"]
                 code, _data, output = await self._run_once(words, None)
             if not code:
+                reason = f"restic cannot prune the symbolic links below {self._location}/data"
+                self._unprunable = reason if has_links else ""
                 return
             errors += output
-        has_links, errors = await pathcalls.run(self._location, functools.partial(self._drop_errors_of_links, errors))
         if damage := programs.first_lines("\n".join(filter(_DAMAGED.search, errors.splitlines())), 1):
             raise Damaged(
-                f"the repository is damaged, so snapshot {snapshot} may not restore: {damage}. "
+                f"the repository is damaged: {damage}. "
                 f"If {self._location}/data is a mount point, mount its disk, and copy to it the files that its mount "
                 f"point hides. If the file is lost, {REPAIR}"
             )
-        if not has_links or _CHECK_FINISHED not in errors or _CHECK_ERROR.search(errors):
-            reason = programs.first_lines(errors) or f"exit code {code}"
-            raise Upstream(f"snapshot {snapshot} may not restore, because restic check failed: {reason}")
-        self._unprunable = f"restic cannot prune the symbolic links below {self._location}/data"
-
-    def _drop_errors_of_links(self, errors: str) -> tuple[bool, str]:
-        """restic takes the size of a link for that of its data file, although such a file restores. Blocking.
-
-        Returns whether there were such errors for files that have the right size, and the other errors.
-        """
-        has_links, others = False, []
-        for line in errors.splitlines():
-            wrong_size = _WRONG_SIZE.search(line)
-            if wrong_size and localrepository.is_link_to_size(self._location, wrong_size[1], int(wrong_size[2])):
-                has_links = True
-            else:
-                others.append(line)
-        return has_links, "\n".join(others)
+        raise Upstream(f"restic check failed: {programs.first_lines(errors) or f'exit code {code}'}")
 
     async def forget(self, name: str, owner: str, data: str, keep: Mapping[str, int]) -> None:
         """Only snapshots of the same owner and the same volumes: those of empty volumes must not displace the ones with
@@ -254,10 +267,12 @@ class Restic:
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
-        snapshots = decoded_output(
-            await self._run_command(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[ListedSnapshot]
-        )
-        return sorted(map(_to_snapshot, snapshots), key=lambda snapshot: snapshot.time)
+        return sorted(map(_to_snapshot, await self._list(TAG)), key=lambda snapshot: snapshot.time)
+
+    async def _list(self, tag: str) -> list[ListedSnapshot]:
+        """Also those of failed backups. With two options, restic lists the snapshots that have either tag."""
+        data = await self._run_command(["snapshots", "--json", "--no-lock", f"--tag={tag}", f"--tag={tag}{FAILED}"])
+        return decoded_output(data, list[ListedSnapshot])
 
     async def size(self, snapshot: str) -> int:
         return decoded_output(
@@ -408,6 +423,7 @@ def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
         size=-1 if size is None else size,
         digests={name.removeprefix(_DIGEST): value for name, value in tags.items() if name.startswith(_DIGEST)},
         origins={name.removeprefix(_ORIGIN): value for name, value in tags.items() if name.startswith(_ORIGIN)},
+        failed=TAG + FAILED in snapshot.tags,
     )
 
 

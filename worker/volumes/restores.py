@@ -94,10 +94,11 @@ def describe_previous(snapshots: Sequence[Snapshot], failed: Snapshot) -> str:
     It must be of the same volumes, because `--snapshot` also restores other data that only has the same name.
     """
     for snapshot in reversed(snapshots[: snapshots.index(failed)]):
-        if (snapshot.name, snapshot.owner, snapshot.data) == (failed.name, failed.owner, failed.data):
+        is_same = (snapshot.name, snapshot.owner, snapshot.data) == (failed.name, failed.owner, failed.data)
+        if is_same and not snapshot.failed:
             taken = datetime.fromtimestamp(snapshot.time // NS, UTC)
             return f"To restore the one before it, of {taken:%Y-%m-%d %H:%M} UTC, pass --snapshot {snapshot.id}"
-    return "These volumes have no earlier snapshot; shoal volume backups lists all others"
+    return "These volumes have no earlier snapshot of a successful backup; shoal volume backups lists all others"
 
 
 async def replace_volumes(local: LocalVolumes, restored: dict[str, str], generation: int) -> list[str]:

@@ -157,7 +157,8 @@ def list_snapshots(client: Client, args: argparse.Namespace) -> str:
     for snapshot in snapshots:
         services = "" if snapshot.services is None else str(snapshot.services)
         moment = output.format_time(snapshot.time)
-        rows.append((snapshot.id, moment, snapshot.swarm, str(snapshot.term), snapshot.restored_from, services))
+        name = f"{snapshot.id} (failed)" if snapshot.failed else snapshot.id
+        rows.append((name, moment, snapshot.swarm, str(snapshot.term), snapshot.restored_from, services))
     return output.format_table(rows)
 
 

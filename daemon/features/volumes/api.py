@@ -38,6 +38,7 @@ from daemon.features.volumes.snapshotchoice import MANUAL
 from daemon.swarm.node import SwarmMember
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
+from manager.data.failedbackups import describe_skipped
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
 from manager.labels.definitions import is_replicated
@@ -358,7 +359,7 @@ class VolumeApi:
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
         result = await self._query_node(view, node_id, Query(repository=_resolve_repository(view, body), restore=order))
         return Restored(
-            snapshot=_to_snapshot_view(view, snapshot),
+            snapshot=_to_snapshot_view(view, snapshot, "" if body.snapshot else describe_skipped(snapshots, snapshot)),
             node=node,
             volumes=[name if name in replaced else new for name, new in names.items()],
             set_aside=result.set_aside,
@@ -437,4 +438,5 @@ def _to_snapshot_view(view: View | None, snapshot: Snapshot, warning: str = "") 
         size=snapshot.size,
         files=snapshot.files,
         warning=warning,
+        failed=snapshot.failed,
     )

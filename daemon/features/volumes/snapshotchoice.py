@@ -11,6 +11,7 @@ from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import BackupBody
 from manager.data import origins
+from manager.data.failedbackups import without_failed
 from manager.store.view import View
 from manager.volumes.requests import is_scaled_away
 
@@ -62,7 +63,9 @@ def choose_member(view: View, snapshots: Sequence[Snapshot], body: BackupBody) -
     It is 0 if there is none."""
     swarm = _own_swarm(view, snapshots)
     matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(body.snapshot[:8])]
-    newest = max(matching, key=lambda snapshot: (snapshot.owner == swarm, snapshot.time), default=None)
+    newest = max(
+        matching, key=lambda snapshot: (snapshot.owner == swarm, not snapshot.failed, snapshot.time), default=None
+    )
     return 0 if newest is None else slot_of(newest, body, backup_names(view, body.name)) or 0
 
 
@@ -81,6 +84,8 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     Raises Conflict if the service would be restarted on other data that only has the same name.
     """
     swarm = _own_swarm(view, snapshots)
+    if not body.snapshot:
+        snapshots = without_failed(snapshots)
     candidates = _select_candidates(snapshots, body, swarm, node, _snapshots_of_removed_slots(view, body, snapshots))
     newest = candidates[-1]
     service = view.service_named(body.name) if view is not None else None

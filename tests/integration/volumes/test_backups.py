@@ -308,10 +308,46 @@ async def test_snapshots_are_removed_only_after_a_check_has_passed(
         return await run_program(argv, *arguments, **options)
 
     monkeypatch.setattr(programs, "output", output)
-    failure = pytest.raises(Upstream, match="may not restore, because restic check failed: exit code 137")
+    failure = pytest.raises(Upstream, match="is marked as failed: restic check failed: exit code 137")
     with failure if killed_checks == 2 else contextlib.nullcontext():
         await node.backups.run(order(location, keep={"last": 1}))
     assert len(await snapshots(node, location)) == snapshots_left
+
+
+async def test_a_failed_backup_is_marked_displaces_no_good_snapshot_and_can_be_restored(node, location, tmp_path):
+    file = (await volume(node)) / "file"
+    file.write_bytes(os.urandom(100_000))
+    good = await node.backups.run(order(location))
+    lost = max(location.glob("data/*/*"), key=lambda path: path.stat().st_size)
+    lost.rename(tmp_path / "lost")
+    file.write_text("second")
+    with pytest.raises(Damaged) as caught:
+        await node.backups.run(order(location))
+    (failed,) = (snapshot.id for snapshot in await snapshots(node, location) if snapshot.failed)
+    assert caught.value.message.startswith(f"snapshot {failed} may not restore, and is marked as failed")
+
+    (tmp_path / "lost").rename(lost)
+    last = await node.backups.run(order(location, keep={"last": 2}))
+    assert {snapshot.id for snapshot in await snapshots(node, location)} == {good.snapshot, failed, last.snapshot}
+    file.unlink()
+    await restore(node, location, failed)
+    assert (node.local.store.data("data") / "file").read_text() == "second"
+
+
+async def test_a_check_of_linked_files_fails_whatever_the_words_of_its_error(node, location, tmp_path, monkeypatch):
+    ((await volume(node)) / "file").write_text("data")
+    await node.backups.run(order(location))
+    disk = (location / "data").rename(tmp_path / "disk")
+    shutil.copytree(disk, location / "data", copy_function=os.symlink)
+    run_program = programs.output
+
+    async def output(argv, *arguments, **options):
+        code, data, errors = await run_program(argv, *arguments, **options)
+        return (1, data, f"{errors}a new kind of fault\n") if "check" in argv else (code, data, errors)
+
+    monkeypatch.setattr(programs, "output", output)
+    with pytest.raises(Upstream, match="restic check failed: a new kind of fault"):
+        await node.backups.run(order(location))
 
 
 async def test_an_emptied_data_file_fails_backups_and_restores_whose_advice_then_works(node, location):

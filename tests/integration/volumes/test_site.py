@@ -210,8 +210,9 @@ async def test_a_backup_to_a_repository_that_has_lost_a_data_file_fails_and_remo
     site = await sites("site")
     await site.set(location, keep="last=1")
     min(location.glob("data/*/*")).unlink()
-    assert "the repository is damaged" in (await site.back_up()).error
-    assert len(listed(location)) == 2
+    assert "is marked as failed: the repository is damaged" in (await site.back_up()).error
+    assert [snapshot.failed for snapshot in await site.api().snapshots(SiteSource())] == [False, True]
+    assert len(listed(location, "--tag=shoal-site")) == 1, "retention must not count the failed one"
 
 
 async def test_a_build_that_no_node_has_is_a_fault_of_the_backup_and_of_the_restore(sites, location):

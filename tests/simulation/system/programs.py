@@ -100,8 +100,9 @@ class Repository:
             case "backup":
                 return self._back_up(directory, arguments, options)
             case "snapshots":
-                tags = set(options["tag"].split(","))
-                return _printed([vars(found) | {"files": None} for found in self.snapshots if tags <= set(found.tags)])
+                lists = [set(word.removeprefix("--tag=").split(",")) for word in words if word.startswith("--tag=")]
+                matching = [found for found in self.snapshots if any(tags <= set(found.tags) for tags in lists)]
+                return _printed([vars(found) | {"files": None} for found in matching])
             case "dump":
                 return 0, self._snapshot(arguments[0]).files[arguments[1].removeprefix("/")].encode("latin-1"), ""
             case "restore":

@@ -191,6 +191,22 @@ def test_the_key_chooses_among_the_sites_of_a_repository():
             snapshots.choose_snapshot([old, successor, rival, successor._replace(id="7", time=6)], "key")
 
 
+def test_a_failed_backup_of_the_site_is_chosen_only_by_its_id_or_if_its_swarm_has_no_other():
+    good, failed = SiteSnapshot("1", 1, "old", "key"), SiteSnapshot("2", 2, "old", "key", failed=True)
+    assert snapshots.choose_snapshot([good, failed], "key") == good
+    assert snapshots.choose_snapshot([good, failed], "key", "2") == failed
+    assert "--snapshot 2" in snapshots.describe_skipped([good, failed], good)[0]
+    assert snapshots.describe_skipped([good, failed], failed) == []
+    successor = SiteSnapshot("3", 3, "new", "key", ("old",), failed=True)
+    assert snapshots.choose_snapshot([good, successor], "key") == successor
+
+
+def test_a_failed_backup_is_no_reason_to_forget_a_good_one():
+    good = Snapshot(id="good", name="db.1", time=1, volumes=["data"], owner="old")
+    failed, own = replace(good, id="failed", failed=True), replace(good, id="own", owner="new", failed=True)
+    assert "good" in snapshots.find_irreplaceable([good, failed, own], "old", "new", {"good": ["data"]})
+
+
 def test_a_volume_comes_from_this_site_also_if_another_has_a_newer_snapshot_of_that_name():
     def snapshot(owner, time, name="db.1"):
         return Snapshot(id=f"{owner}{time}", name=name, time=time, volumes=["data"], owner=owner)

@@ -14,6 +14,7 @@ from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
 from daemon.features.volumes.snapshotchoice import MANUAL, choose
+from manager.data.failedbackups import describe_skipped
 from worker.volumes.restores import describe_previous
 
 SLOTS = {1: SlotStatus(created_at=1), 2: SlotStatus(created_at=2, removed_at=3)}
@@ -48,6 +49,19 @@ def test_snapshots_of_this_swarm_come_before_those_of_another() -> None:
 def test_a_replica_without_snapshots_is_named_because_others_may_have_some() -> None:
     with pytest.raises(NotFound, match="no snapshot of replica 3 of db"):
         choose(None, [], BackupBody(name="db", slot=3), "w1")
+
+
+def test_a_failed_backup_is_restored_only_by_its_id_or_if_the_data_has_no_other() -> None:
+    good = Snapshot(id="good", name="db", time=1, volumes=["data"], owner=MANUAL, data="a")
+    failed = replace(good, id="bad", time=2, failed=True)
+    assert choose(None, [good, failed], BackupBody(name="db"), "w1") == good
+    assert "--snapshot bad" in describe_skipped([good, failed], good)
+    assert choose(None, [good, failed], BackupBody(name="db", snapshot="bad"), "w1") == failed
+    assert choose(None, [replace(good, data="earlier"), failed], BackupBody(name="db"), "w1") == failed
+
+    later = replace(good, id="later", time=3)
+    assert not describe_skipped([good, failed, later], later)
+    assert describe_previous([good, failed, later], later).endswith("--snapshot good")
 
 
 def test_a_failed_restore_names_the_previous_snapshot_of_the_same_data_only() -> None:
