@@ -37,8 +37,9 @@ T = TypeVar("T")
 TAG = "shoal"
 FAILED = "-failed"
 """Is appended to the first tag of a failed backup's snapshot. Retention, and earlier releases, then pass it by."""
+LOCK_EXPIRY_S = 30 * 60
+"""restic takes any lock for stale after this time."""
 LOCK_WAIT_S = 35 * 60
-"""restic takes another host's lock for stale after 30 minutes."""
 LOCK_RETRY_S = 5.0
 LOCKING_S = 30.0
 OPEN_S = 120.0
@@ -90,6 +91,12 @@ class ListedSnapshot(msgspec.Struct):
 
 class _Config(msgspec.Struct):
     id: str
+
+
+class _Lock(msgspec.Struct):
+    time: str
+    hostname: str = ""
+    pid: int = 0
 
 
 class Summary(msgspec.Struct):
@@ -230,7 +237,7 @@ class Restic:
         restic stores nothing that its index has, so a new snapshot can depend on any file that the index names.
         Only restic's exit status decides. Its words choose the advice.
         """
-        errors, places = "", [self._location, Path(self._location, "data")]
+        errors, places = "", [Path(self._location), Path(self._location, "data")]
         # A lock would wait for other nodes. Without one, their backups and prunes can fail a check, so it is repeated.
         for _ in range(2):
             # restic would also read the listings of all snapshots, which takes longer with each backup.
@@ -302,7 +309,7 @@ class Restic:
             lock = _lock_in(errors)
             if wait_s and self._show is not None:
                 await self._show(lock)
-            await self._run_once(["unlock"], None)  # removes only stale locks
+            await self._remove_stale_locks()
             async with run_alongside(self._note_lock_acquired_after(wait_s)):
                 code, data, errors = await self._run_once(words, directory)
         if code and words[0] == "check" and _DAMAGED.search(errors):
@@ -310,6 +317,19 @@ class Restic:
         if code:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")
         return data
+
+    async def _remove_stale_locks(self) -> None:
+        """restic tests a recent lock of this host by sending SIGHUP to its process. After a power loss, another program
+        can have that ID, and the signal would end it. Such a lock has to expire first."""
+        code, names, _ = await self._run_once(["list", "--quiet", "--no-lock", "locks"], None)
+        if code:
+            return
+        for name in names.decode().split():
+            code, data, _ = await self._run_once(["cat", "--quiet", "--no-lock", "--", "lock", name], None)
+            # restic sends no signal for a lock that has gone or that it cannot read.
+            if not code and _names_another_program(decoded_output(data, _Lock)):
+                return
+        await self._run_once(["unlock"], None)
 
     async def _note_lock_acquired_after(self, wait_s: float) -> None:
         """A command that still runs after this time has got its lock."""
@@ -425,6 +445,16 @@ def _to_snapshot(snapshot: ListedSnapshot) -> Snapshot:
         origins={name.removeprefix(_ORIGIN): value for name, value in tags.items() if name.startswith(_ORIGIN)},
         failed=TAG + FAILED in snapshot.tags,
     )
+
+
+def _names_another_program(lock: _Lock) -> bool:
+    age_s = datetime.now(UTC).timestamp() - parse_time(lock.time) / NS
+    if lock.hostname != socket.gethostname() or age_s > LOCK_EXPIRY_S:
+        return False
+    try:
+        return not Path(f"/proc/{lock.pid}/comm").read_bytes().startswith(b"restic")
+    except (FileNotFoundError, ProcessLookupError):
+        return False
 
 
 def _lock_in(errors: str) -> str:

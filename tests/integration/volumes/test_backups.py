@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 from base64 import b64decode, b64encode
 from datetime import UTC, datetime
@@ -178,11 +179,11 @@ async def test_the_error_for_a_stored_location_shows_no_part_of_its_password(nod
     assert "hunter" not in str(caught.value)
 
 
-def lock(location, master, *, exclusive):
+def lock(location, master, *, exclusive, **others):
     """As a restic on another host leaves it when that host dies."""
     fields = {"time": datetime.now(UTC).isoformat(), "exclusive": exclusive, "hostname": "dead-host", "pid": 4711}
     keys = [b64decode(encoded) for encoded in (master["mac"]["k"], master["mac"]["r"], master["encrypt"])]
-    store(location / "locks", encrypted(keys[0] + keys[1], keys[2], json.dumps(fields).encode()))
+    store(location / "locks", encrypted(keys[0] + keys[1], keys[2], json.dumps(fields | others).encode()))
 
 
 async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(node, location, template):
@@ -196,6 +197,17 @@ async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(n
     shown = asyncio.Queue()
     async with run_alongside(node.backups.run(order(location), Observer(waiting=shown.put))):
         assert "locked exclusively by PID 4711 on dead-host" in await shown.get()
+
+
+async def test_a_lock_from_before_a_power_loss_ends_no_program_that_now_has_its_id(node, location, template):
+    ((await volume(node)) / "file").write_text("data")
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as program:
+        lock(location, template[1], exclusive=False, hostname=socket.gethostname(), pid=program.pid)
+        made = await node.backups.run(order(location, keep={"last": 1}))
+        assert program.poll() is None
+        assert f"PID {program.pid}" in made.notice
+    made = await node.backups.run(order(location, keep={"last": 1}))
+    assert made.notice == "", "a lock without a process is removed at once"
 
 
 async def test_restic_sees_only_its_directories_and_a_restore_cannot_change_the_repository(
