@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 import time
 
 import pytest
 import yaml
 
 from lab import swarm
+from lab.network import REGISTRY
 from lab.paths import ROOT
 from tests.failures import LimitExceeded
 from tests.site.owner import HOSTS, prepare_example, read_commands
 from tests.site.patroni import GUIDE, RECOVERY_DEADLINE_S, Cluster
-from tests.site.undo import undo_mistake
+from tests.site.undo import follow_section, open_past
+from tests.support import alertreceiver
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(2400)]
@@ -149,10 +152,17 @@ def reboot_all_hosts(cluster, primary):
         labels = json.loads(cluster.lab.docker(host, "node", "inspect", "--format={{json .Spec.Labels}}", host))
         return re.findall(r"\w+", labels.get("shoal.ssh.stopping", ""))
 
-    reserved = {}
-    cluster.owner.reboot_all(lambda host: reserved.update({host: list_reserved(host)}))
+    def note_members(host):
+        running[host] = [service for service in ("db", "etcd") if cluster.find_container(host, service)]
+        reserved[host] = list_reserved(host)
+
+    # The host of `writes` is drained, which stops its members first. The primary's host must reboot without a drain.
+    cluster.owner.run(f"docker service update --quiet --constraint-add node.hostname!={primary} pg_writes")
+    running, reserved = {}, {}
+    cluster.owner.reboot_all(note_members)
+    assert running[primary] == ["db", "etcd"]
     for host in HOSTS:
-        assert len(reserved[host]) == 2, "the members of db and etcd must be reserved before the host shuts down"
+        assert len(reserved[host]) >= len(running[host]), "members must be reserved before their host shuts down"
         assert list_reserved(host) == []
 
 
@@ -201,49 +211,113 @@ def test_writes_resume_after_a_power_loss_during_a_bulk_write(cluster, capsys):
 def test_a_mistake_is_undone_with_a_backup_from_before_a_full_disk_and_a_crash(owner, capsys):
     make_disks_small(owner.lab)
     cluster = deploy(owner)
+    assert "missing files: 0" in check_wal(owner)
     owner.run("shoal volume backup pg_db")
     faults = (fill_the_disk_of_the_primary, fill_the_disk_of_the_primary_with_wal, crash_the_primary)
     apply_faults(cluster, capsys, *faults, limit_s=REPAIR_LIMIT_S)
-    delete_rows_and_undo_it(cluster)
+    make_mistakes_and_undo_them(cluster)
+    assert "missing files: 0" in check_wal(owner), "the members have all WAL, although of several timelines"
 
 
-def delete_rows_and_undo_it(cluster):
-    owner = cluster.owner
+def make_mistakes_and_undo_them(cluster):
+    owner, primary = cluster.owner, cluster.wait_for_all_members()
+
+    def run_as_app(sql):
+        rows = cluster.query(primary, f"SET ROLE app; {sql}")
+        assert rows is not None, sql
+        return rows[1:]
+
+    run_as_app("CREATE TABLE orders (id serial PRIMARY KEY, state text)")
+    run_as_app("INSERT INTO orders (state) VALUES ('new'), ('paid'), ('new')")
     before = set(cluster.read_acknowledged())
     moment = time.time()
     cluster.wait_for_writes()
-    primary = cluster.wait_for_all_members()
     # The writers' rows since that moment are in no copy, so the mistake must spare them.
     rows = ", ".join(f"'{row}'" for row in before)
-    assert cluster.query(primary, f"DELETE FROM entries WHERE id IN ({rows})") == ["DELETE", str(len(before))]
+    assert run_as_app(f"DELETE FROM entries WHERE id IN ({rows})") == ["DELETE", str(len(before))]
+    run_as_app("UPDATE orders SET state = 'WRONG'")
+    run_as_app("UPDATE orders SET state = 'sent' WHERE id = 3; INSERT INTO orders (state) VALUES ('later')")
     cluster.wait_for_writes()
-    undo_mistake(owner, moment, service="pg_db", table="entries")
+
+    with open_past(owner, moment, service="pg_db"):
+        follow_section(owner, "Copy the rows back", table="entries")
+        follow_section(owner, "Revert a wrong UPDATE")
+        assert run_as_app("SELECT state FROM orders ORDER BY id") == ["new", "paid", "sent", "later"]
+
+        run_as_app("DROP TABLE orders")
+        follow_section(owner, "Restore a dropped table")
+        run_as_app("INSERT INTO orders (state) VALUES ('next')")
+        assert run_as_app("SELECT state FROM orders ORDER BY id") == ["new", "paid", "new", "next"]
     cluster.assert_stored(cluster.read_acknowledged())
 
+
+def check_wal(owner):
+    """Runs the job now, and returns what it has found."""
+
+    def read_results():
+        return set(re.findall(r".*of wal_keep_size.*", owner.run("shoal logs --timestamps pg_check-wal")))
+
+    earlier = read_results()
     owner.run("docker service update --detach --force pg_check-wal")
-    until(lambda: "% of wal_keep_size" in owner.run("shoal logs pg_check-wal"), what="the job", interval_s=1)
+    return min(until(lambda: read_results() - earlier or None, what="the job", interval_s=2))
 
 
-def test_a_database_without_a_primary_is_an_outage(cluster, capsys):
+def add_receiver(owner):
+    """Returns a function that lists the problems which the receiver has got with a status."""
+    messages = owner.home / "alerts"
+    messages.touch()
+    # It ends with its host.
+    receiver = f"{sys.executable} {alertreceiver.__file__} 8099 {messages}"
+    run_on_host(owner.lab, "registry", f"setsid {receiver} >/dev/null 2>&1 &")
+    until(lambda: owner.lab.run("m1", "curl", "-s", f"{REGISTRY}:8099").returncode == 0, what="the receiver")
+    owner.run(f"echo http://{REGISTRY}:8099/hook | shoal alerts add hook -")
+
+    def list_received(status):
+        received = map(json.loads, messages.read_text().split("\n")[:-1])
+        return [problem for message in received if message["Status"] == status for problem in message["Problems"]]
+
+    return list_received
+
+
+def lose_a_wal_file(cluster, primary):
+    """On all members, once none of them needs it for itself."""
+    (name,) = cluster.query(primary, "SELECT pg_walfile_name(pg_current_wal_lsn())")
+    assert cluster.query(primary, "SELECT pg_switch_wal(); CHECKPOINT") is not None
+    cluster.wait_for_writes()
+    cluster.assert_stored(cluster.read_acknowledged())
+    for host in HOSTS:
+        assert cluster.query(host, "CHECKPOINT") is not None
+        cluster.lab.docker(host, "exec", cluster.find_container(host), "rm", f"/data/postgres/pg_wal/{name}")
+
+
+def test_lost_wal_and_a_database_without_a_primary_are_sent_as_alerts(cluster, capsys):
     owner, primary = cluster.owner, cluster.wait_for_all_members()
+    list_received = add_receiver(owner)
 
-    def find_outages():
-        problems = json.loads(owner.run("shoal alerts --json || true"))["Problems"]
-        return [
-            problem["What"] for problem in problems if (problem["Severity"], problem.get("Level")) == ("fault", "down")
-        ]
+    def wait_for_message(status, service):
+        return until(
+            lambda: next((problem for problem in list_received(status) if service in problem["What"]), None),
+            what=f"the message that {service} is {status}",
+            timeout_s=RECOVERY_DEADLINE_S,
+            interval_s=1,
+        )
 
-    assert find_outages() == []
+    assert "missing files: 0" in check_wal(owner)
+    assert list_received("firing") == []
+    lose_a_wal_file(cluster, primary)
+    assert "missing files: 1" in check_wal(owner)
+    wait_for_message("firing", "pg_check-wal")
+
     owner.run("shoal exec pg_db -- patronictl pause --wait")
     cluster.lab.docker(primary, "exec", cluster.find_container(primary), "pg_ctl", "stop", "-D", "/data/postgres")
     start = time.time()
-    (outage,) = until(lambda: find_outages() or None, what="an outage", timeout_s=RECOVERY_DEADLINE_S, interval_s=5)
-    assert "pg_writes" in outage
+    outage = wait_for_message("firing", "pg_writes")
     with capsys.disabled():
-        print(f"\n{outage}: after {time.time() - start:.0f} s")
+        print(f"\n{outage['What']}: received after {time.time() - start:.0f} s")
+    assert outage["Level"] == "down"
     owner.run("shoal exec pg_db -- patronictl resume")
     cluster.wait_for_writes()
-    until(lambda: not find_outages(), what="the end of the outage", timeout_s=RECOVERY_DEADLINE_S, interval_s=5)
+    wait_for_message("resolved", "pg_writes")
 
 
 def test_an_update_and_reboots_keep_a_majority_of_the_members(cluster, capsys):

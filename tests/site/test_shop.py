@@ -8,8 +8,7 @@ import time
 import pytest
 
 from tests.site.owner import prepare_example, read_commands
-from tests.site.undo import GUIDE as UNDO_GUIDE
-from tests.site.undo import undo_mistake
+from tests.site.undo import follow_section, open_past
 from tests.support.https import Pebble, get, no_failed_request, wait_served
 from tests.support.waiting import until
 
@@ -43,6 +42,12 @@ def roots(owner, tmp_path):
 def follow_readme(owner, heading):
     (commands,) = read_commands("examples/shop/README.md", heading)
     return owner.run(commands)
+
+
+def replace_project_with_clone(owner):
+    owner.run("git init -q; git add -A; git -c user.name=owner -c user.email=owner@example.com commit -qm Shop")
+    owner.run("cd ..; mv project original; git clone -q original project")
+    assert not [*owner.project.glob("*_password.txt"), *owner.project.glob(".env")]
 
 
 def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(owner, roots):
@@ -83,16 +88,19 @@ def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(
     moment = time.time()
     assert "DELETE 2" in owner.run("shoal exec shop_db -- psql -U postgres -c 'DELETE FROM orders'")
     assert "Order 3 is" in owner.run(order)
-    (fetch_password,) = read_commands(UNDO_GUIDE, "Fetch the password")
-    owner.run(fetch_password)
-    with no_failed_request(lab, ["m2"], HOST, roots, method="GET", interval_s=0.5):
-        undo_mistake(owner, moment, service="shop_db", table="orders")
+    replace_project_with_clone(owner)
+    follow_section(owner, "Fetch the password")
+    with (
+        no_failed_request(lab, ["m2"], HOST, roots, method="GET", interval_s=0.5),
+        open_past(owner, moment, service="shop_db"),
+    ):
+        follow_section(owner, "Copy the rows back")
     owner.run("rm db_password.txt")
     assert [read_page(f"/orders/{number}") for number in (1, 2, 3)] == [
         f"Order {number} is confirmed.\n" for number in (1, 2, 3)
     ]
     owner.run("docker service update --detach --force shop_check-wal")
-    until(lambda: "% of wal_keep_size" in owner.run("shoal logs shop_check-wal"), what="the job", interval_s=1)
+    until(lambda: "missing files: 0" in owner.run("shoal logs shop_check-wal"), what="the job", interval_s=1)
 
     owner.run("shoal volume backup shop_db; shoal site backup")
     owner.restore_on_new_hosts()
