@@ -44,6 +44,8 @@ services:
       interval: 10s
       timeout: 15s
       retries: 6
+    deploy:
+      update_config: {order: start-first} # otherwise each drain of its node warns of an outage
 
   # Fails if WAL is missing, or the database writes more of it between two backups than it keeps.
   check-wal:
