@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 from base64 import b64decode, b64encode
 from datetime import UTC, datetime
@@ -178,11 +179,11 @@ async def test_the_error_for_a_stored_location_shows_no_part_of_its_password(nod
     assert "hunter" not in str(caught.value)
 
 
-def lock(location, master, *, exclusive):
+def lock(location, master, *, exclusive, **others):
     """As a restic on another host leaves it when that host dies."""
     fields = {"time": datetime.now(UTC).isoformat(), "exclusive": exclusive, "hostname": "dead-host", "pid": 4711}
     keys = [b64decode(encoded) for encoded in (master["mac"]["k"], master["mac"]["r"], master["encrypt"])]
-    store(location / "locks", encrypted(keys[0] + keys[1], keys[2], json.dumps(fields).encode()))
+    store(location / "locks", encrypted(keys[0] + keys[1], keys[2], json.dumps(fields | others).encode()))
 
 
 async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(node, location, template):
@@ -196,6 +197,17 @@ async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(n
     shown = asyncio.Queue()
     async with run_alongside(node.backups.run(order(location), Observer(waiting=shown.put))):
         assert "locked exclusively by PID 4711 on dead-host" in await shown.get()
+
+
+async def test_a_lock_from_before_a_power_loss_ends_no_program_that_now_has_its_id(node, location, template):
+    ((await volume(node)) / "file").write_text("data")
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as program:
+        lock(location, template[1], exclusive=False, hostname=socket.gethostname(), pid=program.pid)
+        made = await node.backups.run(order(location, keep={"last": 1}))
+        assert program.poll() is None
+        assert f"PID {program.pid}" in made.notice
+    made = await node.backups.run(order(location, keep={"last": 1}))
+    assert made.notice == "", "a lock without a process is removed at once"
 
 
 async def test_restic_sees_only_its_directories_and_a_restore_cannot_change_the_repository(
@@ -308,10 +320,46 @@ async def test_snapshots_are_removed_only_after_a_check_has_passed(
         return await run_program(argv, *arguments, **options)
 
     monkeypatch.setattr(programs, "output", output)
-    failure = pytest.raises(Upstream, match="may not restore, because restic check failed: exit code 137")
+    failure = pytest.raises(Upstream, match="is marked as failed: restic check failed: exit code 137")
     with failure if killed_checks == 2 else contextlib.nullcontext():
         await node.backups.run(order(location, keep={"last": 1}))
     assert len(await snapshots(node, location)) == snapshots_left
+
+
+async def test_a_failed_backup_is_marked_displaces_no_good_snapshot_and_can_be_restored(node, location, tmp_path):
+    file = (await volume(node)) / "file"
+    file.write_bytes(os.urandom(100_000))
+    good = await node.backups.run(order(location))
+    lost = max(location.glob("data/*/*"), key=lambda path: path.stat().st_size)
+    lost.rename(tmp_path / "lost")
+    file.write_text("second")
+    with pytest.raises(Damaged) as caught:
+        await node.backups.run(order(location))
+    (failed,) = (snapshot.id for snapshot in await snapshots(node, location) if snapshot.failed)
+    assert caught.value.message.startswith(f"snapshot {failed} may not restore, and is marked as failed")
+
+    (tmp_path / "lost").rename(lost)
+    last = await node.backups.run(order(location, keep={"last": 2}))
+    assert {snapshot.id for snapshot in await snapshots(node, location)} == {good.snapshot, failed, last.snapshot}
+    file.unlink()
+    await restore(node, location, failed)
+    assert (node.local.store.data("data") / "file").read_text() == "second"
+
+
+async def test_a_check_of_linked_files_fails_whatever_the_words_of_its_error(node, location, tmp_path, monkeypatch):
+    ((await volume(node)) / "file").write_text("data")
+    await node.backups.run(order(location))
+    disk = (location / "data").rename(tmp_path / "disk")
+    shutil.copytree(disk, location / "data", copy_function=os.symlink)
+    run_program = programs.output
+
+    async def output(argv, *arguments, **options):
+        code, data, errors = await run_program(argv, *arguments, **options)
+        return (1, data, f"{errors}a new kind of fault\n") if "check" in argv else (code, data, errors)
+
+    monkeypatch.setattr(programs, "output", output)
+    with pytest.raises(Upstream, match="restic check failed: a new kind of fault"):
+        await node.backups.run(order(location))
 
 
 async def test_an_emptied_data_file_fails_backups_and_restores_whose_advice_then_works(node, location):

@@ -66,6 +66,22 @@ def test_a_primary_hands_over_once_each_time_that_its_disk_fills(run):
     assert hands_over(0)
 
 
+def test_a_standby_is_not_restarted_because_its_primary_keeps_crashing(run, tmp_path):
+    def is_healthy(primary_started):
+        curl = f"""case "$*" in
+            */liveness) exit 0;;
+            *db-2:8008/primary) echo '{{"state": "running", "postmaster_start_time": "{primary_started}"}}';;
+            *) exit 22;;
+        esac"""
+        return not run("bin/check-patroni", curl=curl, psql="", **{"hand-over-if-full": ""}).returncode
+
+    (tmp_path / "tmp/joined").touch()
+    assert is_healthy("14:00:00")
+    assert is_healthy("14:00:07")
+    assert not is_healthy("14:00:07")
+    assert is_healthy("14:00:20")
+
+
 def test_the_service_for_writes_is_healthy_only_if_its_commit_succeeds(run):
     services = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]
     _, script = services["writes"]["healthcheck"]["test"]
@@ -76,8 +92,11 @@ def test_the_service_for_writes_is_healthy_only_if_its_commit_succeeds(run):
     assert passed.stdout[passed.stdout.index("host=") :] in guide
 
 
-@pytest.mark.parametrize(("psql", "passes"), [("echo 74", True), ("echo 75", False), ("exit 2", False)])
-def test_the_job_for_the_wal_fails_before_a_day_no_longer_fits(run, psql, passes):
+@pytest.mark.parametrize(
+    ("psql", "passes"),
+    [("echo 74 0", True), ("echo 75 0", False), ("echo 0 1", False), ("exit 2", False), ("true", False)],
+)
+def test_the_job_for_the_wal_fails_if_a_file_is_missing_or_before_a_day_no_longer_fits(run, psql, passes):
     assert (run("bin/check-wal", psql=psql).returncode == 0) == passes
 
 
