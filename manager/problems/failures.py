@@ -10,7 +10,6 @@ from api.rules.taskerrors import Failure, failure_of, has_started
 from api.types.objects import Hold, Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm import RESTART_DELAY_NS
 from base.clock import NS
 from manager.controlapi.pendingreasons import format_duration, with_check_output
 from manager.cron import runs
@@ -23,6 +22,8 @@ TOLERANCE_NS: Final = 20 * NS
 """For what takes a moment: the choice of a node, a task's arrival there, the first failures."""
 TWICE_NS: Final = 5 * 60 * NS
 """Two crashes within this time are a loop; otherwise it takes three."""
+PERIODIC_DELAY_NS: Final = 60 * NS
+"""Shorter restart delays are common for programs that should never exit, and a wrapper script may hide their status."""
 OVERDUE_MIN_NS, OVERDUE_MAX_NS = 60 * NS, 3600 * NS
 
 
@@ -43,7 +44,7 @@ def _list_ended_in_slot(view: View, task: Task) -> list[Task]:
 
 def is_periodic(view: View, task: Task) -> bool:
     """Whether the user repeats a successful task with a long restart delay."""
-    if (policy_of(task).delay or 0) <= RESTART_DELAY_NS or task.crashes:
+    if (policy_of(task).delay or 0) < PERIODIC_DELAY_NS or task.crashes:
         return False
     ended = _list_ended_in_slot(view, task)
     if not ended:

@@ -259,7 +259,7 @@ def test_ordinary_operation_sends_no_alert(drill: Drill) -> None:
     drill.create("agent", "--mode=global", "--network=back", *SLEEP)
     drill.create("pinned", *route("pinned"), "busybox", "sh", "-c", SERVE, on="w1")
     drill.create("cache", "--mount=src=cache,dst=/cache", "--replicas=4", *SLEEP)
-    drill.create("periodic", "--restart-delay=30s", "busybox", "sleep", "2")
+    drill.create("periodic", "--restart-delay=60s", "busybox", "sleep", "2")
     drill.create("cron", "--mode=replicated-job", "--label=shoal.schedule=* * * * *", "busybox", "true")
     drill.create("job", "--mode=replicated-job", "busybox", "true")
     drill.create("canary", "--label=shoal.canary=1", "--replicas=2", *SLEEP)

@@ -89,6 +89,15 @@ def test_a_successful_task_with_a_long_restart_delay_is_periodic() -> None:
     assert listed(web, done, replace(held, failures=9, failing_since=NS)) == []
 
 
+@pytest.mark.parametrize(("delay_s", "is_loop"), [(5, True), (10, True), (59, True), (60, False)])
+def test_a_worker_that_keeps_exiting_with_0_is_in_a_crash_loop(delay_s: int, is_loop: bool) -> None:
+    web = make.service(task=make.template(restart=RestartPolicy(delay=delay_s * NS)))
+    done = changed(ended(web, "", at=NOW_S - 2, code=0), state=TaskState.COMPLETE, ran_at=(NOW_S - 4) * NS)
+    held = make.task(web, state=TaskState.READY, desired=TaskState.READY, created=NOW_S - 2)
+    problems = faults(web, done, replace(held, failures=3, failing_since=NOW - 180 * NS))
+    assert problems == (["web exits with code 0 after 2 s, 3 times in 3 min, and is down"] if is_loop else [])
+
+
 @pytest.mark.parametrize(
     ("last_run", "successor", "is_reported"),
     [
