@@ -20,6 +20,8 @@ from api.types.victims import HOST_OUT_OF_MEMORY
 
 GIB = 1 << 30
 _NODE_LABEL = "node.labels."
+_REQUEST_FAILED = 'Get "http'
+"""Begins the error of a request that got no response from a registry."""
 
 
 def hint_for_task(task: Task) -> str:
@@ -115,6 +117,8 @@ def _image_hint(task: Task) -> str:
         login = "deploy the stack with --with-registry-auth"
     if task.registry_auth and LOGIN_REFUSED in task.status.err:
         return f"the login may have expired: run docker login, then {login}. Otherwise check the name"
+    if _REQUEST_FAILED in task.status.err:
+        return "its node cannot reach the registry: check the registry and the network, or start a node with the image"
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
 
 

@@ -57,6 +57,8 @@ class NeededImagesRequest(Record, frozen=True, kw_only=True):
     ids: list[str] = []
     names: list[str] = []
     """The last path components of the images' names, without tags."""
+    takes_spares: bool | None = None
+    """Whether the node accepts spare copies of pulled images now. None: it does not ask for them."""
 
 
 class NeededImages(Record, frozen=True, kw_only=True):
@@ -66,6 +68,8 @@ class NeededImages(Record, frozen=True, kw_only=True):
     """The images of specs that may stand for the names of the request."""
     keep: list[PinnedImage] = []
     """The node has to keep a copy of these."""
+    spares: list[str] = []
+    """The references of pulled images that the node should have too, and fetches only from other nodes."""
 
 
 # --- between two nodes ------------------------------------------------------------------------------------------

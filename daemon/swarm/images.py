@@ -28,7 +28,7 @@ class SwarmImages:
         self._engine = engine
         self._directory = config.data_root / "swarm"
         self.source = TaskImageSource(engine.store, engine.registries, pull_from_peers=config.pull_from_peers)
-        self._replication = Replication(engine.store, self.source)
+        self._replication = Replication(engine.store, self.source, config.image_policy)
         self._pins: ImagePinner | None = None
         engine.store.needed_by_services = self._pinned_images
 

@@ -1,11 +1,14 @@
 """The leader's responses to nodes about images: where to fetch one, who may fetch it, and which ones are needed.
 
-All but the order of recent downloads follows from the store, so a new leader has nothing to rebuild.
+All but the order of recent downloads, and which nodes decline spare copies, follows from the store. A new leader has
+nothing to rebuild.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from api.errors import Forbidden
 from api.rpc.methods import Method
@@ -22,7 +25,7 @@ from api.types.imagetransfer import (
 )
 from base.clock import NS
 from manager.controlapi.lookup import hostname_of
-from manager.images import placement
+from manager.images import placement, spares
 from manager.spec.peers import address_of
 from manager.store.store import Store
 
@@ -38,6 +41,8 @@ class ImageDirectory:
         self._downloads: dict[WantedImage, dict[str, int]] = {}
         """The tickets of recent downloads by node, the oldest first."""
         self._ticket = 0
+        self._declining: set[str] = set()
+        """The IDs of the nodes that take no spare copies, by their last request."""
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.make_service_handler`."""
@@ -56,8 +61,11 @@ class ImageDirectory:
         keepers, runners = placement.keepers_of(view, image), placement.find_nodes_that_ran(view, image)
         managers = [node.id for node in nodes.values() if node.role == "manager"]
         parent = [earlier[-1 if len(earlier) < CHAIN_LENGTH else -CHAIN_LENGTH]] if earlier and image.id else []
-        # Any node may have the last copy of a pinned image. An image of a registry is not worth asking them all.
-        order = [*parent, *keepers, *runners, *reversed(earlier), *(managers if image.reference else nodes)]
+        # Any node may have the last copy of a pinned image, or of a digest whose registry has not given its ID.
+        # Other images are not worth asking them all.
+        is_last_resort = not image.reference or ("@" in image.reference and not image.id)
+        order = [*parent, *keepers, *runners, *self._spare_keepers(image), *reversed(earlier)]
+        order += nodes if is_last_resort else managers
         trusted = {*managers, *(runners if "@" not in image.reference else ())}
         sources = [
             ImageSource(address=address_of(node), hostname=hostname_of(node), trusted=node.id in trusted)
@@ -88,8 +96,18 @@ class ImageDirectory:
         return ImageAck()
 
     async def needed(self, request: NeededImagesRequest, peer: Peer) -> NeededImages:
-        return placement.find_needed_images(self._store.view(), peer.node_id, request)
+        view = self._store.view()
+        needed = placement.find_needed_images(view, peer.node_id, request)
+        if request.takes_spares:
+            self._declining.discard(peer.node_id)
+            return replace(needed, spares=spares.find_spares(view, peer.node_id, self._declining))
+        if request.takes_spares is not None:
+            self._declining.add(peer.node_id)
+        return needed
+
+    def _spare_keepers(self, image: WantedImage) -> list[str]:
+        return spares.keepers_of(self._store.view(), image.reference, self._declining) if image.reference else []
 
     def _check_may_fetch(self, node_id: str, image: WantedImage) -> None:
-        if not placement.may_fetch(self._store.view(), node_id, image):
+        if not placement.may_fetch(self._store.view(), node_id, image) and node_id not in self._spare_keepers(image):
             raise Forbidden(f"node {node_id} may not fetch image {image.reference or image.id}: no task of it needs it")

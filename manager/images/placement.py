@@ -18,7 +18,7 @@ from manager.stacks.history import kept_specs
 from manager.store.view import View
 
 COPIES: Final = 2
-"""Of each pinned image, whether tasks run it or not."""
+"""Of each pinned image, whether tasks run it or not, and of the images in `spares.py`."""
 
 
 def iter_usable_templates(view: View) -> Iterator[TaskSpec]:

@@ -1,10 +1,12 @@
-"""Keeps copies of the pinned images that the leader assigns to this node, and asks which images services need."""
+"""Keeps copies of the images that the leader assigns to this node, and asks which images services need."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from api.errors import Forbidden, ShoalError, Unavailable
@@ -15,6 +17,8 @@ from worker.distribution import local
 from worker.distribution.link import SwarmLink
 from worker.distribution.server import ImageServer
 from worker.distribution.taskimages import TaskImageSource
+from worker.engine.gc.images import measure_used_percent
+from worker.engine.gc.policy import ImagePolicy
 from worker.engine.images.store import ImageStore
 
 if TYPE_CHECKING:
@@ -30,7 +34,8 @@ RETRY_MAX_S: Final = 600.0
 class Replication:
     """One per engine."""
 
-    def __init__(self, store: ImageStore, source: TaskImageSource) -> None:
+    def __init__(self, store: ImageStore, source: TaskImageSource, policy: ImagePolicy) -> None:
+        self._policy = policy
         self._store = store
         self._source = source
         self._due = asyncio.Event()
@@ -49,7 +54,7 @@ class Replication:
                         await self._due.wait()
                 self._due.clear()
                 with suppress(ShoalError):  # the agent reports a missing leader
-                    await self._fetch_kept_images(await self._ask_leader(NeededImagesRequest()))
+                    await self.sync()
         finally:
             if self._source.link is link:
                 self._source.link = None
@@ -60,23 +65,41 @@ class Replication:
         self._due.set()
         await stream.send(ImageAck())
 
-    async def _fetch_kept_images(self, needed: NeededImages) -> None:
-        loop = asyncio.get_running_loop()
+    async def sync(self) -> None:
+        """One round. Raises a ShoalError when no leader answers."""
+        needed = await self._ask_leader(NeededImagesRequest(takes_spares=await self._takes_spares()))
         names = {image: pin.name for pin in needed.keep for image in pin.images}
-        self._retries = {image: retry for image, retry in self._retries.items() if image in names}
+        self._retries = {
+            image: retry for image, retry in self._retries.items() if image in names or image in needed.spares
+        }
         for image, name in names.items():
-            due, failures = self._retries.get(image, (0.0, 0))
-            if loop.time() < due:
-                continue
-            try:
-                await self._source.fetch_pinned(image)
-            except (ShoalError, OSError) as error:
-                if not failures:
-                    log.warning("failed to fetch a spare copy of an image name=%s id=%s error=%s", name, image, error)
-                failures += 1
-                self._retries[image] = loop.time() + backoff_delay(failures, SYNC_S / 2, RETRY_MAX_S), failures
-            else:
-                self._retries.pop(image, None)
+            await self._fetch_if_due(image, name, partial(self._source.fetch_pinned, image))
+        for reference in needed.spares:
+            # Each copy leaves less room for the next one.
+            if not local.has_image_or_name(self._store.index, reference) and await self._takes_spares():
+                await self._fetch_if_due(reference, reference, partial(self._source.fetch_spare, reference))
+
+    async def _takes_spares(self) -> bool:
+        try:
+            used_percent = await measure_used_percent(self._store)
+        except OSError:
+            return False
+        return self._source.pull_from_peers and self._policy.has_room_for_spares(used_percent)
+
+    async def _fetch_if_due(self, image: str, name: str, fetch: Callable[[], Awaitable[None]]) -> None:
+        loop = asyncio.get_running_loop()
+        due, failures = self._retries.get(image, (0.0, 0))
+        if loop.time() < due:
+            return
+        try:
+            await fetch()
+        except (ShoalError, OSError) as error:
+            if not failures:
+                log.warning("failed to fetch a spare copy of an image name=%s id=%s error=%s", name, image, error)
+            failures += 1
+            self._retries[image] = loop.time() + backoff_delay(failures, SYNC_S / 2, RETRY_MAX_S), failures
+        else:
+            self._retries.pop(image, None)
 
     async def _ask_leader(self, request: NeededImagesRequest) -> NeededImages:
         if self._source.link is None:

@@ -46,7 +46,7 @@ class TaskImageSource:
 
     def __init__(self, store: ImageStore, registries: Registries, *, pull_from_peers: bool = True) -> None:
         """`pull_from_peers`: ask other nodes for the images of registries too."""
-        self._pull_from_peers = pull_from_peers
+        self.pull_from_peers = pull_from_peers
         self._store = store
         self._registries = registries
         self.downloads = Downloads()
@@ -55,7 +55,7 @@ class TaskImageSource:
 
     async def resolve(self, reference: str) -> ImageView:
         image = await self._store.resolve(reference)
-        await self._store.update_record(image.id, unused_since_ns=0)
+        await self._store.update_record(image.id, unused_since_ns=0, is_spare=False)
         return image
 
     # --- pinned images ------------------------------------------------------------------------------------------
@@ -104,7 +104,7 @@ class TaskImageSource:
 
     async def _locate_on_peers(self, download: Download, limit_s: float | None = None) -> PeerFetch:
         link = self.link
-        if download.image.reference and not self._pull_from_peers:
+        if download.image.reference and not self.pull_from_peers:
             raise Unavailable("pull-from-peers is turned off")
         if link is None:
             raise Unavailable("this node is not in a swarm")
@@ -159,7 +159,12 @@ class TaskImageSource:
             if not await self._without_registry(reference):
                 await self.pull(reference, auth)
 
-    async def _without_registry(self, reference: str) -> bool:
+    async def fetch_spare(self, reference: str) -> None:
+        """Never asks the registry, which may count pulls. Raises NotFound."""
+        if not await self._without_registry(reference, is_spare=True):
+            raise NotFound("no other node has sent the image")
+
+    async def _without_registry(self, reference: str, *, is_spare: bool = False) -> bool:
         name = references.parse(reference).tagged()
 
         def check(source: ImageSource, description: ImageDescription) -> None:
@@ -176,6 +181,8 @@ class TaskImageSource:
                 except ShoalError:
                     return False
                 documents = description.documents
+                # Under another name, the image may be here for a task or a user.
+                is_new = references.digest_of(description.config) not in self._store.index.images
                 image = await ingestion.register(
                     description.config,
                     dict.fromkeys([name, name.with_digest(description.digest)]),
@@ -185,6 +192,8 @@ class TaskImageSource:
                 )
             if len(documents) == 1 and len(documents[0]) <= KEPT_MANIFEST_MAX:
                 await self._store.update_record(image, manifest=documents[0])
+            if is_spare and is_new:
+                await self._store.update_record(image, is_spare=True)
         return True
 
 

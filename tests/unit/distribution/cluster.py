@@ -25,6 +25,7 @@ from worker.distribution.link import SwarmLink
 from worker.distribution.local import local_build
 from worker.distribution.replication import Replication
 from worker.distribution.taskimages import TaskImageSource
+from worker.engine.gc.policy import ImagePolicy
 from worker.engine.images import reference
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
@@ -53,7 +54,7 @@ class Member(Host):
         self.peers = PeerChannel(lambda: identity, list, no_managers, CLOCK, port)
         self.registries = Registries(self.store, RegistryConfig(attempts=1))
         self.source = TaskImageSource(self.store, self.registries)
-        self.replication = Replication(self.store, self.source)
+        self.replication = Replication(self.store, self.source, ImagePolicy(threshold_percent=105))
         await stack.enter_async_context(run_alongside(self.peers.run(self.addr)))
         await stack.enter_async_context(run_alongside(self.replication.run(SwarmLink(self.name, self, self.peers))))
         await self.peers.listening.wait()

@@ -1,5 +1,6 @@
 """Removes images that tasks have pulled or deployments have built, once nothing needs them. What a user has pulled,
-built, loaded or tagged is never removed (`ImageRecord.is_managed`)."""
+built, loaded or tagged is never removed (`ImageRecord.is_managed`). A spare copy is needed only while the disk
+has room."""
 
 from __future__ import annotations
 
@@ -33,6 +34,9 @@ class ImageCollector:
         if not known:
             return
         needed, now = await self._needed(), store.now_ns()
+        is_short = await self._used_percent() >= self._policy.threshold_percent
+        if is_short:
+            needed = {image for image in needed if image in index.images and not index.images[image].is_spare}
         unused: list[tuple[int, str]] = []
         for image in known:
             if image in needed or not index.is_collectable(image) or _is_new_build(index.images[image], now):
@@ -41,9 +45,7 @@ class ImageCollector:
                 unused.append((since, image))
             else:
                 await store.update_record(image, unused_since_ns=now)
-        limit = self._policy.threshold_percent
-        if unused and await self._used_percent() >= limit:
-            limit -= MARGIN_PERCENT
+        limit = self._policy.threshold_percent - (MARGIN_PERCENT if is_short else 0)
         for since, image in sorted(unused):
             expired = now - since >= self._policy.max_age_ns
             if not expired and await self._used_percent() < limit:
@@ -64,10 +66,14 @@ class ImageCollector:
                 step = parent
 
     async def _used_percent(self) -> float:
-        """As `df` counts: blocks that are reserved for root are not free."""
-        disk = await self._store.disk.run(os.statvfs, self._store.layers.root)
-        used = disk.f_blocks - disk.f_bfree
-        return 100 * used / (used + disk.f_bavail) if used else 0.0
+        return await measure_used_percent(self._store)
+
+
+async def measure_used_percent(store: ImageStore) -> float:
+    """Of the images' disk, as `df` counts: blocks that are reserved for root are not free."""
+    disk = await store.disk.run(os.statvfs, store.layers.root)
+    used = disk.f_blocks - disk.f_bfree
+    return 100 * used / (used + disk.f_bavail) if used else 0.0
 
 
 def _is_new_build(record: ImageRecord, now_ns: int) -> bool:

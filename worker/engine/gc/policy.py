@@ -25,6 +25,10 @@ class ImagePolicy(msgspec.Struct, frozen=True):
     threshold_percent: int = 85
     """When this share of the disk is used, unneeded images are removed whatever their age."""
 
+    def has_room_for_spares(self, used_percent: float) -> bool:
+        """Only below the level down to which images are removed, or a copy would be fetched and removed in turn."""
+        return used_percent < self.threshold_percent - MARGIN_PERCENT
+
 
 class CacheRule(msgspec.Struct, frozen=True):
     """An entry of `builder.gc.policy`."""

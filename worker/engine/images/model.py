@@ -62,6 +62,8 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """When a user's own build, load or tag last gave the image each name. A cached build has an earlier one's ID."""
     own_builds: int = 0
     """How many builds other than deployments' have had the image as their result, also without giving it a name."""
+    is_spare: bool = False
+    """The copy of another node's pulled image, which no task here has asked for. It is removed from a short disk."""
 
     @property
     def is_managed(self) -> bool:
