@@ -187,7 +187,7 @@ class Parts:
         return {
             "allocator": lambda: Allocator(self._store, self.dispatcher.node_progress).run(),
             "scheduler": lambda: Scheduler(self._store, self.dispatcher.has_confirmed_tasks).run(),
-            "orchestrator": lambda: Orchestrator(self._store).run(),
+            "orchestrator": lambda: Orchestrator(self._store, self.dispatcher.has_confirmed_tasks).run(),
             "rebalancer": lambda: Rebalancer(self._store).run(),
             "clock": lambda: clockwatch.run(self._store),
             "cron": lambda: CronLoop(self._store).run(),

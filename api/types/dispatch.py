@@ -110,6 +110,9 @@ class HeartbeatResponse(Record, frozen=True, kw_only=True):
     """The lease is granted."""
     running: list[str] | None = None
     """The IDs that `compare` asks for; None from managers of an older release."""
+    restarts_except: list[str] | None = None
+    """Without a manager, the node may restart containers (`api.rules.localrestarts`), except those of these services.
+    None while a manager runs an older release."""
 
 
 class TaskStatusUpdate(Record, frozen=True, kw_only=True):

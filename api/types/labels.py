@@ -56,6 +56,8 @@ VOLUMES: Final = "shoal.volumes"
 """On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
 and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks;
 `move`: as `stay`, but a drain or a constraint moves the volumes (`manager.volumes`)."""
+PREFER: Final = "prefer"
+"""A value of `VOLUMES`. With it, a directory of the host may be storage that all nodes share."""
 REPLICATED: Final = "replicated"
 """A value of `VOLUMES`: the replicas are copies of each other, which their program keeps in step."""
 

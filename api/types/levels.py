@@ -23,6 +23,8 @@ ASSETS_LEVEL = 8
 """`shoal.assets`. An earlier manager would forget the previous image, and an earlier node would ignore it."""
 VALUES_LEVEL = 8
 """A stack's stored values. An earlier manager would lose them, and accept a deployment without them."""
+LOCAL_RESTARTS_LEVEL = 8
+"""Restarts on a node without a manager. An earlier manager would miss the crashes, and complete a bad update."""
 SPARE_IMAGES_LEVEL = 8
 """Spare copies of pulled images. An earlier node would not fetch its copy."""
 

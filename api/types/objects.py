@@ -319,6 +319,19 @@ class Hold(enum.StrEnum):
     """The last step of its volume's move."""
 
 
+class LocalRestart(Record, frozen=True, kw_only=True):
+    """An end of a task's container, after which its node started it again because no manager responded."""
+
+    number: int
+    """Counts from 1 within the task."""
+    ended_at: int
+    after_ns: int
+    """Since the task began to run."""
+    exit_code: int = 0
+    err: str = ""
+    """As in the status of a task that ends."""
+
+
 class TaskStatus(Record, frozen=True, kw_only=True):
     timestamp: int = 0
     state: TaskState = TaskState.NEW
@@ -347,6 +360,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     """An early health check has made the task healthy so long before the next regular one."""
     closed_ports: list[int] = []
     """Of a running task with several routed ports: those that refused a connection when its node last tried."""
+    restarts: list[LocalRestart] = []
+    """The first one and the latest ones (`api.rules.localrestarts`)."""
 
 
 class EvictionCause(enum.StrEnum):

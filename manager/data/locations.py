@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.rules.constraints import meets_placement
 from api.rules.specparts import constraints_of, with_constraints
-from api.types.labels import SCHEDULE, STACK_LABEL
+from api.types.labels import PREFER, SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
@@ -20,7 +20,7 @@ from manager.data.places import describe_place
 from manager.data.records import record_of
 from manager.data.replicas import replicas_may_share
 from manager.data.writers import exclusive_rivals
-from manager.labels.definitions import PREFER, STAY, is_replicated, stays_with_data, volume_policy
+from manager.labels.definitions import STAY, is_replicated, stays_with_data, volume_policy
 from manager.store.view import View
 
 

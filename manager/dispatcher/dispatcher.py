@@ -41,7 +41,7 @@ from base.clock import NS
 from base.supervise import OnFailure, run_supervised
 from ca.rotation import trusted_roots_pem
 from manager.cluster.roles import role_now
-from manager.dispatcher import absences
+from manager.dispatcher import absences, localrestarts
 from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.chunks import split_message
 from manager.dispatcher.clones import Clones
@@ -275,6 +275,7 @@ class Dispatcher:
             now_ns=self._store.clock.now_ns(),
             measure=self._services_measured_on(peer.node_id),
             running=self._tasks_running_on(peer.node_id) if request.compare else None,
+            restarts_except=localrestarts.find_excepted_services(self._store.view(), peer.node_id),
         )
 
     def _renews_unasked(self, node_id: str) -> bool:

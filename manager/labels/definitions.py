@@ -8,7 +8,7 @@ from typing import Final
 
 from api.errors import InvalidArgument
 from api.rules import publishing
-from api.types.labels import BACKUP, DNS, MESH, PORT_CHECK, REPLICATED, VOLUMES
+from api.types.labels import BACKUP, DNS, MESH, PORT_CHECK, PREFER, REPLICATED, VOLUMES
 from base.clock import parse_duration
 
 REBALANCE: Final = "shoal.rebalance"
@@ -28,7 +28,6 @@ the name of the replaced secret or config."""
 
 
 STAY: Final = "stay"
-PREFER: Final = "prefer"
 MOVE: Final = "move"
 
 

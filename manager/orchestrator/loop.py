@@ -5,6 +5,8 @@ A service is looked at after a change of itself, its tasks or its nodes, and at 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from api.types.labels import STACK_LABEL
@@ -15,6 +17,7 @@ from base.ids import swarm_id
 from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
+from manager.orchestrator.unconfirmed import awaits_reports
 from manager.spec.updatestatus import is_under_way, starts_first
 from manager.startup.order import explain_wait_of_next_task
 from manager.store.memory import Change
@@ -24,13 +27,16 @@ from manager.throttle import Throttle
 
 PLAN_AGAIN_S = 5
 """A service without a possible plan is looked at again after this time, or after a change."""
+REPORTS_POLL_NS = NS // 4
+"""A node's confirmation of its tasks is no change in the store."""
 
 
 class Orchestrator:
     """Leader only. Owns the creation of tasks, their desired state, `service.update_status` and `service.slots`."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, has_confirmed_tasks: Callable[[str], bool] = lambda node_id: True) -> None:
         self._store = store
+        self._has_confirmed_tasks = has_confirmed_tasks
         self._dirty: set[str] = set()
         self._wake_at: dict[str, int] = {}
         self._following: set[str] = set()
@@ -99,6 +105,8 @@ class Orchestrator:
         before = self._steady.pop(service_id, SteadySlots())
         if service is None:
             return ServicePlan(plan_removal(tasks))
+        if awaits_reports(service, tasks, nodes, self._has_confirmed_tasks):
+            return ServicePlan([], wake_at=batch.now + REPORTS_POLL_NS)
         start_wait = explain_wait_of_next_task(batch.view, service, batch.now)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
         context = Context(service, nodes, batch.now, swarm_id, start_wait)

@@ -278,7 +278,8 @@ def _counts_as_failure(context: Context, ended: Task, config: UpdateConfig) -> b
     """Whether a task's end speaks against the update: it came before the task ran, or while it was monitored."""
     status = ended.status
     watched_ns = config.monitor + updatestatus.extra_watch_ns(context.service, ended)
-    return not status.ran_at or status.timestamp - status.ran_at <= watched_ns
+    ran_ns = status.restarts[0].after_ns if status.restarts else status.timestamp - status.ran_at
+    return not status.ran_at or ran_ns <= watched_ns
 
 
 def _runs_once(slot: Slot, ended: Task) -> bool:
@@ -298,7 +299,7 @@ def _find_failed_task(context: Context, slot: Slot, status: UpdateStatus) -> Tas
 
 def _has_failed(context: Context, task: Task) -> bool:
     """Whether it has ended by itself, keeps refusing the connections of the HTTP proxy, or never opens a port."""
-    has_ended = task.status.state in SELF_ENDED and not was_lost_with_node(task)
+    has_ended = bool(task.status.restarts) or (task.status.state in SELF_ENDED and not was_lost_with_node(task))
     return has_ended or task.status.port_check is PortCheck.FAILED or _is_past_time_limit(context, task)
 
 

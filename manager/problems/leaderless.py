@@ -51,7 +51,7 @@ def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None)
                 "site-down", service, what, f"its tasks on {_format_node_names(view, nodes)} are unreachable"
             )
         elif service.id in refusing:
-            # Without a leader, the store does not learn that tasks have ended, and nothing restarts them.
+            # Without a leader, the store does not learn that tasks have ended.
             yield service_problem("site-down", service, what, f"no task of {service.spec.name} accepts connections")
         elif nodes and nodes <= contacts.unreachable | cut_off:  # tasks outlive their daemon
             at_risk.append(site)

@@ -18,7 +18,7 @@ from api.rules.backups import refuse_password
 from api.rules.constraints import meets_placement
 from api.rules.hints import hint_for_task as hint_for
 from api.rules.taskerrors import WAITING_FOR_SERVICE
-from api.types.labels import BACKUP_REPOSITORY, VOLUMES
+from api.types.labels import BACKUP_REPOSITORY, PREFER, VOLUMES
 from api.types.levels import OLDEST_RELEASE
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Hold, Node, NodeState, Service, Task, TaskState, Waiting
@@ -31,7 +31,7 @@ from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
-from manager.labels.definitions import MOVE, PREFER, is_replicated
+from manager.labels.definitions import MOVE, is_replicated
 from manager.orchestrator.progress import measure_progress
 from manager.problems import failures, outages, stalls
 from manager.problems.alertproblems import alert_problems

@@ -66,6 +66,7 @@ ENGINE_TABLES = {
     removals.TABLE: removals.Removed,
     agent._TASKS: agent.AssignedTask,
     agent._MANAGERS: agent._Managers,
+    agent._RESTARTS: agent._Restarts,
 }
 FILES_AND_MESSAGES = {
     "access log page": accesslog.AccessPage,

@@ -33,10 +33,19 @@ class Reporter:
         self._wake = asyncio.Event()
         self._urgent = asyncio.Event()
         """An important status is pending."""
+        self._sent = asyncio.Event()
 
     @property
     def pending(self) -> dict[str, TaskStatus]:
         return dict(self._pending)
+
+    def is_pending(self, task_id: str) -> bool:
+        return task_id in self._pending
+
+    async def wait_until_sent(self, task_id: str) -> None:
+        """Until a manager has acknowledged the task's latest status."""
+        while task_id in self._pending:
+            await self._sent.wait()
 
     def report(self, task_id: str, status: TaskStatus) -> None:
         """Send this status, in place of an older status of the same task."""
@@ -70,6 +79,8 @@ class Reporter:
             settled = {task_id: status for task_id, status in batch.items() if self._pending.get(task_id) is status}
             for task_id in settled:
                 del self._pending[task_id]
+            self._sent.set()
+            self._sent = asyncio.Event()
             await self._acknowledged(settled)
 
     def _next_batch(self) -> dict[str, TaskStatus]:

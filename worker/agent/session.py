@@ -168,6 +168,7 @@ class Session:
                 if response.lease and self._tasks.lease is not None:
                     self._tasks.lease.renew(sent_s, response.period_ns / NS)
                 self._measured = frozenset(response.measure)
+                await self._tasks.local_restarts.update(response.restarts_except)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._period_s * (1 - HEARTBEAT_EARLY * self._rng.random())):
                         await self._acknowledge.wait()

@@ -14,7 +14,7 @@ from api.types.dispatch import ManagerPeer
 from api.types.objects import Task, TaskStatus
 from worker.engine.database.records import Delete, Put, Records
 
-_TASKS, _MANAGERS = "task", "manager"
+_TASKS, _MANAGERS, _RESTARTS = "task", "manager", "restarts"
 
 
 class AssignedTask(Record, frozen=True, kw_only=True):
@@ -30,6 +30,10 @@ class AssignedTask(Record, frozen=True, kw_only=True):
 
 class _Managers(Record, frozen=True, kw_only=True):
     peers: list[ManagerPeer]
+
+
+class _Restarts(Record, frozen=True, kw_only=True):
+    excepted: list[str] | None = None
 
 
 class AgentStorage:
@@ -52,6 +56,13 @@ class AgentStorage:
 
     async def save_managers(self, peers: list[ManagerPeer]) -> None:
         await self._records.write(Put(_MANAGERS, "all", _Managers(peers=peers)), happened=True)
+
+    async def restart_exceptions(self) -> list[str] | None:
+        """The last `HeartbeatResponse.restarts_except`."""
+        return (await self._records.all(_RESTARTS, _Restarts)).get("all", _Restarts()).excepted
+
+    async def save_restart_exceptions(self, excepted: list[str] | None) -> None:
+        await self._records.write(Put(_RESTARTS, "all", _Restarts(excepted=excepted)), happened=True)
 
     async def save(self, tasks: Iterable[AssignedTask]) -> None:
         """All tasks in a single transaction, durable on return. A full disk gets them later: tasks are still carried

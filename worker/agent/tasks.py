@@ -25,6 +25,7 @@ from api.types.usage import CounterSample
 from base.clock import Clock
 from base.supervise import OnFailure, TaskOwner
 from worker.agent.limits import LAG_TOLERATED_S
+from worker.agent.localrestarts import LocalRestarts
 from worker.agent.reporter import Reporter
 from worker.agent.storage import AgentStorage, AssignedTask
 from worker.exec.barrier import StartBarrier
@@ -40,6 +41,7 @@ class TaskManager:
     def __init__(self, storage: AgentStorage, engine: TaskEngine, clock: Clock, lease: Lease | None = None) -> None:
         self.lease = lease
         self.reporter = Reporter(self._on_acknowledged)
+        self.local_restarts = LocalRestarts(storage, self.reporter)
         self._storage = storage
         self._engine = engine
         self._clock = clock
@@ -64,8 +66,8 @@ class TaskManager:
         return (set(running) - here.keys()) | wanted.difference(running)
 
     def has_unreported_ends(self) -> bool:
-        """Whether a task may have ended without the managers' knowledge."""
-        if any(status.state.terminal for status in self.reporter.pending.values()):
+        """Whether a task may have ended or crashed without the managers' knowledge."""
+        if any(status.state.terminal or status.restarts for status in self.reporter.pending.values()):
             return True
         running = (
             controller for controller in self._controllers.values() if controller.status.state is TaskState.RUNNING
@@ -106,6 +108,7 @@ class TaskManager:
 
     async def start_up(self) -> None:
         """Take up again the tasks from before the restart; their containers are adopted by the controllers."""
+        await self.local_restarts.start_up()
         self._remember_assigned_tasks(await self._storage.tasks())
         for item in self._tasks.values():
             if not item.reported and not item.retired:
@@ -222,7 +225,14 @@ class TaskManager:
         task_id = item.task.id
         task = replace(item.task, desired_state=TaskState.REMOVE) if item.retired else item.task
         controller = Controller(
-            task, item.status, self._engine, self._on_status_change, self._clock, self._barrier, self.lease
+            task,
+            item.status,
+            self._engine,
+            self._on_status_change,
+            self._clock,
+            self._barrier,
+            self.lease,
+            self.local_restarts,
         )
         self._controllers[task_id] = controller
         # A controller keeps no state that could be half changed, so it can start again.

@@ -105,6 +105,8 @@ class ContainerApi(ContainerLogs, assets.StaticFilesApi, Protocol):
 
     def get_early_health_ns(self, ref: str) -> int: ...
 
+    def was_stopped(self, ref: str) -> bool: ...
+
     async def inspect(self, ref: str) -> ContainerInspect: ...
 
     async def list(self, *, all: bool = False, filters: Mapping[str, Sequence[str]]) -> Sequence[ContainerSummary]: ...
@@ -242,6 +244,9 @@ class EngineAdapter:
         if seen.health == HEALTHY:
             with contextlib.suppress(NotFound):  # the next observation finds it absent
                 seen = replace(seen, early_ns=self._containers.get_early_health_ns(seen.container_id))
+        if seen.phase is Phase.EXITED:
+            with contextlib.suppress(NotFound):
+                seen = replace(seen, was_stopped=self._containers.was_stopped(seen.container_id))
         if seen.container_id and task.spec.container_spec.has_dependencies:
             self._with_secrets[seen.container_id] = task
         if seen.container_id and task.spec.container_spec.wait_for_attach:

@@ -1,7 +1,7 @@
 """Drives a task: observe, decide (worker.exec.step), report or act, again.
 
-The controller holds no state of its own: the task's last status is durable before any report, and the engine knows the
-container's state. When the daemon stops, `run` is cancelled and the container runs on.
+The controller holds no state that must survive it: the task's last status is durable before any report, and the engine
+knows the container's state. When the daemon stops, `run` is cancelled and the container runs on.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError
+from api.rules import localrestarts
 from api.rules.logins import without_logins
 from api.types.dataplane import OverlayChange
 from api.types.lease import is_exclusive
@@ -24,12 +25,14 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from base import diskerrors
-from base.clock import Clock
+from base.clock import NS, Clock
 from worker.exec import readiness
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore
 from worker.exec.lease import Lease
 from worker.exec.step import (
+    HEALTHY,
+    UNHEALTHY,
     Action,
     Observation,
     Phase,
@@ -48,6 +51,8 @@ RETRY_S = 1.0
 """After the engine failed to show, stop or remove a container."""
 OBSERVE_S = 60.0
 """A running container is observed again after this time, even if the engine has announced no change."""
+SILENCE_S = 5.0
+"""The node acts alone when no manager has acknowledged a status for this long. An election takes less."""
 _INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT, Action.WATCH, Action.PAUSE})
 """A request to stop the task interrupts these actions; all others are quick or must be finished."""
 
@@ -129,6 +134,22 @@ class TaskEngine(Protocol):
         ...
 
 
+class Managers(Protocol):
+    """The managers, as seen by a task whose container has ended."""
+
+    def allow_restart(self, task: Task) -> bool:
+        """Whether the node may restart the task's container while they do not respond."""
+        ...
+
+    def have_status(self, task_id: str) -> bool:
+        """Whether they have stored the task's latest status."""
+        ...
+
+    async def wait_for_status(self, task_id: str, timeout_s: float) -> None:
+        """Until `have_status`, or for this long."""
+        ...
+
+
 Report = Callable[[str, TaskStatus], Awaitable[None]]
 """Called with each new status; durable on return."""
 
@@ -145,7 +166,13 @@ class Controller:
         clock: Clock,
         barrier: StartBarrier,
         lease: Lease | None = None,
+        managers: Managers | None = None,
     ) -> None:
+        self._managers = managers
+        self._has_seen_run = False
+        """This daemon has seen the container run, so the host has not rebooted since."""
+        self._is_recovering = False
+        """The container was restarted in place, and has not passed a health check since."""
         self._lease = lease if is_exclusive(task.labels) else None
         self.task = task
         self.status = status
@@ -195,6 +222,8 @@ class Controller:
             hold = self._barrier.why_blocked(self.task) if is_about_to_start(self.task, self.status, seen) else None
             next_ = next_step(self.task, self.status, seen, self._clock.now_ns(), hold.reason if hold else "")
             if next_.status is not None:
+                if await self._keep_running_without_managers(next_.status, seen):
+                    continue
                 # The managers start a successor when they hear of the end, so an unhealthy exclusive task stops first.
                 stops = self._lease is not None and next_.status.state.terminal and seen.phase is Phase.RUNNING
                 if stops and await _run_catching_errors(self._perform_action(Action.STOP, seen)) is not None:
@@ -210,6 +239,8 @@ class Controller:
 
     async def _observe_container(self) -> Observation:
         seen = await self._engine.observe(self.task)
+        self._has_seen_run |= seen.phase is Phase.RUNNING
+        self._is_recovering &= seen.health != HEALTHY
         if needs_ports(self.task, self.status, seen):
             results = [
                 await self._engine.closed_port(seen.container_id, [port])
@@ -219,6 +250,65 @@ class Controller:
         if needs_listeners(self.task, self.status, seen):
             seen = replace(seen, listens=await self._engine.listens(seen.container_id))
         return seen
+
+    async def _keep_running_without_managers(self, ended: TaskStatus, seen: Observation) -> bool:
+        """Returns False if `ended` is to be reported, as it always is while a manager responds."""
+        managers, delay_ns = self._managers, self._find_restart_delay_ns(ended, seen)
+        if managers is None or delay_ns is None or not managers.allow_restart(self.task):
+            return False
+        self.has_observed = False
+        # A reported end cannot be taken back, and a session may have lost its quorum unnoticed. So the managers first
+        # have to store a status that ends nothing.
+        if managers.have_status(self.task.id):
+            await self._set_status(replace(self.status, timestamp=ended.timestamp, pid=seen.pid))
+        if await self._wait_for_managers(managers, SILENCE_S):
+            return False
+        if seen.phase is Phase.RUNNING:
+            # A restart would interrupt a slow recovery again and again.
+            if self._is_recovering or not await self._is_still_unhealthy():
+                return True
+            if await _run_catching_errors(self._perform_action(Action.STOP, seen)) is not None:
+                return False
+        wait_s = max(delay_ns / NS - SILENCE_S, 0)
+        while not await self._wait_for_managers(managers, wait_s):
+            if self._barrier.why_blocked(self.task) is None:
+                return await self._restart_container(ended, seen)
+            wait_s = RETRY_S
+        return False
+
+    async def _is_still_unhealthy(self) -> bool:
+        try:
+            return (await self._engine.observe(self.task)).health == UNHEALTHY
+        except ShoalError:  # the next observation reports it
+            return False
+
+    def _find_restart_delay_ns(self, ended: TaskStatus, seen: Observation) -> int | None:
+        """None unless a running task has ended by itself, and its restart policy wants it to run again."""
+        if self.status.state is not TaskState.RUNNING or ended.state not in (TaskState.FAILED, TaskState.COMPLETE):
+            return None
+        # After a reboot another writer may have taken over, and so it may after an administrator's `docker stop`.
+        if not self._has_seen_run or seen.was_stopped or seen.phase not in (Phase.RUNNING, Phase.EXITED):
+            return None
+        return localrestarts.find_delay_ns(self.task, ended)
+
+    async def _wait_for_managers(self, managers: Managers, timeout_s: float) -> bool:
+        """Returns whether they have responded, or told the task to stop."""
+        await self._run_interruptibly(managers.wait_for_status(self.task.id, timeout_s), interruptible=True)
+        return self._ending.is_set() or managers.have_status(self.task.id)
+
+    async def _restart_container(self, ended: TaskStatus, seen: Observation) -> bool:
+        """Returns whether it has started."""
+        if (error := await _run_catching_errors(self._engine.start(seen.container_id))) is not None:
+            log.warning("failed to restart a task without a manager task_id=%s error=%s", self.task.id, error)
+            return False
+        log.warning("restarted a task without a manager task_id=%s service=%s", self.task.id, self.task.service_name)
+        self._is_recovering = True
+        status = replace(self.status, timestamp=self._clock.now_ns(), restarts=localrestarts.add_restart(ended))
+        with contextlib.suppress(ShoalError):
+            started = await self._engine.observe(self.task)
+            status = replace(status, pid=started.pid, ports=list(started.ports))
+        await self._set_status(status)
+        return True
 
     def _track_in_barrier(self, status: TaskStatus) -> None:
         if not self._exited:

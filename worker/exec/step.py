@@ -56,6 +56,8 @@ class Observation(msgspec.Struct, frozen=True):
     """Ports of the host in use by the running container."""
     closed: tuple[ClosedPort, ...] = ()
     """The routed ports that refuse connections. Checked only if `needs_ports`."""
+    was_stopped: bool = False
+    """It has exited after a request to the engine, such as `docker stop` or `docker kill`."""
     early_ns: int = 0
     """As in `TaskStatus`."""
     anonymous_volumes: tuple[str, ...] = ()
@@ -339,6 +341,7 @@ def _step_to_state(state: TaskState, status: TaskStatus, seen: Observation, now_
             anonymous_volumes=list(seen.anonymous_volumes) or status.anonymous_volumes,
             listens=_is_listening(status, seen),
             early_ns=status.early_ns,
+            restarts=status.restarts,
             closed_ports=[] if state.terminal else status.closed_ports,
             ran_at=status.ran_at or (now_ns if state is TaskState.RUNNING else 0),
         )

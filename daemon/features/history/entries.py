@@ -65,6 +65,7 @@ def entries_of_state(view: View) -> Iterator[TimelineEntry]:
 
 
 def _entries_of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
+    yield from _entries_of_restarts(view, task)
     status = task.status
     failed = status.state in _FAILED and status.err != MISPLACED
     if not task.service_id or not (failed or (status.state is TaskState.COMPLETE and _is_restarted(task))):
@@ -93,6 +94,28 @@ def _entries_of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
     if planned and (status.exit_code in _SIGNALS or was_lost_with_node(task)):  # a reboot is no failure of the service
         entry = replace(entry, kind=EVENT, action="stop", text=f"had a task stopped with node {where}", severity="")
     yield entry
+
+
+def _entries_of_restarts(view: View, task: Task) -> Iterator[TimelineEntry]:
+    name = f"{task.service_name}.{task.shown_slot}" if task.shown_slot else task.service_name
+    for restart in task.status.restarts:
+        verb, state = ("failed", TaskState.FAILED) if restart.err else ("exited", TaskState.COMPLETE)
+        yield TimelineEntry(
+            key=f"{task.id}/{restart.number}",
+            time_ns=min(restart.ended_at, task.meta.updated_at),  # the node's clock may be ahead
+            kind=TASK,
+            type="service",
+            id=task.service_id,
+            name=task.service_name,
+            action=state.label,
+            text=f"{name} {verb} on {view.node_name(task.node_id)}, which restarted it without a manager "
+            f"(restart {restart.number})",
+            reason=restart.err or "exit status 0",
+            severity=FAULT if restart.err else "",
+            task_id=task.id,
+            node_id=task.node_id,
+            exit_code=restart.exit_code,
+        )
 
 
 def _is_restarted(task: Task) -> bool:

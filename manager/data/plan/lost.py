@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from api.types.labels import PREFER
 from api.types.objects import Node
 from manager.data import records
 from manager.data.places import describe_place, is_path, name_for_slot, slots_of
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
-from manager.labels.definitions import PREFER, is_replicated, volume_policy
+from manager.labels.definitions import is_replicated, volume_policy
 
 
 def check(plan: Plan, service: Planned) -> None:

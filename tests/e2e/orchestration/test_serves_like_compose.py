@@ -92,7 +92,7 @@ FILES = {"compose.yaml": COMPOSE_FILE, "db.sh": DATABASE, "web.sh": WEB, "page.s
 
 
 class Site:
-    """The project on a lab of one host, with either engine."""
+    """The project on the host m1, with either engine."""
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         self.lab = lab
@@ -171,13 +171,28 @@ def crash_web_beside_a_broken_cache(site: Site) -> dict[str, object]:
     }
 
 
+def crash_the_site_without_a_quorum(site: Site) -> dict[str, object]:
+    """Compose has no managers to lose."""
+    containers = [site.find_container(service) for service in ("db", "web")]
+    if site.is_shoal:
+        site.lab.power_off("m2")
+    site.crash("db")
+    site.crash("web")
+    return {
+        "page": site.wait_for_page(),
+        "same containers": [site.find_container(service) for service in ("db", "web")] == containers,
+        "recoveries": site.run("db", "cat /data/recoveries").split(),
+    }
+
+
 Fault = Callable[[Site], dict[str, object]]
 FAULTS: dict[Fault, dict[str, object]] = {
     crash_the_database: {"rows": "1000", "recoveries": "began"},
     deploy_a_long_migration: {"page": "version 2", "migrations": "began"},
     crash_web_beside_a_broken_cache: {"web has restarted": True, "cache": "broken"},
+    crash_the_site_without_a_quorum: {"page": "version 2", "same containers": True, "recoveries": ["began", "began"]},
 }
-"""With the results that show that each fault has happened. The cache stays broken, so it comes last."""
+"""With the results that show that each fault has happened. The cache and the quorum stay broken, so they come last."""
 
 
 @pytest.fixture(scope="module")
@@ -191,8 +206,9 @@ def with_compose(tmp_path_factory: pytest.TempPathFactory) -> dict[Fault, dict[s
 
 @pytest.fixture(scope="module")
 def lab(with_compose: object) -> Iterator[Lab]:
-    with running(f"{RUN}-serves") as lab:
+    with running(f"{RUN}-serves", managers=2) as lab:
         swarm.form(lab)
+        lab.docker("m1", "node", "update", "--availability=drain", "m2")
         yield lab
 
 

@@ -7,6 +7,7 @@ import asyncio
 from tests.simulation.system import behaviors
 from tests.simulation.system.convergence import has_lost_data
 from tests.simulation.system.user import IMAGE_ID_LABEL, container_spec
+from tests.simulation.system.world import MANAGERS
 
 GUARANTEE = "a fault stays local"
 WITHIN_S = 120.0
@@ -27,6 +28,8 @@ async def check(user, when):
 
 async def _find_missing(user):
     """The specs say what the user has asked for. What serves is read from the hosts."""
+    if sum(f"power {name}" in user.lasting_faults for name in MANAGERS) > 1:
+        return ""  # `quorumfaults.py` checks what holds without a quorum
     services = await user.world.inspect("/services")
     if services is None:
         return "the swarm does not respond"

@@ -85,6 +85,7 @@ class Container:
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     thawed: asyncio.Event = field(default_factory=asyncio.Event)
     launching_execs: int = 0
+    program: asyncio.Task | None = None
 
     @property
     def running(self):
@@ -198,9 +199,13 @@ class Containers:
             raise NotModified("the container runs")
         for mount in container.volumes:
             await self.engine.volumes.mount(mount.name, ref)
+        container.stopping = container.is_ready = container.has_port = container.has_waited = False
+        container.exit_code, container.error, container.failing_streak = 0, "", 0
         container.status, container.health = "running", "starting" if container.health_check else ""
         self._observer.started(container)
-        self._host.kernel.spawn(self._program(container))
+        if container.program is not None:
+            container.program.cancel()  # of the run before
+        container.program = self._host.kernel.spawn(self._program(container))
         if container.fence is not None:
             self._host.kernel.spawn(self._stop_when_lease_ends(container, *container.fence))
 
@@ -227,6 +232,9 @@ class Containers:
             await container.changed.wait()
         if not container.running:
             await self.wait(ref)
+
+    def was_stopped(self, ref):
+        return self.get(ref).stopping
 
     def get_early_health_ns(self, ref):
         """The check of an ordinary program passes after a second, whatever its interval is."""

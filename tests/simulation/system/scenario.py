@@ -17,6 +17,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     kernel,
     lastingfaults,
     portsteps,
+    quorumfaults,
     valuesteps,
     verdictsteps,
 )

@@ -32,6 +32,7 @@ class Box:
     phase: Phase = Phase.CREATED
     exit_code: int = 0
     health: str = ""
+    was_stopped: bool = False
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     """It ended, or its health is another."""
     log: list[LogLine] = field(default_factory=list)
@@ -51,6 +52,7 @@ class FakeEngine:
         self.networks: list[OverlayChange] = []
         self.dependencies = DependencyStore()
         self.made = 0
+        self.may_restart = False
         self.start_exit_code = 0
         """Of a container that could not be started."""
         self.health = ""
@@ -127,7 +129,9 @@ class FakeEngine:
             return Observation(Phase.ABSENT)
         running = box.phase is Phase.RUNNING
         health = (box.health or self.health) if running else ""
-        return Observation(box.phase, box.id, 7 if running else 0, box.exit_code, health=health)
+        return Observation(
+            box.phase, box.id, 7 if running else 0, box.exit_code, health=health, was_stopped=box.was_stopped
+        )
 
     def counters(self, pid: int) -> CounterSample | None:
         """All containers have the same main process, and keep `busy` of a CPU busy."""
@@ -145,7 +149,9 @@ class FakeEngine:
         box.exit_code = self.start_exit_code
         self._call("start", task_id)
         box.exit_code = 0
-        assert box.phase is Phase.CREATED, "started twice"
+        assert box.phase is Phase.CREATED or (self.may_restart and box.phase is Phase.EXITED), "started twice"
+        if box.phase is Phase.EXITED:
+            box.health, box.was_stopped = "", False
         box.phase = Phase.RUNNING
 
     async def start_fenced(self, container_id: str, lease: Path) -> None:
@@ -162,6 +168,7 @@ class FakeEngine:
         self._call("stop", task_id)
         self.graces.append(grace_ns)
         if box.phase is Phase.RUNNING:
+            box.was_stopped = True
             self.exit(task_id, 143)
 
     async def remove(self, container_id: str) -> None:

@@ -92,6 +92,7 @@ class Containers:
         self.create = Creator(deps, rootfs).create
         self.start, self.stop, self.restart = lifecycle.start, lifecycle.stop, lifecycle.restart
         self.kill, self.end_all = lifecycle.kill, lifecycle.end_all
+        self.was_stopped = lifecycle.was_stopped
         self.pause, self.unpause = lifecycle.pause, lifecycle.unpause
         self.wait, self.waiter = lifecycle.wait, lifecycle.register_waiter
         self.rename, self.resize = lifecycle.rename, lifecycle.resize

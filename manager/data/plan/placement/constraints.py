@@ -6,13 +6,12 @@ from typing import Final
 
 from api.rules.specparts import constraints_of, with_constraints
 from api.types.dataplan import RefusalCode
-from api.types.labels import VOLUMES
+from api.types.labels import PREFER, VOLUMES
 from manager.data.locations import location_of
 from manager.data.plan import copies
 from manager.data.plan.copies import find_allowed_nodes, host_directories_of, local_volumes_of
 from manager.data.plan.placement.choices import Choices
 from manager.data.plan.state import Planned
-from manager.labels.definitions import PREFER
 from manager.labels.volumelabels import has_move_policy
 
 _MOVE: Final = "To take the volumes to the new node, set the label shoal.volumes: move"

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from api.rules.specparts import constraints_of
+from api.types.labels import PREFER
 from api.types.swarm import ServiceSpec
 from manager.data.places import Place, describe_place, is_path, places_of
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
-from manager.labels.definitions import PREFER, volume_policy
+from manager.labels.definitions import volume_policy
 
 _CONSTRAIN: Final = "To keep the data, constrain the service to that node"
 

@@ -8,14 +8,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules.specparts import constraints_of
-from api.types.labels import VOLUMES
+from api.types.labels import PREFER, VOLUMES
 from api.types.objects import Node
 from manager.data.places import describe_place, is_path, name_for_slot, slots_of
 from manager.data.plan import copies
 from manager.data.plan.copies import host_directories_of, local_volumes_of
 from manager.data.plan.placement.choices import REACH, Choices
 from manager.data.plan.state import Planned
-from manager.labels.definitions import PREFER, STAY, stays_with_data, volume_policy
+from manager.labels.definitions import STAY, stays_with_data, volume_policy
 from manager.labels.volumelabels import has_move_policy
 
 _CHOOSE: Final = "Among several copies, choose one with deploy.placement.constraints, or remove the others"

@@ -92,6 +92,10 @@ class Lifecycle:
         # The process may have ended just before the container was marked as stopped, and a restart may be planned.
         await self._runs.call_off(container)
 
+    def was_stopped(self, ref: str) -> bool:
+        """Whether a client has stopped or killed the container since its last start. Raises NotFound."""
+        return self._deps.store.get(ref).record.manually_stopped
+
     async def _mark_stopped(self, container: Container) -> None:
         """Keep restart policies from starting the container again. Without a policy nobody reads the mark, and the end
         of the run takes it to the disk."""

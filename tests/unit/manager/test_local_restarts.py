@@ -1,0 +1,45 @@
+"""The managers' part in restarts on a node without a manager."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.types.levels import LEVEL, OLDEST_LEVEL
+from api.types.objects import LocalRestart, ManagerStatus, TaskState
+from api.types.overview import FAULT
+from base.clock import NS, SystemClock
+from daemon.features.history.entries import entries_of_state
+from manager.dispatcher.localrestarts import find_excepted_services
+from manager.store.store import Store
+from tests.unit.manager import make
+
+
+def view_of(**tables):
+    store = Store(SystemClock())
+    for table, items in tables.items():
+        for item in items:
+            store._memory.rows[table].put(item)
+    return store.view()
+
+
+def manager(name, level):
+    node = make.node(name, role="manager")
+    return replace(node, manager_status=ManagerStatus(raft_id=1), description=replace(node.description, level=level))
+
+
+def test_no_node_restarts_containers_while_a_manager_would_miss_the_crashes():
+    assert find_excepted_services(view_of(nodes=[manager("m1", LEVEL)]), "m1") == []
+    assert find_excepted_services(view_of(nodes=[manager("m1", LEVEL), manager("m2", OLDEST_LEVEL)]), "m1") is None
+
+
+def test_each_crash_is_in_the_timeline():
+    task = make.task(make.service(), state=TaskState.RUNNING, on="n1")
+    restarts = [LocalRestart(number=n, ended_at=n * NS, after_ns=NS, exit_code=3, err="exit (3)") for n in (1, 2)]
+    task = replace(task, status=replace(task.status, restarts=restarts), meta=replace(task.meta, updated_at=9 * NS))
+    entries = list(entries_of_state(view_of(nodes=[make.node("n1")], tasks=[task])))
+    assert [(entry.time_ns, entry.severity, entry.reason) for entry in entries] == [
+        (NS, FAULT, "exit (3)"),
+        (2 * NS, FAULT, "exit (3)"),
+    ]
+    assert len({task.id, *(entry.key for entry in entries)}) == 3
+    assert entries[1].text == "web.1 failed on host-n1, which restarted it without a manager (restart 2)"
