@@ -35,7 +35,7 @@ from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, Quorum
 from manager.allocator.loop import Allocator
 from manager.attachments import Attachments
 from manager.autoscaler.loop import Scaler
-from manager.cluster import clockwatch, joining
+from manager.cluster import clockwatch, joining, reservations
 from manager.cluster.castore import CaStore
 from manager.cluster.membership import Membership
 from manager.cluster.rootrotation import RootKeeper
@@ -190,6 +190,7 @@ class Parts:
             "orchestrator": lambda: Orchestrator(self._store, self.dispatcher.has_confirmed_tasks).run(),
             "rebalancer": lambda: Rebalancer(self._store).run(),
             "clock": lambda: clockwatch.run(self._store),
+            "reservations": lambda: reservations.run(self._store),
             "cron": lambda: CronLoop(self._store).run(),
             "autoscaler": lambda: Scaler(self._store, self.dispatcher).run(),
             "config-rollout": lambda: ConfigRollout(self._store).run(),

@@ -34,6 +34,7 @@ RUN_IN_A_REHEARSAL: Final = frozenset(
         "ready",
         "reaper",
         "rebalancer",
+        "reservations",
         "root",
         "scheduler",
         "volumes",  # `backups.stored_repository` gives it only read-only repositories

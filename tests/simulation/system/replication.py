@@ -245,6 +245,20 @@ async def an_update_waits_for_a_reboot_whose_client_has_died(user):
 
 
 @case
+async def the_reservation_of_a_reboot_that_never_comes_expires(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    await reserve_for_a_reboot(world, 3)
+    await world.sleep(540)
+    assert (await reserve_for_a_reboot(world, 1)).status != 0
+    await world.sleep(80)
+    async with record_serving(world) as history:
+        await deploy(user, WEB, replace(MEMBERS, setting=2))
+    assert min(map(len, history)) == 2, history
+    assert [container.env["SETTING"] for container in members(world).values()] == ["2", "2", "2"]
+
+
+@case
 async def a_rollback_keeps_the_majority_and_each_member_its_data(user):
     world = user.world
     await start_with(user, WEB, MEMBERS)
