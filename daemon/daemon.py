@@ -247,6 +247,7 @@ class Daemon:
         self._app, self._swarm_wide_app = new_app(routes), new_app(swarm_wide.routes(routes))
         self._app.authz = self._swarm_wide_app.authz = authz
         self._open = contextlib.AsyncExitStack()
+        self.is_restarting = False
         self.host_ends = False
         """Then containers end with the daemon."""
 
@@ -270,7 +271,9 @@ class Daemon:
             stack.push_async_callback(self._swarm.close)
             self._audit.start()
             stack.push_async_callback(self._audit.close)
-            stack.push_async_callback(lambda: self._swarm.announce_stop(host_ends=self.host_ends))
+            stack.push_async_callback(
+                lambda: self._swarm.announce_stop(host_ends=self.host_ends, is_restarting=self.is_restarting)
+            )
             stack.push_async_callback(self._app.close)
             stack.push_async_callback(self._swarm_wide_app.close)
             stack.push_async_callback(self._tunnel_api.close)

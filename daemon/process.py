@@ -31,7 +31,7 @@ from base.privileges import Capability
 from base.supervise import OnFailure, TaskOwner, exit_handlers
 from daemon import codesnapshot, stackdump
 from daemon.config import settings as daemon_config
-from daemon.systemd import ServiceManager, is_host_shutting_down
+from daemon.systemd import ServiceManager, is_daemon_restarting, is_host_shutting_down
 from daemon.userns import apply_remapping
 from daemon.version import ROOT
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
@@ -174,6 +174,7 @@ async def _run_daemon(config: daemon_config.Config, words: Sequence[str], manage
 
 async def _shut_down(daemon: Daemon, manager: ServiceManager) -> None:
     daemon.host_ends = await is_host_shutting_down()
+    daemon.is_restarting = not daemon.host_ends and await is_daemon_restarting()
     asking = TaskOwner("end")
     if daemon.host_ends:
         asking.supervise(manager.ask_for_time, name="extend-timeout", on_failure=OnFailure.RESTART)

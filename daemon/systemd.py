@@ -17,6 +17,7 @@ from pathlib import Path
 log = logging.getLogger(__name__)
 SYSTEMD = Path("/run/systemd/system")
 """Present while systemd runs the machine."""
+UNIT = "shoald.service"
 ASK_S = 10
 FIRST = 3
 """The lowest descriptor from a service manager."""
@@ -64,24 +65,34 @@ class ServiceManager:
 
 
 async def is_host_shutting_down() -> bool:
-    """Whether systemd is shutting this machine down or restarting it."""
+    """Whether systemd is shutting this machine down or restarting it. If that is unknown, containers keep running."""
+    return await _ask_systemd("is-system-running") == [b"stopping"]
+
+
+async def is_daemon_restarting() -> bool:
+    """Whether systemd will start this daemon again as soon as it has stopped, as during an upgrade."""
+    # A job's line has its number, unit, type and state.
+    return (await _ask_systemd("list-jobs", "--no-legend", UNIT))[1:3] == [UNIT.encode(), b"restart"]
+
+
+async def _ask_systemd(*arguments: str) -> list[bytes]:
+    """The words of systemctl's response; none without systemd."""
     if not SYSTEMD.is_dir():
-        return False
+        return []
     try:
         async with asyncio.timeout(ASK_S):
             process = await asyncio.create_subprocess_exec(
-                *("systemctl", "is-system-running"),
+                "systemctl",
+                *arguments,
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=asyncio.subprocess.DEVNULL,
             )
             response, _ = await process.communicate()
     except (OSError, TimeoutError) as error:
-        log.warning(
-            "failed to ask systemd whether the host is shutting down; leaving containers running error=%s", error
-        )
-        return False
-    return response.strip() == b"stopping"
+        log.warning("failed to ask systemd why the daemon is stopping command=%s error=%s", arguments[0], error)
+        return []
+    return response.split()
 
 
 def _watchdog_s() -> float:

@@ -96,6 +96,8 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     """The node asks which of its tasks the leader counts as running."""
     away_s: int = 0
     """The daemon is stopping, and should be back within this time."""
+    is_restarting: bool = False
+    """With `away_s`: it will be started again at once, and its tasks keep running meanwhile."""
     has_unreported_ends: bool = False
     """Tasks that the leader counts as running may have ended, as in a power loss."""
 

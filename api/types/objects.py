@@ -204,6 +204,8 @@ class Node(Record, frozen=True, kw_only=True):
     """The node's daemon announced its stop, so its absence is planned until this time, ns."""
     has_returned: bool = False
     """It has sent a heartbeat since that stop, so the stop does not explain a later absence."""
+    is_restarting: bool = False
+    """Only its daemon restarts, so it is not marked as down before `away_until`."""
     losses: list[int] = []
     """The latest times at which the node went down unplanned, ns."""
     wireguard: WireGuardMember | None = None

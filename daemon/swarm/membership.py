@@ -159,11 +159,12 @@ class Membership:
     def _apply_event(self, event: Event, error: str = "") -> None:
         self._phase, self._error = next_phase(self._phase, event), error
 
-    async def announce_stop(self, *, host_ends: bool) -> None:
+    async def announce_stop(self, *, host_ends: bool, is_restarting: bool) -> None:
         if self._member is not None:
             manager = self._member.manager
             relays = manager is not None and wireguard.is_relay(manager.store.view(), self._member.identity.node_id)
-            await self._member.agent.announce_stop(REBOOT_AWAY_S if host_ends else RESTART_AWAY_S)
+            away_s = REBOOT_AWAY_S if host_ends else RESTART_AWAY_S
+            await self._member.agent.announce_stop(away_s, is_restarting=is_restarting)
             if relays:
                 await asyncio.sleep(RELAY_HANDOVER_S)
 

@@ -54,10 +54,10 @@ class Swarm:
             await (await self._load()).start_up()
         self._up.set()
 
-    async def announce_stop(self, *, host_ends: bool) -> None:
+    async def announce_stop(self, *, host_ends: bool, is_restarting: bool) -> None:
         """So that the managers report no fault while this node restarts."""
         if self._membership is not None:
-            await self._membership.announce_stop(host_ends=host_ends)
+            await self._membership.announce_stop(host_ends=host_ends, is_restarting=is_restarting)
 
     async def close(self) -> None:
         if self._membership is not None:

@@ -15,15 +15,21 @@ RETURN_NS: Final = 15 * NS
 LOSSES_KEPT: Final = 10
 
 
-def record_announced_absence(node: Node, away_s: int, now: int) -> Node:
+def record_announced_absence(node: Node, away_s: int, now: int, *, is_restarting: bool = False) -> Node:
     """The node after a heartbeat; the same object if there is nothing to write."""
     if away_s > 0:
         until = now + min(away_s, AWAY_MAX_S) * NS
-        is_news = node.has_returned or until - node.away_until > RETURN_NS
-        return replace(node, away_until=until, has_returned=False) if is_news else node
+        is_news = node.has_returned or until - node.away_until > RETURN_NS or is_restarting != node.is_restarting
+        return replace(node, away_until=until, has_returned=False, is_restarting=is_restarting) if is_news else node
     if node.away_until > now + RETURN_NS or (node.away_until and not node.has_returned):
-        return replace(node, away_until=min(node.away_until, now + RETURN_NS), has_returned=True)
+        return replace(node, away_until=min(node.away_until, now + RETURN_NS), has_returned=True, is_restarting=False)
     return node
+
+
+def awaits_restart(node: Node | None, now: int) -> bool:
+    """Whether the node's silence is explained. On a busy host a restart takes longer than three heartbeats, and its
+    running tasks would be replaced."""
+    return node is not None and node.is_restarting and now < node.away_until
 
 
 def record_loss(node: Node, now: int) -> Node:

@@ -261,8 +261,8 @@ class Dispatcher:
             await self._set_state(peer.node_id, NodeState.READY, "", node.status.addr)
         elif node is not None and node.stale_addresses and applied >= node.meta.version:
             await self._clear_stale_addresses(node)
-        if node is not None and absences.record_announced_absence(node, request.away_s, now_ns) is not node:
-            await self._record_absence(peer.node_id, request.away_s)
+        if node is not None and _with_absence(node, request, now_ns) is not node:
+            await self._record_absence(peer.node_id, request)
         if session.clone_addr:
             await self._record_clone(peer.node_id, session.clone_addr)
             session.clone_addr = ""
@@ -365,10 +365,10 @@ class Dispatcher:
             log.warning("node is cloned node=%s addr=%s clone=%s", node_id, node.status.addr, addr)
         await self._store.update(Component.DISPATCHER, change)
 
-    async def _record_absence(self, node_id: str, away_s: int) -> None:
+    async def _record_absence(self, node_id: str, request: HeartbeatRequest) -> None:
         def change(batch: Batch) -> None:
             if (node := batch.view.get(Node, node_id)) is not None:
-                batch.put(absences.record_announced_absence(node, away_s, batch.now))
+                batch.put(_with_absence(node, request, batch.now))
 
         await self._store.update(Component.DISPATCHER, change)
 
@@ -466,6 +466,8 @@ class Dispatcher:
             now = self._store.clock.monotonic()
             alive = [node.id for node in self._store.view().all(Node) if node.status.state is NodeState.READY]
             for node_id in self._liveness.find_overdue(alive, now, self._period_s()):
+                if absences.awaits_restart(self._store.view().get(Node, node_id), self._store.clock.now_ns()):
+                    continue
                 log.warning("node down node=%s reason=heartbeat", node_id)
                 await self._set_state(node_id, NodeState.DOWN, "heartbeat failure", "")
                 self._liveness.forget(node_id)
@@ -528,6 +530,10 @@ class Dispatcher:
     def _require_leader(self) -> None:
         if not self._serving:
             raise self._not_leader()
+
+
+def _with_absence(node: Node, request: HeartbeatRequest, now: int) -> Node:
+    return absences.record_announced_absence(node, request.away_s, now, is_restarting=request.is_restarting)
 
 
 def find_affected_nodes(changes: Iterable[Change]) -> set[str]:

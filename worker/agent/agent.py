@@ -91,6 +91,7 @@ class Agent:
         self._connected_at = clock.monotonic()
         self._restart = asyncio.Event()
         self._away_s = 0
+        self._is_restarting = False
         self.problem = ""
         """Why the last session ended, or did not begin; empty while one lives."""
         self.identity_holder = ""
@@ -138,13 +139,15 @@ class Agent:
                 raise Unavailable(f"no manager responds: {self.problem or 'there is no session'}")
             await asyncio.sleep(ASK_PAUSE_S)
 
-    async def announce_stop(self, away_s: int) -> None:
+    async def announce_stop(self, away_s: int, *, is_restarting: bool) -> None:
         """Tell the leader, if it responds soon, that this node will be away for at most `away_s`."""
         self._away_s = away_s
+        # Exclusive tasks stop with their lease, so more time would only delay their successors.
+        self._is_restarting = is_restarting and not self._tasks.needs_lease()
         if self._session is not None and self.connected:
             with suppress(TimeoutError):
                 async with asyncio.timeout(ANNOUNCE_S):
-                    await self._session.announce_stop(away_s)
+                    await self._session.announce_stop(away_s, is_restarting=self._is_restarting)
 
     def reconnect(self) -> None:
         """End the present session and begin another, over a new channel (the node's identity changed)."""
@@ -214,7 +217,7 @@ class Agent:
             self._on_session_message(message)
 
         session: Session = Session(channel, self._tasks, on_message, self._rng, self._clock, self._usage)
-        session.away_s = self._away_s
+        session.away_s, session.is_restarting = self._away_s, self._is_restarting
         self._session = session
         self._restart.clear()
         try:

@@ -100,11 +100,12 @@ class Session:
         self.session_id = ""
         self.away_s = 0
         """See `HeartbeatRequest.away_s`."""
+        self.is_restarting = False
         self._announced = asyncio.Event()
 
-    async def announce_stop(self, away_s: int) -> None:
+    async def announce_stop(self, away_s: int, *, is_restarting: bool) -> None:
         """Returns when the leader has recorded it, which may be never."""
-        self.away_s = away_s
+        self.away_s, self.is_restarting = away_s, is_restarting
         self._acknowledge.set()
         await self._announced.wait()
 
@@ -156,6 +157,7 @@ class Session:
                     lease=self._assigned and self._tasks.needs_lease(),
                     compare=self._assigned and self._clock.monotonic() - self._compared_at >= COMPARE_S,
                     away_s=self.away_s,
+                    is_restarting=self.is_restarting,
                     has_unreported_ends=self._tasks.has_unreported_ends(),
                 )
                 response = await heartbeats.call(request, timeout=CALL_S)

@@ -58,6 +58,21 @@ async def test_systemd_says_whether_the_host_goes_down(
     assert await systemd.is_host_shutting_down() is ends
 
 
+@pytest.mark.parametrize(
+    ("jobs", "is_restarting"),
+    [("71 shoald.service restart running", True), ("71 shoald.service stop running", False), ("", False)],
+)
+async def test_systemd_says_whether_the_daemon_restarts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jobs: str, is_restarting: bool
+) -> None:
+    monkeypatch.setattr(systemd, "SYSTEMD", tmp_path)
+    program = tmp_path / "systemctl"
+    program.write_text(f"#!/bin/sh\ntest $1 = list-jobs && echo {jobs}\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
+    assert await systemd.is_daemon_restarting() is is_restarting
+
+
 async def test_without_systemd_only_the_daemon_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(systemd, "SYSTEMD", tmp_path / "none")
     assert not await systemd.is_host_shutting_down()

@@ -230,6 +230,25 @@ async def test_a_session_makes_the_node_ready(bench: Bench) -> None:
         assert node.description == NodeDescription(hostname="n1", level=LEVEL)
 
 
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("is_restarting", "returns", "down_after_s"), [(True, False, 60), (False, False, 15), (True, True, 15)]
+)
+async def test_only_an_announced_restart_gets_more_time(
+    bench: Bench, is_restarting: bool, returns: bool, down_after_s: int
+) -> None:
+    async with bench.session("n1") as stream:
+        request = HeartbeatRequest(session_id=(await first(stream)).session_id)
+        await bench.dispatcher.heartbeat(replace(request, away_s=60, is_restarting=is_restarting), bench.peer("n1"))
+        if returns:
+            await bench.dispatcher.heartbeat(request, bench.peer("n1"))
+    for seconds, state in ((down_after_s - 2, NodeState.READY), (4, NodeState.DOWN)):
+        for _ in range(seconds):
+            bench.store.clock.seconds += 1
+            await asyncio.sleep(1)
+        assert bench.state("n1") is state
+
+
 async def test_an_unknown_node_gets_no_session(bench: Bench) -> None:
     async with bench.session("stranger") as stream:
         with pytest.raises(errors.Forbidden, match="not part of the swarm"):
