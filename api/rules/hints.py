@@ -122,6 +122,15 @@ def _image_hint(task: Task) -> str:
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
 
 
+def _full_subnet_hint(task: Task) -> str:
+    if task.status.err.partition(": ")[0].endswith(" on network ingress"):
+        return (
+            "scale down services with a route or a published port. The ingress network can be replaced by one with a "
+            "larger --subnet only while no service has either"
+        )
+    return "the subnet is full: use a new network with a larger --subnet"
+
+
 def _memory_hint(task: Task) -> str:
     if HOST_OUT_OF_MEMORY in task.status.err:
         return "its node has too little memory for all its containers: shoal status names the largest"
@@ -160,7 +169,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ),
     ("scheduling constraints not satisfied", _constraints_hint),
     # from the allocator
-    ("no available IPv4 addresses", _make_fixed_hint("the subnet is full: use a new network with a larger --subnet")),
+    ("no available IPv4 addresses", _full_subnet_hint),
     ("has no subnet", _make_fixed_hint("recreate the network with a free --subnet, or remove unused networks")),
     (
         "no port is left",

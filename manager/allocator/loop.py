@@ -131,8 +131,10 @@ class Allocator:
             if network.allocated:
                 continue
             others = [other for other in known.values() if other.id != network.id]
+            # An ingress network that a user creates gets the ordinary size, as in Docker.
+            source = nets.find_ingress_pools(pools) if network.spec.ingress and not removed_ingress else pools
             with batch.isolate_errors(network.id) as attempt:
-                outcome = nets.allocate_network(network, others, batch.view.all(Node), self._last_vni, pools)
+                outcome = nets.allocate_network(network, others, batch.view.all(Node), self._last_vni, source)
             if attempt.failed:
                 continue
             if isinstance(outcome, ShoalError):

@@ -53,6 +53,13 @@ def make_ingress_spec(wire: Wire) -> NetworkSpec:
     return msgspec.structs.replace(INGRESS, ipam_options=IPAMOptions())
 
 
+def find_ingress_pools(pools: AddressPools) -> AddressPools:
+    """Where a new swarm's ingress network gets its subnet. Every site needs addresses in it, so it takes a sixteenth of
+    a pool, up to the size of the usual one. The ordinary size is the last resort."""
+    large = [(base, min(max(base.prefixlen + 4, 16), size)) for base, size in pools.bases]
+    return AddressPools((*sorted(large, key=lambda entry: entry[1]), *pools.bases))
+
+
 class Exhausted(msgspec.Struct, frozen=True):
     """No address is left on this network."""
 

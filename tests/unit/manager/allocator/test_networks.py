@@ -127,13 +127,23 @@ def test_a_task_has_the_options_of_its_service_for_a_link() -> None:
     assert place.driver_opts == wish.driver_opts
 
 
-async def test_the_ingress_network_comes_out_of_the_pools_that_the_user_chose() -> None:
+@pytest.mark.parametrize(
+    ("pools", "address", "subnet"),
+    [
+        (["10.148.0.0/16"], "192.168.0.1", "10.148.0.0/20"),
+        (["10.148.0.0/16"], "10.148.3.1", "10.148.16.0/20"),
+        (["10.0.0.0/8"], "192.168.0.1", "10.0.0.0/16"),
+        (["10.148.0.0/24"], "192.168.0.1", "10.148.0.0/26"),
+        (["10.148.0.0/24", "10.149.0.0/16"], "192.168.0.1", "10.149.0.0/20"),
+    ],
+)
+async def test_the_ingress_network_takes_a_sixteenth_of_the_users_pool(pools, address, subnet) -> None:
     store, _ = new_store()
-    await fill(store, Cluster(id="c", wire=Wire(pools=["10.148.0.0/16"], subnet_size=26)))
+    await fill(store, Cluster(id="c", wire=Wire(pools=pools, subnet_size=26)), node("n1", address))
     await Allocator(store).allocate()
     ingress = store.view().network_named("ingress")
     assert ingress is not None
-    assert [pool.subnet for pool in ingress.pools] == ["10.148.0.0/26"]
+    assert [pool.subnet for pool in ingress.pools] == [subnet]
 
 
 async def test_the_loop_allocates_the_ingress_network_services_gateways_and_tasks() -> None:
