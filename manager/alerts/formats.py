@@ -34,7 +34,7 @@ class Request(NamedTuple):
 
 
 def format_title(message: Message) -> str:
-    """The damage first, then the causes, as far as they fit."""
+    """The worst damage, then the causes, then further damage, as far as they fit."""
     if message.title:
         return message.title
     if message.status == TEST:
@@ -48,9 +48,10 @@ def format_title(message: Message) -> str:
         for consequence in consequences
         if consequence.level == DOWN and consequence.kind == "service" and consequence.id not in named
     ]
-    first, *others = dict.fromkeys(
-        _format_summary(message, entry) for entry in damage_first([*damage, *message.problems])
-    )
+    worst, *rest = damage_first([*damage, *message.problems])
+    # With many sites, their damage would leave no room for the lost node.
+    causes = [problem for problem in damage_first(message.problems) if problem.consequences]
+    first, *others = dict.fromkeys(_format_summary(message, entry) for entry in (worst, *causes, *rest))
     heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
     while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:
         heading += f"; {others.pop(0)}"

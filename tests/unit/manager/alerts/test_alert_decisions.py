@@ -78,6 +78,13 @@ def test_a_new_leader_repeats_nothing_and_resolves_only_when_it_is_sure() -> Non
     assert leader.sees(100, DOWN) == [("resolved", CRASH.what)]
 
 
+def test_the_title_names_the_cause_however_many_sites_are_down() -> None:
+    leader = Leader()
+    sites = [replace(SITE, key=f"site-down/{number}", what=f"The site {number} is down") for number in range(30)]
+    leader.sees(31, replace(DOWN, consequences=sites))
+    assert formats.format_title(leader.sent[-1]).startswith("[prod] Fault: The site 0 is down; Node w1 is down; ")
+
+
 @pytest.mark.parametrize("check", ["update", "missing-tasks"])
 def test_a_site_that_goes_down_is_sent_although_a_milder_fault_is_open(check: str) -> None:
     leader, mild = Leader(), service_problem(check, make.service(), "mild")
