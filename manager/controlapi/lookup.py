@@ -130,6 +130,7 @@ def list_tasks(view: View, filters: Filters, self_id: str = "") -> list[Task]:
             "_up-to-date": lambda task, value: _is_up_to_date(view, task) is (value.lower() in ("1", "true")),
             "runtime": lambda task, value: value == "container",
             "desired-state": lambda task, value: task.desired_label == value.lower(),
+            "volume": lambda task, value: any(mount.source == value for mount in task.spec.container_spec.mounts),
         },
     )
 

@@ -8,7 +8,7 @@ from api.server.backends import ClusterBackend
 from api.server.convert.swarm import task_view
 from api.server.http import Route, is_first, query_filters, reply
 
-FILTERS = ("id", "name", "service", "node", "label", "desired-state", "_up-to-date", "runtime")
+FILTERS = ("id", "name", "service", "node", "label", "desired-state", "_up-to-date", "runtime", "volume")
 
 
 def routes(backend: ClusterBackend) -> list[Route]:

@@ -75,8 +75,10 @@ class Changes:
         """The specs that the rollout has sent, as the managers store them. A request may have been lost."""
 
     def _missing_networks(self) -> list[NetworkCreate]:
-        existing = {network.name: network for network in self._client.get("/networks", list[Network])}
-        for name in [*self.stack.external_networks, *(network.name for network in self.stack.networks)]:
+        names = [*self.stack.external_networks, *(network.name for network in self.stack.networks)]
+        listed = self._client.get("/networks", list[Network], filters={"name": names}) if names else []
+        existing = {network.name: network for network in listed}
+        for name in names:
             if name in existing and existing[name].scope != "swarm":
                 if name in self.stack.external_networks:
                     raise InvalidArgument(

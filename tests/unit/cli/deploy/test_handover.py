@@ -7,7 +7,7 @@ import argparse
 import msgspec
 import pytest
 
-from api.errors import Conflict, Unavailable
+from api.errors import Conflict, InvalidArgument, Unavailable
 from cli.swarm import volume, volumestart
 from cli.swarm.deploy.apply import handover
 from tests.unit.data.stacks import mounting, plan, stack_of
@@ -19,7 +19,7 @@ class Manager:
     def __init__(self, *states, services=(), node="ready", replicas=1):
         self.states, self.services, self.node, self.replicas = list(states), services, node, replicas
 
-    def get(self, path, kind):
+    def get(self, path, kind, filters=None):
         if path == "/services":
             mode = {"Replicated": {"Replicas": self.replicas}}
             return [argparse.Namespace(id=name, spec={"Name": name, "Mode": mode}) for name in self.services]
@@ -37,6 +37,16 @@ def test_a_renamed_service_waits_until_the_old_task_has_ended() -> None:
     assert manager.states == ["unread"]
     with pytest.raises(Conflict, match="t1 of a removed service still writes"):
         handover.wait_for_removed_writers(Manager("running"), sources, -1)
+
+
+def test_a_manager_without_the_filter_for_volumes_is_asked_for_all_tasks() -> None:
+    class EarlierManager(Manager):
+        def get(self, path, kind, filters=None):
+            if filters:
+                raise InvalidArgument("invalid filter 'volume'")
+            return super().get(path, kind)
+
+    assert handover.removed_writer(EarlierManager("running"), {"v"}) == "task t1 of a removed service"
 
 
 def test_a_deployment_waits_for_the_task_of_a_service_that_is_scaled_to_0() -> None:

@@ -437,6 +437,11 @@ async def test_the_task_list_applies_filters_and_refuses_invalid_ones() -> None:
     assert found(label=["tier"]) == found(label=["tier=front"]) == found(desired_state=["running"]) == [1]
     assert found(desired_state=["shutdown"]) == found("n2", node=["self"]) == [2]
     assert found(desired_state=["accepted"]) == found(label=["tier=back"]) == found(label=["tier", "x"]) == []
+    assert found(volume=["data"]) == []
+    container = replace(fresh[0].spec.container_spec, mounts=[Mount(source="data", target="/data")])
+    writer = replace(fresh[0], id="writer", slot=3, spec=replace(fresh[0].spec, container_spec=container))
+    await store.update(Component.ORCHESTRATOR, lambda batch: batch.put(writer))
+    assert found(volume=["/srv", "data"]) == [3]
     with pytest.raises(errors.NotFound, match="service nosuch not found"):
         found(service=["nosuch"])
     with pytest.raises(errors.InvalidArgument, match="desired-state"):
