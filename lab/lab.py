@@ -210,11 +210,13 @@ class Lab:
 
     def power_off(self, host: str) -> None:
         """Power loss: engine and containers end at once, links and mounts are gone, the disk stays."""
-        self.host(host)
+        current = self.host(host)
         hosts.end(self.name, host)
 
         def off(state: State) -> State:
-            gone = msgspec.structs.replace(state.hosts[host], init=None, daemon=None)
+            gone = msgspec.structs.replace(current, init=None, daemon=None)
+            if current.role == "registry":
+                return msgspec.structs.replace(state, registry=gone)
             return msgspec.structs.replace(state, hosts=state.hosts | {host: gone})
 
         self._change(off)
@@ -255,7 +257,7 @@ class Lab:
         if alive(current.init) and alive(current.daemon):
             raise LabError(f"the engine of {host} is already running")
         if current.role == "registry":
-            self._start_registry(current)
+            self._start_registry(current if alive(current.init) else self._connect_registry_host())
             return
         if not alive(current.init):
             hosts.end(self.name, host)  # cgroups a crash may have left
@@ -312,10 +314,14 @@ class Lab:
         self._change(lambda state: msgspec.structs.replace(state, switch=switch))
         network.make_switch(self.name, switch)
 
-    def _power_on_registry(self) -> None:
+    def _connect_registry_host(self) -> Host:
         init = hosts.spawn(self.name, "registry", known=self._known())
         registry = Host(name="registry", role="registry", address=network.REGISTRY, init=init)
         network.plug(self.name, self.host("switch"), registry)
+        return registry
+
+    def _power_on_registry(self) -> None:
+        registry = self._connect_registry_host()
         (hosts.host_lib(self.name, "registry") / "config.yml").write_text(REGISTRY_CONFIG)
         self._start_registry(registry)
         seed = [sys.executable, "-I", str(ROOT / "lab" / "image.py"), engines.MIRROR]
