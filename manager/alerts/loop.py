@@ -101,7 +101,7 @@ class Notifier:
         deliveries: dict[str, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:
-                await asyncio.sleep(LOOK_S)
+                await self._problem_list.wait_for_look()
                 if not self._store.view().all(AlertReceiver):
                     continue
                 await self._queue_notifications()
@@ -114,11 +114,7 @@ class Notifier:
 
     async def _queue_notifications(self) -> None:
         leaderless = isinstance(self._mailboxes, QuorumMailboxes)
-        problems = [
-            root
-            for root in await self._problem_list.evaluate_changed()
-            if (check_of(root) == "no-leader") == leaderless
-        ]
+        problems = [root for root in self._problem_list.latest if (check_of(root) == "no-leader") == leaderless]
         view, now = self._store.view(), self._store.clock.now_ns()
         settings = settings_of(view)
         faults = decide.select_unsilenced_faults(view, settings.silences, problems, now)

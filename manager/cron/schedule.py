@@ -61,8 +61,7 @@ class CronSchedule(msgspec.Struct, frozen=True):
         """The first time after this one, ns."""
         if self.interval:
             return self.latest(after) + self.interval
-        # In an hour that repeats, a fixed time of its first pass can follow a local time of its second.
-        return next(time for time in map(_to_ns, CronSim(self.times, self._to_datetime(after))) if time > after)
+        return _find_next_time(self.times, self.zone, after // NS)
 
     def latest(self, until: int) -> int:
         """The last time that is not after this one, ns."""
@@ -81,6 +80,14 @@ class CronSchedule(msgspec.Struct, frozen=True):
 
     def _to_datetime(self, time_ns: int) -> datetime:
         return datetime.fromtimestamp(time_ns // NS, self.zone)
+
+
+@lru_cache(maxsize=4096)
+def _find_next_time(times: str, zone: tzinfo, after_s: int) -> int:
+    """Cached, because each search parses the expression, and the rules for problems repeat the same few."""
+    following = map(_to_ns, CronSim(times, datetime.fromtimestamp(after_s, zone)))
+    # In an hour that repeats, a fixed time of its first pass can follow a local time of its second.
+    return next(time for time in following if time > after_s * NS)
 
 
 def _to_ns(moment: datetime) -> int:

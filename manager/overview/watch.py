@@ -113,7 +113,7 @@ class OverviewWatch:
             try:
                 while self._readers:
                     self._emit_header()
-                    await self._emit_problems()
+                    self._emit_problems()
                     if behind := [reader for reader in self._readers if not reader.begun]:
                         await self._send_full_overview(behind)
                     self._emit_progress()
@@ -127,9 +127,9 @@ class OverviewWatch:
             self._about = now
             self._send_to_readers(now)
 
-    async def _emit_problems(self) -> None:
+    def _emit_problems(self) -> None:
         """All that is wrong, if that has changed."""
-        problems = with_consequence_entries(await self._problem_list.evaluate_changed())
+        problems = with_consequence_entries(self._problem_list.latest)
         if problems != self._problems:
             self._problems = problems
             self._send_to_readers(OverviewMessage(problems=problems))
@@ -143,19 +143,12 @@ class OverviewWatch:
         routed = any(httplabels.HOST in service.spec.labels for service in services)
         usages = await self._node_health.usages() if routed else {}
         view, now = self._store.view(), self._store.clock.now_ns()
-        reports = [
-            replace(report(view, service, now), http=route_report(view, service, usages, now)) for service in services
-        ]
-        listed: dict[str, dict[str, Problem]] = {}
-        for problem in with_consequence_entries(await self._problem_list.evaluate_changed()):
-            listed.setdefault(problem.id, {})[problem.key] = replace(problem, consequences=[])
-        return [
-            replace(
-                service_report,
-                problems=[*({x.key: x for x in service_report.problems} | listed.get(service_report.id, {})).values()],
-            )
-            for service_report in reports
-        ]
+        reports = []
+        for service in services:
+            own = report(view, service, now)
+            problems = self._problem_list.complete(service.id, own.problems)
+            reports.append(replace(own, http=route_report(view, service, usages, now), problems=problems))
+        return reports
 
     async def http_report(self) -> HttpReport:
         usages = await self._node_health.usages()

@@ -48,7 +48,7 @@ _OF_SAME_OBJECT: Final = {
 
 def group_by_cause(view: View, problems: Sequence[Problem], now: int = 0) -> list[Problem]:
     """The problems without a known cause, faults first, each with all its consequences."""
-    by_key = _merge_by_key(problems)
+    by_key = merge_by_key(problems)
     by_key = {
         name: as_down(candidate) if _has_become_outage(candidate, by_key) else candidate
         for name, candidate in by_key.items()
@@ -88,7 +88,7 @@ def _with_levels(root: Problem, chains: Mapping[str, Sequence[str]]) -> Problem:
     return replace(as_down(root) if outages else root, consequences=consequences)
 
 
-def _merge_by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
+def merge_by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     """Several findings with one key are one problem."""
     merged: dict[str, Problem] = {}
     for problem in problems:

@@ -9,16 +9,17 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
-from api.types.objects import Node, NodeState, Service, Task
-from api.types.overview import Problem, ProblemEntry
+from api.types.objects import Node, NodeState, Service
+from api.types.overview import Problem, ProblemEntry, with_consequence_entries
 from api.types.usage import NodeUsage
 from base import decoding
 from base.atomicfile import write_durably
@@ -26,29 +27,34 @@ from base.clock import NS
 from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.orchestrator.restart import FAILURES
-from manager.problems.causes import group_by_cause
+from manager.problems.causes import group_by_cause, merge_by_key
 from manager.problems.deployments import with_deployments
+from manager.problems.findings import Findings
 from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.outages import is_down
 from manager.problems.requests import FailingRequests
-from manager.problems.rules import Observations, Split, check_service, find_problems, is_sound
+from manager.problems.rules import Observations, Split, check_service, find_observed_problems, find_stored_problems
 from manager.problems.starttimes import StartTimes
 from manager.spec.checks import check_of
 from manager.startup.serving import find_outage_start
 from manager.store.store import Store
+from manager.store.tables import TABLES
 from manager.store.view import View
-from manager.store.watch import Changes, Watch
+from manager.throttle import Throttle
 
 log = logging.getLogger(__name__)
 
 PROBLEM_TIMES: Final = "problems.json"
-LOOK_S: Final = 3.0
+LOOK_S: Final = 2.0
+REPORTS_S: Final = 3.0
+RESTS_MAX_S: Final = 4.0
+"""Of one look. With `starttimes.GAP_NS` between two looks, grace periods would begin again each time."""
 LEADER_S: Final = 2.0
 """How long to wait for the leader's facts. Without a quorum, the list is needed most."""
 REPORT_KEPT_S: Final = 45.0
 """A ready node's last report counts for this long, because a new leader has none yet."""
-SERVICES_AT_ONCE: Final = 100
+SERVICES_AT_ONCE: Final = 20
 OF_OUTAGES: Final = ("site-down", "service-down", "crash-loop", "missing-tasks")
 """The checks that report a service without a running task."""
 
@@ -80,29 +86,74 @@ class ProblemList:
         self._requests = FailingRequests()
         self._reports: dict[str, tuple[float, NodeUsage]] = {}
         """By node: its last report, and when it was fetched."""
-        self._watch: Watch | None = None
-        self._suspects: set[str] = set()
-        """While there is a watch: services that have a problem, or may get one by the mere passing of time."""
+        self.latest: list[Problem] = []
+        """The result of the last look. Alerts, the timeline and the overview read it, and judge nothing themselves."""
+        self._of_service_rules: set[str] = set()
+        """The keys in `latest` that `check_service` has found."""
+        self._by_object: dict[str, list[Problem]] = {}
+        """The entries of `latest`, by the ID of their service or node."""
+        self._looked = asyncio.Event()
 
     async def run(self) -> None:
-        """Keep the reports and start times up to date until cancelled."""
+        """Keep the list, the reports and the start times up to date until cancelled."""
         saved = await asyncio.to_thread(_load_start_times, self._path)
         self.start_times.adopt(saved, self._store.clock.now_ns())
-        async with self._store.watch(("services", "tasks")) as watch:
-            self._watch, self._suspects = watch, {service.id for service in self._store.view().all(Service)}
-            try:
-                while True:
-                    await asyncio.sleep(LOOK_S)
-                    self._mark_for_recheck(await watch.next(0))
-                    await self._ask_leader()
-                    await self._refresh_manager_contacts()
-                    self._requests.read(self._store.view(), self._recent_usages(REPORT_KEPT_S), self._monotonic_ns())
-                    await self.evaluate_changed()
-                    if (times := dict(self.start_times.times)) != saved:
-                        saved = times
-                        await asyncio.to_thread(_save_start_times, self._path, saved)
-            finally:
-                self._watch = None
+        # Apart, because the wait for a silent manager must not delay the list.
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._gather_reports(saved), name="reports")
+            await self._judge_changes()
+
+    async def _gather_reports(self, saved: dict[str, int]) -> None:
+        """`saved`: the start times in the file."""
+        while True:
+            await asyncio.sleep(REPORTS_S)
+            await self._ask_leader()
+            await self._refresh_manager_contacts()
+            self._requests.read(self._store.view(), self._recent_usages(REPORT_KEPT_S), self._monotonic_ns())
+            if (times := dict(self.start_times.times)) != saved:
+                saved = times
+                await asyncio.to_thread(_save_start_times, self._path, saved)
+
+    async def _judge_changes(self) -> None:
+        findings, throttle, loop = Findings(), Throttle(), asyncio.get_running_loop()
+        async with self._store.watch(TABLES) as watch:
+            while True:
+                await asyncio.sleep(LOOK_S)
+                batch = await watch.next(0)
+                rests_until = loop.time() + RESTS_MAX_S
+                with throttle.work():
+                    findings.note_changes(self._store.view(), batch.changes, is_complete=not batch.rescan)
+                    due = findings.list_due(self._store.view(), self._store.clock.now_ns())
+                for start in range(0, len(due), SERVICES_AT_ONCE):
+                    with throttle.work():
+                        for service_id in due[start : start + SERVICES_AT_ONCE]:
+                            findings.judge(self._store.view(), service_id, self._store.clock.now_ns())
+                    await _rest(throttle, rests_until)
+                with throttle.work():
+                    view = self._store.view()
+                    self._finish_list(view, findings.list_of_swarm(view), findings.list_of_services())
+                self._looked.set()
+                self._looked = asyncio.Event()
+                await _rest(throttle, rests_until)
+
+    async def wait_for_look(self) -> None:
+        """Until the loop has made its next list."""
+        await self._looked.wait()
+
+    def complete(self, service_id: str, found: Sequence[Problem]) -> list[Problem]:
+        """Returns a service's problems without judging any other service.
+
+        Args:
+            found: what `check_service` finds now. The list adds start times, causes, and the problems of other rules.
+        """
+        # One that the list does not have yet has just begun.
+        problems = dict(merge_by_key(StartTimes().add_start_times(found, self._store.clock.now_ns())))
+        for listed in self._by_object.get(service_id, ()):
+            if (fresh := problems.get(listed.key)) is not None:
+                problems[listed.key] = replace(listed, what=fresh.what, why=fresh.why)
+            elif listed.key not in self._of_service_rules:
+                problems[listed.key] = listed
+        return list(problems.values())
 
     async def get_times(self, operation: ops.GetProblemTimes) -> dict[str, int]:
         return dict(self.start_times.times)
@@ -118,33 +169,23 @@ class ProblemList:
         return self._list_all()
 
     def _list_all(self) -> list[Problem]:
-        view = self._store.view()
-        problems = find_problems(view, view.all(Service), self._collect_observations(), self._store.clock.now_ns())
-        return self._finish_list(view, problems)
+        view, now = self._store.view(), self._store.clock.now_ns()
+        of_services = [problem for service in view.all(Service) for problem in check_service(view, service, now)]
+        self._finish_list(view, find_stored_problems(view), of_services)
+        return self.latest
 
-    async def evaluate_changed(self) -> list[Problem]:
-        """As `problems`, but cheap enough for every second: services without a change are judged once."""
-        view, now, problems = self._store.view(), self._store.clock.now_ns(), list[Problem]()
-        self._mark_for_recheck(self._watch.take() if self._watch is not None else Changes((), rescan=True))
-        for number, service_id in enumerate(sorted(self._suspects), 1):
-            service = view.get(Service, service_id)
-            if service is None or is_sound(view, service):
-                self._suspects.discard(service_id)
-            else:
-                problems += check_service(view, service, now)
-            # Judging many services must not block the event loop.
-            if number % SERVICES_AT_ONCE == 0:
-                await asyncio.sleep(0)
-        return self._finish_list(view, find_problems(view, [], self._collect_observations(), now) + problems)
-
-    def _finish_list(self, view: View, findings: Iterable[Problem]) -> list[Problem]:
+    def _finish_list(self, view: View, stored: Sequence[Problem], of_services: Sequence[Problem]) -> None:
         now = self._store.clock.now_ns()
+        found = [*find_observed_problems(view, self._collect_observations(), now), *stored, *of_services]
         self.start_times.follow_clock(now, self._monotonic_ns())
-        problems = group_by_cause(view, self.start_times.add_start_times(findings, now), now)
+        problems = group_by_cause(view, self.start_times.add_start_times(found, now), now)
         problems = self.start_times.backdate(problems, partial(self._find_first_failure, view, now), now)
-        problems = with_deployments(view, problems)
-        self.start_times.record_problems(problems, now)
-        return problems
+        self.latest = with_deployments(view, problems)
+        self.start_times.record_problems(self.latest, now)
+        self._of_service_rules = {problem.key for problem in of_services}
+        self._by_object = {}
+        for problem in with_consequence_entries(self.latest):
+            self._by_object.setdefault(problem.id, []).append(replace(problem, consequences=[]))
 
     def _find_first_failure(self, view: View, now: int, problem: ProblemEntry) -> int | None:
         """Returns None for a problem that is listed as soon as it is known to exist."""
@@ -167,13 +208,6 @@ class ProblemList:
         raft_id = self._leader()
         nodes = self._store.view().all(Node) if raft_id else ()
         return next((node.id for node in nodes if node.manager_status and node.manager_status.raft_id == raft_id), "")
-
-    def _mark_for_recheck(self, batch: Changes) -> None:
-        if batch.rescan:
-            self._suspects = {service.id for service in self._store.view().all(Service)}
-        for change in batch.changes:
-            changed = change.new or change.old
-            self._suspects.add(changed.service_id if isinstance(changed, Task) else change.id)
 
     async def _ask_leader(self) -> None:
         if not self._leader():
@@ -219,6 +253,13 @@ class ProblemList:
             turned_away=self._requests.turned_away,
             contacts=self._contacts,
         )
+
+
+async def _rest(throttle: Throttle, until: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout_at(until):
+            await throttle.rest()
+    await asyncio.sleep(0)
 
 
 def _load_start_times(path: Path | None) -> dict[str, int]:

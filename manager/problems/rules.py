@@ -13,7 +13,6 @@ import msgspec
 from cryptography import x509
 
 from api.errors import InvalidArgument
-from api.rules import httplabels
 from api.rules.backups import refuse_password
 from api.rules.constraints import meets_placement
 from api.rules.hints import hint_for_task as hint_for
@@ -76,6 +75,8 @@ REJOINED_NS: Final = 60 * 60 * NS
 """For this long, a manager that had to give up its log is reported."""
 RENEWAL_SHARE: Final = 0.15
 """Certificates are renewed long before so little of their life is left."""
+SOUND_NS: Final = 2 * 60 * NS
+"""How far `is_sound` looks ahead."""
 MESSAGE_CHARACTERS_MAX: Final = 500
 PAUSED: Final = {updatestatus.PAUSED: "update paused", updatestatus.ROLLBACK_PAUSED: "rollback paused"}
 _LEAVES: Final = {
@@ -115,6 +116,17 @@ class Observations(msgspec.Struct, frozen=True):
 
 def find_problems(view: View, services: Sequence[Service], observations: Observations, now: int) -> list[Problem]:
     """The problems of the swarm, of all its nodes, and of `services`; not yet grouped by cause."""
+    problems = [*find_observed_problems(view, observations, now), *find_stored_problems(view)]
+    return problems + [problem for service in services for problem in check_service(view, service, now)]
+
+
+def find_stored_problems(view: View) -> list[Problem]:
+    """Those of the swarm that depend neither on the time nor on reports, and so change only with the store."""
+    return [*label_problems(view), *data_problems(view)]
+
+
+def find_observed_problems(view: View, observations: Observations, now: int) -> list[Problem]:
+    """The other problems of the swarm, and those of its nodes."""
     problems: list[Problem] = []
     if not observations.leader:
         problems += leaderless_problems(view, observations.contacts, observations.usages.get(observations.contacts.own))
@@ -128,14 +140,11 @@ def find_problems(view: View, services: Sequence[Service], observations: Observa
     reports = {node_id: usage for node_id, usage in observations.usages.items() if node_id != observations.contacts.own}
     problems += path_problems(view, reports, now)
     problems += port_problems(view, observations.usages)
-    problems += label_problems(view)
-    problems += data_problems(view)
     problems += deployment_problems(view, now)
     problems += alert_problems(view)
     problems += expiry_problems(view, now)
     problems += site_problems(view, now)
-    problems = [as_warning(problem) if _is_away(view, problem, now) else problem for problem in problems]
-    return problems + [problem for service in services for problem in check_service(view, service, now)]
+    return [as_warning(problem) if _is_away(view, problem, now) else problem for problem in problems]
 
 
 def _is_away(view: View, problem: Problem, now: int) -> bool:
@@ -500,23 +509,19 @@ def with_reason(view: View, task: Task, now: int) -> Task:
     return msgspec.structs.replace(task, status=msgspec.structs.replace(status, err=reason))
 
 
-def is_sound(view: View, service: Service) -> bool:
-    """Whether no problem can arise from a service before its next change."""
+def is_sound(view: View, service: Service, now: int) -> bool:
+    """Whether a service has no problem within `SOUND_NS` from now, unless the store changes."""
     tasks = view.tasks_of_service(service.id)
     status = service.update_status
-    if (status is not None and (status.state in PAUSED or status.failure)) or failures.runs_to_end(service):
+    # The problems of these can begin and end again within that time.
+    if updatestatus.is_under_way(service) or (status is not None and status.failure):
         return False
-    if updatestatus.is_under_way(service):
+    if any(find_moves(service, tasks)) or list_waiting_tasks(tasks):
         return False
-    if start_first_warning(service.spec) or any(find_moves(service, tasks)):
+    if any(_is_leaving(task) or failures.may_loop(task) for task in tasks):
         return False
-    if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
-        return False
-    if label_names.find_warnings(service.spec) or outages.is_left_on_nodes(tasks):
-        return False
-    if httplabels.HOST in service.spec.labels:  # its certificates expire
-        return False
-    return not list_waiting_tasks(tasks) and not any(map(failures.may_loop, tasks))
+    # All others exist now, or begin at a deadline and then stay, as with a certificate or an overdue backup.
+    return not any(check_service(view, service, now)) and not any(check_service(view, service, now + SOUND_NS))
 
 
 def _is_late(task: Task, entry: Waiting, now: int, *, is_incomplete: bool) -> bool:

@@ -49,7 +49,7 @@ async def _record_changes(member: SwarmMember, manager: Manager, store: HistoryS
         while member.manager is manager:
             if abs(clock.now_ns() - judged_ns) >= PROBLEMS_S * NS:
                 judged_ns = clock.now_ns()
-                store.add_entries(tracker.observe(await problem_list.evaluate_changed(), judged_ns))
+                store.add_entries(tracker.observe(problem_list.latest, judged_ns))
             for receiver in manager.store.view().all(AlertReceiver):  # what is sent without a leader is in no store
                 mailbox = manager.quorum_mailboxes.get(receiver)
                 store.add_entries(

@@ -24,7 +24,8 @@ from manager.dispatcher import networks
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.orchestrator import balance
 from manager.orchestrator import loop as orchestrator
-from manager.problems import problemlist, rules
+from manager.overview import watch
+from manager.problems import rules
 from manager.scheduler import loop as scheduler
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
@@ -111,7 +112,7 @@ async def test_an_error_in_the_feed_of_the_web_ui_does_not_stop_the_manager(
         assert swarm.first.manager is not None
         overview = swarm.first.manager._running_parts().overview_watch
         with monkeypatch.context() as patch:
-            patch.setattr(problemlist, "find_problems", lambda *_: 1 / 0)
+            patch.setattr(watch, "with_consequence_entries", lambda *_: 1 / 0)
             async for _ in overview.read():
                 pass
         await swarm.first.control().create_service(service_spec())

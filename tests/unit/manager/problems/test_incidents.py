@@ -73,7 +73,7 @@ def test_slow_crash_loops_are_reported(count: int, lived_s: int, err: str, said:
     web = make.service()
     tasks = after_crashes(web, count, lived_s, err)
     assert faults(web, *tasks) == ([said] if said else [])
-    assert not said or not is_sound(view(web, *tasks), web)
+    assert not said or not is_sound(view(web, *tasks), web, NOW)
     assert faults(web, *tasks, now=NOW + (2 * lived_s + 10) * NS) == []
 
 

@@ -130,7 +130,7 @@ def test_a_crash_loop_has_one_level_during_and_between_its_runs(ran_s, level, st
 def test_a_global_service_is_down_with_its_only_node():
     service = replace(GLOBAL_SITE, spec=replace(GLOBAL_SITE.spec, labels={}))
     left = make.task(service, 0, on="n2", desired=TaskState.SHUTDOWN)
-    assert not is_sound(view(service, left), service)
+    assert not is_sound(view(service, left, make.node("n2", state=NodeState.DOWN)), service, NOW)
     root, outage = after(20, N1, make.node("n2", state=NodeState.DOWN), service, left)
     assert (root.key, root.level, outage.what) == ("node-down/n2", "down", "web is down")
     assert after(20, N1, make.node("n2", **AWAY), service, left) == []
@@ -206,7 +206,7 @@ def test_an_update_without_progress_is_a_fault(delay_s, age_s, stalled):
         update=UpdateConfig(delay=delay_s * NS), update_status=UpdateStatus(state="updating", started_at=NS)
     )
     task = make.task(web, created=NOW_S)
-    assert not is_sound(view(web, task), web)
+    assert not is_sound(view(web, task), web, NOW)
     said = ["The update of web has made no progress for 10 min"] if stalled else []
     assert faults(web, task, now=NOW + age_s * NS) == said
 

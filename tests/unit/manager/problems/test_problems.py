@@ -80,7 +80,7 @@ def test_a_service_is_reported_as_failing_while_its_next_task_runs_no_longer_tha
     young, old = (again(web, 5, since_s=100, state=TaskState.RUNNING, at=NOW_S - age) for age in (8, 29))
     assert problem_texts(last, young) == ["web exits with code 3 after 10 s, 5 times in 100 s"]
     assert problem_texts(last, old) == []
-    assert not is_sound(view(web, last, young), web)
+    assert not is_sound(view(web, last, young), web, NOW)
 
 
 def test_a_service_is_reported_as_failing_between_two_of_its_tasks() -> None:
@@ -120,7 +120,7 @@ def test_a_starting_task_is_a_problem_only_after_its_time_limit(state: TaskState
     web = make.service()
     begun = make.task(web, state=state, created=NOW_S - waited_s, at=NOW_S - waited_s)
     assert problem_texts(begun) == (["web is missing 1 task"] if bad else [])
-    assert is_sound(view(web, begun), web) == (state is TaskState.RUNNING)
+    assert is_sound(view(web, begun), web, NOW) == (state is TaskState.RUNNING)
 
 
 def test_a_task_that_no_node_takes_is_reported_at_once_with_its_hint() -> None:
@@ -138,7 +138,7 @@ def test_a_paused_update_says_how_far_it_came() -> None:
     tasks = [make.task(web, slot) for slot in (1, 2)]
     (found,) = check_service(view(web, *tasks), web, NOW)
     assert (found.about, found.what, found.why) == ("updates", "web: update paused at 2 of 2 tasks", status.message)
-    assert not is_sound(view(web, *tasks), web)
+    assert not is_sound(view(web, *tasks), web, NOW)
     assert (
         problem_texts(
             *tasks, service=msgspec.structs.replace(web, update_status=UpdateStatus(state="updating", started_at=NOW))
@@ -217,7 +217,7 @@ def test_a_task_that_left_its_local_volume_behind_is_a_problem(nodes: tuple[str,
     (found,) = check_service(state, DATABASE, NOW)
     assert found.what == "web.1 moved from host-n1 to host-n2 without its local volumes"
     assert "shoal.volumes=stay web" in found.hint
-    assert not is_sound(state, DATABASE)
+    assert not is_sound(state, DATABASE, NOW)
 
 
 def test_a_task_that_has_moved_twice_names_both_nodes_with_its_data() -> None:
@@ -245,7 +245,7 @@ def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
     (found,) = check_service(view(service), service, NOW)
     assert found.about == "volumes"
     assert "--update-order stop-first" in found.hint
-    assert not is_sound(view(service), service)
+    assert not is_sound(view(service), service, NOW)
 
 
 @pytest.mark.parametrize(("state", "advice"), [(NodeState.READY, "drain"), (NodeState.DOWN, "node rm")])
