@@ -106,6 +106,9 @@ def main() -> int:
     growth.add_argument("--services", type=int, default=500, help="at 10x (default 500)")
     growth.add_argument("--tasks", type=int, default=200, help="at 10x (default 200)")
     growth.add_argument("--turns", type=positive, default=3, help="of each part and engine (default 3)")
+    sites = commands.add_parser("sites", help="a manager's CPU with 5 and 100 small stacks: idle, polls, eight updates")
+    sites.add_argument("--stacks", type=positive, default=100, help="the larger size (default 100)")
+    sites.add_argument("--idle", type=positive, default=30, help="seconds of measuring idle CPU (default 30)")
     peers = commands.add_parser("peers", help="beside Docker Swarm, Kubernetes and Nomad: starts, updates, memory, CPU")
     systems = ["shoal", "swarm", "kubernetes", "nomad"]
     peers.add_argument("--systems", nargs="+", choices=systems, default=systems)
