@@ -20,6 +20,8 @@ from api.types.victims import HOST_OUT_OF_MEMORY
 
 GIB = 1 << 30
 _NODE_LABEL = "node.labels."
+_REQUEST_FAILED = 'Get "http'
+"""Begins the error of a request that got no response from a registry."""
 
 
 def hint_for_task(task: Task) -> str:
@@ -115,7 +117,18 @@ def _image_hint(task: Task) -> str:
         login = "deploy the stack with --with-registry-auth"
     if task.registry_auth and LOGIN_REFUSED in task.status.err:
         return f"the login may have expired: run docker login, then {login}. Otherwise check the name"
+    if _REQUEST_FAILED in task.status.err:
+        return "its node cannot reach the registry: check the registry and the network, or start a node with the image"
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
+
+
+def _full_subnet_hint(task: Task) -> str:
+    if task.status.err.partition(": ")[0].endswith(" on network ingress"):
+        return (
+            "scale down services with a route or a published port. The ingress network can be replaced by one with a "
+            "larger --subnet only while no service has either"
+        )
+    return "the subnet is full: use a new network with a larger --subnet"
 
 
 def _memory_hint(task: Task) -> str:
@@ -156,7 +169,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ),
     ("scheduling constraints not satisfied", _constraints_hint),
     # from the allocator
-    ("no available IPv4 addresses", _make_fixed_hint("the subnet is full: use a new network with a larger --subnet")),
+    ("no available IPv4 addresses", _full_subnet_hint),
     ("has no subnet", _make_fixed_hint("recreate the network with a free --subnet, or remove unused networks")),
     (
         "no port is left",

@@ -96,6 +96,8 @@ class HeartbeatRequest(Record, frozen=True, kw_only=True):
     """The node asks which of its tasks the leader counts as running."""
     away_s: int = 0
     """The daemon is stopping, and should be back within this time."""
+    is_restarting: bool = False
+    """With `away_s`: it will be started again at once, and its tasks keep running meanwhile."""
     has_unreported_ends: bool = False
     """Tasks that the leader counts as running may have ended, as in a power loss."""
 
@@ -110,6 +112,9 @@ class HeartbeatResponse(Record, frozen=True, kw_only=True):
     """The lease is granted."""
     running: list[str] | None = None
     """The IDs that `compare` asks for; None from managers of an older release."""
+    restarts_except: list[str] | None = None
+    """Without a manager, the node may restart containers (`api.rules.localrestarts`), except those of these services.
+    None while a manager runs an older release."""
 
 
 class TaskStatusUpdate(Record, frozen=True, kw_only=True):

@@ -25,6 +25,10 @@ VALUES_LEVEL = 8
 """A stack's stored values. An earlier manager would lose them, and accept a deployment without them."""
 EXEC_GRANT_LEVEL = 8
 """The grant `exec`. An earlier manager would refuse its uses, and each change of that certificate's grants."""
+LOCAL_RESTARTS_LEVEL = 8
+"""Restarts on a node without a manager. An earlier manager would miss the crashes, and complete a bad update."""
+SPARE_IMAGES_LEVEL = 8
+"""Spare copies of pulled images. An earlier node would not fetch its copy."""
 
 
 class Need(NamedTuple):

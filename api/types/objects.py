@@ -205,6 +205,8 @@ class Node(Record, frozen=True, kw_only=True):
     """The node's daemon announced its stop, so its absence is planned until this time, ns."""
     has_returned: bool = False
     """It has sent a heartbeat since that stop, so the stop does not explain a later absence."""
+    is_restarting: bool = False
+    """Only its daemon restarts, so it is not marked as down before `away_until`."""
     losses: list[int] = []
     """The latest times at which the node went down unplanned, ns."""
     wireguard: WireGuardMember | None = None
@@ -322,6 +324,19 @@ class Hold(enum.StrEnum):
     """The last step of its volume's move."""
 
 
+class LocalRestart(Record, frozen=True, kw_only=True):
+    """An end of a task's container, after which its node started it again because no manager responded."""
+
+    number: int
+    """Counts from 1 within the task."""
+    ended_at: int
+    after_ns: int
+    """Since the task began to run."""
+    exit_code: int = 0
+    err: str = ""
+    """As in the status of a task that ends."""
+
+
 class TaskStatus(Record, frozen=True, kw_only=True):
     timestamp: int = 0
     state: TaskState = TaskState.NEW
@@ -352,6 +367,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     """Of a running task: the routed ports that refused a connection when its node last tried."""
     wait: WaitCause | None = None
     """What `err` says that a pending task waits for. Read it with `api.rules.waits`."""
+    restarts: list[LocalRestart] = []
+    """The first one and the latest ones (`api.rules.localrestarts`)."""
 
 
 class EvictionCause(enum.StrEnum):
