@@ -58,6 +58,14 @@ def normal_task(task: TaskSpec) -> TaskSpec:
     )
 
 
+def without_file_ids(task: TaskSpec) -> TaskSpec:
+    """For a comparison with a plan, which cannot know the IDs of new secrets and configs. Their names have versions."""
+    container = task.container_spec
+    secrets = [replace(secret, secret_id="") for secret in container.secrets]
+    configs = [replace(config, config_id="") for config in container.configs]
+    return replace(task, container_spec=replace(container, secrets=secrets, configs=configs))
+
+
 def normal_image(image: str) -> str:
     """Without the default registry and the default tag."""
     for registry in ("docker.io/", "index.docker.io/"):

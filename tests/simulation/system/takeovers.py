@@ -69,6 +69,17 @@ async def the_leader_rolls_back_a_site_that_gives_500(user):
 
 
 @case
+async def the_leader_rolls_back_a_site_that_was_scaled_meanwhile(user):
+    world = user.world
+    await start_with(user, WEB, WORKER)
+    await abandon(user, BROKEN, WORKER, options=["--atomic"])
+    await world.shoal("scale", f"{STACK}_web=3")
+    revision = await await_leader(world)
+    assert revision["Result"] == "reverted", revision
+    assert request(world) == 200
+
+
+@case
 async def the_leader_restores_a_published_port_while_a_host_stays_down(user):
     world, web = user.world, replace(WEB, host="", port=8080, node="m2")
     cache = replace(lastingfaults.CACHE, node="w1")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.errors import NotFound
 from api.rules import accesscontrol, httplabels, httppolicy, secretenv
 from api.rules.origin import inherit_origin
-from api.rules.specform import normal_task
+from api.rules.specform import normal_task, without_file_ids
 from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
@@ -397,7 +397,10 @@ def _normalize_template(spec: ServiceSpec) -> object:
 
 def has_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
     """A pin also has the time at which it was made. A label of the containers names the build."""
-    unpinned = [replace(spec, task_template=replace(spec.task_template, pinned_image=None)) for spec in (one, other)]
+    unpinned = [
+        replace(spec, task_template=replace(without_file_ids(spec.task_template), pinned_image=None))
+        for spec in (one, other)
+    ]
     return _task_version(unpinned[0]) == _task_version(unpinned[1])
 
 
