@@ -23,6 +23,7 @@ from cli.swarm.deploy.apply.sitecheck import SiteBroken, SiteCheck
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.plan.changes import Changes, remove_old_versions
 from cli.swarm.deploy.plan.planner import Planner
+from cli.swarm.deploy.values.restore import restore_interrupted
 
 
 class Deployment:
@@ -186,6 +187,7 @@ class Deployment:
         if not atomic:
             lines += leftstate.describe_kept(self._client, failed)
         lines += self.restore_values(failed)
+        lines += restore_interrupted(self._client, self._lock, self._name)
         message = "\n".join(lines)
         self._lock.finish(ResultBody(result=result, addresses=broken, failure=leftstate.to_failure(message, failed)))
         self._clean_up()

@@ -20,6 +20,7 @@ from api.types.system import SystemInfo
 from api.types.values import Field, Value, ValuesBody
 from cli import output
 from cli.swarm.deploy import origin
+from cli.swarm.deploy.apply.interruptions import find_interrupted
 from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock
 from cli.swarm.deploy.options import manager_info
@@ -158,6 +159,7 @@ class _Change:
         # A command that was interrupted has left the rollout of these services without a verdict.
         users = set().union(*patch.users.values())
         updating = {name for name in users if current[name].update_state == "updating"}
+        updating |= users & {name for earlier in find_interrupted(history) for name in earlier.planned}
         updating -= {spec.name for spec in history.promoted}
         whole = replace(build_stack(self._stack, specs, specs, patch.new_files), is_patch=True)
         stack = select_services(whole, {*(spec.name for spec in changed), *updating})
@@ -170,6 +172,7 @@ class _Change:
         deployment.store_values = partial(self._write, self._values)
         earlier = [self._before.latest.get(key, Value(file=key[0], name=key[1])) for key in self._keys]
         passwords = find_passwords(history.present, self._before, earlier)
+        earlier = [old for old, new in zip(earlier, self._values, strict=True) if old.data != new.data]
         deployment.restore_values = partial(restore_values, self._client, self._lock, earlier, passwords)
         return deployment.carry_out(deployment.planner.plan(stack, current, []), revision, atomic=True)
 

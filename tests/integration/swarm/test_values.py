@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import signal
+import subprocess
 import sys
 
 import pytest
 
 from tests.integration.shoald import running
 from tests.releases import START, V0_6_0, unpack
+from tests.support.deploy import SHOALD
 from tests.support.team import Clone
 from tests.support.users import SHA512
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
 
@@ -370,3 +374,21 @@ def test_staging_is_promoted_exactly_and_a_plan_names_the_commits_that_it_takes_
     bob.env("set", "FLAVOR=mint")
     assert "built with another FLAVOR" in bob.deploy("shop", "--images-from=shop-staging", status=1)
     assert "no such stack" in bob.deploy("shop", "--images-from=nope", status=1)
+
+
+@pytest.mark.parametrize("words", [("deploy", "--atomic"), ("env", "set", "token.bin=hang")])
+def test_a_restoration_undoes_an_interrupted_change_of_a_secret_before_it(ann, words):
+    check = "    healthcheck: {test: '! grep -q hang /run/secrets/token', interval: 200ms, start_period: 1h}\n"
+    ann.commit({"compose.yaml": SHOP.replace("    secrets: [token]\n", f"    secrets: [token]\n{check}")})
+    ann.write(PRIVATE)
+    ann.deploy()
+    ann.env("import")
+    command = [SHOALD, "env", "set", "token.bin=hang"]
+    with subprocess.Popen(command, cwd=ann.directory, env=ann.environment, stderr=subprocess.PIPE) as client:
+        until(lambda: ann.api.ok("GET", "/services/shop_worker").get("UpdateStatus"), what="the update")
+        client.send_signal(signal.SIGINT)
+        client.communicate(timeout=DEADLINE_S)
+    ann.replace("compose.yaml", "    env_file: worker.env\n", "    env_file: worker.env\n    environment: {V: '2'}\n")
+    assert "the earlier token.bin is stored again" in ann.command(*words, "--timeout=5", status=1)
+    assert (ann.read("worker", "/run/secrets/token"), ann.env("get", "token.bin")) == (b"first", "first")
+    ann.deploy()

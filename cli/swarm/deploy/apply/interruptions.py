@@ -21,7 +21,7 @@ RECENT: Final = timedelta(hours=1)
 def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
     """Returns the history with the services as they were before the deployments that have just been interrupted, and a
     report on those that are left as they are."""
-    interrupted = _find_interrupted(history)
+    interrupted = find_interrupted(history)
     earlier = history.revisions[: len(history.revisions) - len(interrupted)]
     good = next((revision for revision in reversed(earlier) if revision.result.is_good), None)
     if not interrupted or good is None:
@@ -72,7 +72,18 @@ def find_unsettled(history: StackHistory, changed: Sequence[ServiceSpec]) -> lis
     return unsettled
 
 
-def _find_interrupted(history: StackHistory) -> list[RevisionView]:
+def find_undone_values(history: StackHistory) -> set[int]:
+    """After the last revision has failed: returns the interrupted changes of values before it that it has undone."""
+    earlier = replace(history, revisions=history.revisions[:-1])
+    good = next((revision for revision in reversed(earlier.revisions) if revision.result.is_good), None)
+    present = {spec.name: spec for spec in history.present}
+    restored = {spec.name for spec in good.services if _is_same(spec, present.get(spec.name))} if good else set()
+    changes = [revision for revision in find_interrupted(earlier) if revision.origin.changed_values]
+    return {revision.number for revision in changes if not restored.isdisjoint(revision.planned)}
+
+
+def find_interrupted(history: StackHistory) -> list[RevisionView]:
+    """The newest first."""
     return list(takewhile(lambda revision: revision.result is Result.INTERRUPTED, _list_recent(history)))
 
 

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final
 
 from api.client.client import Client
 from api.errors import ShoalError
 from api.types.stacks import RevisionView
 from api.types.swarm import ServiceSpec
 from api.types.values import Value, ValuesBody
-from cli.swarm.deploy.lock import Lock
+from cli.swarm.deploy.apply.interruptions import find_undone_values
+from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.values import requests, returns
 from cli.swarm.deploy.values.patch import find_password_files
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key
+
+_STORED_AGAIN: Final = "is stored again. shoal env get --previous prints the new one"
 
 
 def restore_values(
@@ -43,7 +47,7 @@ def restore_values(
     except ShoalError as error:
         return [*report, f"the new {names} is still stored: {error.message}"]
     if returning:
-        report.append(f"the earlier {names} is stored again. shoal env get --previous prints the new one")
+        report.append(f"the earlier {names} {_STORED_AGAIN}")
     return report
 
 
@@ -52,6 +56,24 @@ def restore_stored_by(client: Client, lock: Lock, revision: RevisionView, failed
     stored = requests.read(client, failed.stack.name)
     earlier = returns.find_earlier_values(stored, {revision.number}, ())
     return restore_values(client, lock, earlier, find_passwords(revision.services, stored, earlier), failed)
+
+
+def restore_interrupted(client: Client, lock: Lock, stack: str) -> list[str]:
+    """After a restoration that has also undone an interrupted `shoal env set`. Otherwise each later deployment would
+    apply that value again. Returns a report."""
+    try:
+        history = history_of(client, stack)
+        if not history.has_values or not (undone := find_undone_values(history)):
+            return []
+        stored = requests.read(client, stack)
+        passwords = find_password_files(history.present, stored)
+        earlier = returns.find_earlier_values(stored, {*undone, lock.revision}, passwords)
+        if not earlier:
+            return []
+        requests.write(client, stack, lock, ValuesBody(values=earlier))
+    except ShoalError as error:
+        return [f"cannot check the stored values: {error.message}"]
+    return [f"the earlier {list_keys(value.key for value in earlier)} {_STORED_AGAIN}"]
 
 
 def find_passwords(specs: Sequence[ServiceSpec], stored: Stored, values: Iterable[Value]) -> dict[Key, set[str]]:
