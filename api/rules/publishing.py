@@ -19,6 +19,7 @@ PREFIX: Final = "shoal.publish."
 TAKE_PORTS: Final = "shoal.take-ports"
 """The published ports that may take the connections of a host's own program, with commas."""
 OF_NODE: Final = "node.labels."
+LOCALHOST: Final = "127.0.0.1"
 TRIED_PORTS_MAX: Final = 10
 _INTERFACE: Final = re.compile(r"[^\s/:,]{1,15}")
 _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
@@ -126,11 +127,16 @@ def resolve_addresses(value: str, of_interface: Callable[[str], Sequence[str]]) 
     return tuple(dict.fromkeys(str(ipaddress.ip_address(address)) for address in addresses))
 
 
+def is_on_localhost(labels: Mapping[str, str], port: int) -> bool:
+    """Whether its label names 127.0.0.1, as for a service behind a web server of the host."""
+    return not {"lo", LOCALHOST}.isdisjoint(split_words(values_by_port(labels).get(port, "")))
+
+
 def choose_ports_to_try(labels: Mapping[str, str], ports: Iterable[PortConfig]) -> list[int]:
-    """Returns the published ports that a deployment tries. A manager connects to its own address, so those that open
-    only on some addresses or nodes are left out."""
+    """Returns the published ports that a deployment tries. A manager connects to its own address or to 127.0.0.1, so
+    those that open only on other addresses, or on some nodes, are left out."""
     if MESH in labels:
         return []
     on_addresses = values_by_port(labels)
     on_mesh = [port.published_port for port in ports if port.protocol == "tcp" and not port.on_host]
-    return [port for port in on_mesh if port not in on_addresses][:TRIED_PORTS_MAX]
+    return [port for port in on_mesh if port not in on_addresses or is_on_localhost(labels, port)][:TRIED_PORTS_MAX]

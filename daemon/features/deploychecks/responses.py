@@ -54,7 +54,10 @@ async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
         return []
     address = swarm.info().node_addr
     ports = publishing.choose_ports_to_try(service.spec.labels, service.endpoint.ports)
-    accepted = await asyncio.gather(*(_accepts_connections(address, port) for port in ports))
+    addresses = [
+        publishing.LOCALHOST if publishing.is_on_localhost(service.spec.labels, port) else address for port in ports
+    ]
+    accepted = await asyncio.gather(*map(_accepts_connections, addresses, ports))
     return [port for port, accepts in zip(ports, accepted, strict=True) if not accepts]
 
 

@@ -84,3 +84,13 @@ def test_a_migration_with_an_open_port_finishes_and_a_version_that_only_logs_doe
     assert len(project.docker("run", "--rm", "-vdata_data:/data", "busybox", "cat", "/data/table").splitlines()) == 40
     project.environment |= {"WRITES": "100000", "FILE": "app.log"}
     assert "failed, rolled back" in project.deploy("data", status=1)
+
+
+def test_a_port_on_localhost_is_tried_too(api, tmp_path):
+    project = Project(api, tmp_path)
+    ports = '["127.0.0.1:8095:80", "127.0.0.1:8096:81"]'
+    project.write(
+        {"compose.yaml": f"services: {{web: {{image: busybox, command: httpd -f, init: true, ports: {ports}}}}}"}
+    )
+    output = project.deploy("local")
+    assert ("port 8095/tcp refuses" in output, "port 8096/tcp refuses" in output) == (False, True)
