@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 
-from api.types.base import Api
+from api.types.base import Api, Spec
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import Location
 
@@ -48,12 +48,37 @@ class RefusalCode(enum.StrEnum):
     MISSING_DATA = "missing-data"
 
 
+class CopyStep(Spec, frozen=True, kw_only=True):
+    """Each of `source` and `destination` is the name of a volume, or the path of a directory."""
+
+    node_id: str
+    node: str
+    source: str
+    source_path: str = ""
+    """A directory within it; empty for all of it."""
+    destination: str
+    destination_path: str = ""
+
+
+class DataCopy(Api, kw_only=True):
+    """How the user can make the refused change with the data."""
+
+    stop: list[str] = []
+    """The services to scale to 0 first."""
+    steps: list[CopyStep] = []
+    needs_flag: bool = False
+    """The next deployment must name the refusal's place, because other rules refuse it even with files."""
+    start: dict[str, int] = {}
+    """By service: the count to set after that deployment."""
+
+
 class Refusal(Api, kw_only=True):
     code: RefusalCode
     text: str
     remedies: list[str] = []
     place: str = ""
     """The volume or path that `allow_empty_volumes` must name to allow it; empty if that cannot."""
+    copy: DataCopy | None = None
 
 
 class Handover(Api, kw_only=True):

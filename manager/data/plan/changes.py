@@ -18,7 +18,7 @@ from api.types.volumesets import VolumeSet
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import describe_place, is_path, name_for_slot, replicas_of, slots_of
-from manager.data.plan import copies, lost, paths, subpaths
+from manager.data.plan import copies, datacopy, lost, paths, subpaths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import stays_with_data
@@ -180,10 +180,21 @@ class _Judge:
         if earlier.alternatives:
             text = f"it may continue one of several services, but it would mount {describe_place(new)}"
         text += f", which {objection.reason}. {self._advice_to_choose(earlier) or objection.remedy}"
+        advice = datacopy.Advice()
+        if subpaths.has_files(plan, new, mount.subpath or ""):
+            advice = datacopy.advise_new_volume(plan, mount)
+        elif not self._advice_to_choose(earlier):
+            needs_flag = self._needs_flag_with_files(mount, earlier.mount)
+            advice = datacopy.advise_copy(plan, service, earlier.mount, mount, needs_flag=needs_flag)
+        places = [name_for_slot(mount.place, 1), new, old]
         plan.refuse_unless_allowed(
-            [service], text, places=[name_for_slot(mount.place, 1), new, old], code=objection.code
+            [service], text, *advice.remedies, places=places, code=objection.code, copy=advice.copy
         )
         return True
+
+    def _needs_flag_with_files(self, mount: RecordedMount, earlier: RecordedMount) -> bool:
+        """Return whether `_find_objection` refuses the place even after the user has filled it."""
+        return mount.place in earlier.left or mount.is_anonymous or self._other_use(mount, earlier) is not None
 
     def _advice_to_choose(self, earlier: Predecessor) -> str:
         """Return it if a rename is ambiguous. The advice to mount one volume could name another service's data."""
@@ -239,10 +250,11 @@ class _Judge:
 
 
 def _describe_remedy(plan: Plan, earlier: RecordedMount, mount: RecordedMount) -> str:
-    if plan.request.is_rollback or earlier.is_anonymous or mount.is_anonymous:
+    is_named_by_file = not (
+        earlier.is_anonymous or mount.is_anonymous or is_path(earlier.place) or is_path(mount.place)
+    )
+    if plan.request.is_rollback or not is_named_by_file:
         return copies.advise_keeping_mount(plan, earlier)
-    if is_path(earlier.place) or is_path(mount.place):
-        return f"{copies.advise_keeping_mount(plan, earlier)}, or stop the service and move the files"
     return f"To keep the data, give the volume name: {copies.quote_for_yaml(earlier.place)} in the file"
 
 

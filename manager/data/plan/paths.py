@@ -17,7 +17,7 @@ from api.types.swarm import ServiceSpec
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import describe_place, is_path, name_for_slot
-from manager.data.plan import copies, subpaths
+from manager.data.plan import copies, datacopy, subpaths
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
 
@@ -217,9 +217,11 @@ def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[st
         if plan.has_data(nesting.subdirectory):
             text = f"its files at {mount.target} are in {describe_place(name_for_slot(nesting.outer.place, 1))}"
             remedy = f"To keep them, move the files into a volume, and mount that at {mount.target}"
-            plan.refuse_unless_allowed(
-                [service], f"{text}, but it would mount {describe_place(name)} over them", remedy, places=[name]
-            )
+            text += f", but it would mount {describe_place(name)} over them"
+            advice = datacopy.Advice(remedies=(remedy,))
+            if not plan.has_data(name) and not plan.request.is_rollback:
+                advice = datacopy.advise_copy(plan, service, nesting.outer, mount, needs_flag=mount.is_anonymous)
+            plan.refuse_unless_allowed([service], text, *advice.remedies, places=[name], copy=advice.copy)
         elif copies.silent_nodes(plan, name_for_slot(nesting.outer.place, 1)):
             text = (
                 f"{describe_place(name)} may hide files at {mount.target}, because the node with its data "
@@ -253,9 +255,19 @@ def _check_moved(plan: Plan, service: Planned) -> None:
                 f"its data at {earlier.target} is in {describe_place(old)}, but that path would be in "
                 f"{describe_place(new)}"
             )
-            plan.refuse_unless_allowed(
-                [service], f"{text}. {copies.advise_keeping_mount(plan, earlier)}", places=[new, old]
-            )
+            text += f". {copies.advise_keeping_mount(plan, earlier)}"
+            _refuse_replacement(plan, service, text, earlier, moved[earlier.target].outer)
+
+
+def _refuse_replacement(plan: Plan, service: Planned, text: str, earlier: RecordedMount, mount: RecordedMount) -> None:
+    """The program may take the place of `mount` for its data."""
+    old, new = name_for_slot(earlier.place, 1), name_for_slot(mount.place, 1)
+    advice = datacopy.Advice()
+    if plan.has_data(new):
+        advice = datacopy.advise_new_volume(plan, mount)
+    elif not _advice_to_choose(plan, service):
+        advice = datacopy.advise_copy(plan, service, earlier, mount, needs_flag=bool(plan.owners_of(new)))
+    plan.refuse_unless_allowed([service], text, *advice.remedies, places=[new, old], copy=advice.copy)
 
 
 def _belongs_to_another_service(plan: Plan, service: Planned, mount: RecordedMount) -> bool:
@@ -287,13 +299,15 @@ def _check_dropped(
         substitute = empty or added.find_overlapping(earlier.target) or (foreign if plan.is_given_up(earlier) else None)
         if nesting is not None and not plan.has_data(nesting.subdirectory):
             outer = describe_place(name_for_slot(nesting.outer.place, 1))
-            plan.refuse_unless_allowed(
-                [service], f"{text}, but it would get an empty directory of {outer}. {remedy}", places=[old]
-            )
+            text += f", but it would get an empty directory of {outer}. {remedy}"
+            # A node that cannot look into the volume would not see the copy either.
+            is_visible = nesting.subdirectory not in plan.survey.unknown
+            advice = datacopy.advise_copy(plan, service, earlier, nesting.outer) if is_visible else datacopy.Advice()
+            plan.refuse_unless_allowed([service], text, *advice.remedies, places=[old], copy=advice.copy)
         elif nesting is None and substitute is not None:
             new = name_for_slot(substitute.place, 1)
             why = "is the data of another service" if plan.has_data(new) else copies.describe_emptiness(plan, old)
             text += f", but it would mount {describe_place(new)} at {substitute.target} instead, which {why}"
-            plan.refuse_unless_allowed([service], f"{text}. {remedy}", places=[new, old])
+            _refuse_replacement(plan, service, f"{text}. {remedy}", earlier, substitute)
         elif service.before is not None and plan.has_data(old) and plan.is_given_up(earlier):
             plan.warn(service, f"no longer writes to {describe_place(old)}, which keeps the data of {earlier.target}")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from api.types.dataplan import DataPlan, DataRequest, DataService, Refusal, RefusalCode
+from api.types.dataplan import DataCopy, DataPlan, DataRequest, DataService, Refusal, RefusalCode
 from api.types.datarecords import DataRecord, RecordedMount
 from api.types.mountsharing import repository_of
 from api.types.objects import Node, Service, Task, TaskState
@@ -61,6 +61,11 @@ class Planned:
     def has_mount(self, mount: RecordedMount) -> bool:
         """Return whether it has this data at this path."""
         return self._places_by_target.get(mount.target) == mount.place
+
+    @cached_property
+    def targets_with_driver(self) -> set[str]:
+        options = {place.target: place.mount.volume_options for place in self.places}
+        return {target for target, option in options.items() if option is not None and option.driver_config is not None}
 
     @cached_property
     def read_only_data(self) -> set[str]:
@@ -269,6 +274,16 @@ class Plan:
         )
 
     @cached_property
+    def writers(self) -> dict[str, list[Service]]:
+        """By identity: the present services of all stacks that write there, unless they are scaled to 0."""
+        writers: dict[str, list[Service]] = {}
+        for service in self.others:
+            if replicas := replicas_of(service.spec):
+                for identity in self.identities_written_by(service.spec, replicas):
+                    writers.setdefault(identity, []).append(service)
+        return writers
+
+    @cached_property
     def written_by_jobs(self) -> set[str]:
         """The identities of all that a job writes to now. A deployment waits for it only after the plan."""
         jobs = [service for service in self.others if service.spec.mode.is_job]
@@ -320,6 +335,7 @@ class Plan:
         *remedies: str,
         places: Sequence[str] = (),
         code: RefusalCode = RefusalCode.MISSING_DATA,
+        copy: DataCopy | None = None,
     ) -> None:
         """Refuses unless the user has named one of `places`. By default these are all that the services write to."""
         places = places or [name_for_slot(place.name, 1) for service in group for place in written_places(service.spec)]
@@ -329,7 +345,7 @@ class Plan:
             self.result.warnings.append(f"{text} (ignored)")
         else:
             place = places[0] if places else ""
-            self.result.refusals.append(Refusal(code=code, text=text, remedies=list(remedies), place=place))
+            self.result.refusals.append(Refusal(code=code, text=text, remedies=list(remedies), place=place, copy=copy))
 
 
 def _moved_mounts(spec: ServiceSpec, written: Sequence[RecordedMount]) -> list[RecordedMount]:

@@ -7,7 +7,7 @@ import posixpath
 from api.types.datarecords import RecordedMount
 from manager.data import records
 from manager.data.places import describe_place, name_for_slot, slots_of
-from manager.data.plan import copies
+from manager.data.plan import copies, datacopy
 from manager.data.plan.predecessors import Predecessor
 from manager.data.plan.state import Plan, Planned
 
@@ -65,8 +65,9 @@ class Check:
         text = f"its data at {earlier.target} is {_describe(earlier)}, but it would mount {_describe(mount)}"
         if copies.silent_nodes(self._plan, volume):
             text += ", and the node with its data did not respond"
+        text += f". To keep the data, mount the volume {remedy}"
         self._plan.refuse_unless_allowed(
-            [self._service], f"{text}. To keep the data, mount the volume {remedy}", places=[volume]
+            [self._service], text, *datacopy.advise_new_volume(self._plan, mount).remedies, places=[volume]
         )
 
     def _with_subpath(self, predecessor: Predecessor) -> RecordedMount:

@@ -102,7 +102,7 @@ def test_a_change_of_volume_and_path_beside_a_second_mount_needs_consent_in_both
     (refusal,) = refusals(swarm, older, *filled("data", "logs", "files"))
     assert refusal.code is RefusalCode.LEFT_DATA
     assert "If this file is outdated, deploy the one that mounts volume files" in refusal.text
-    assert dataplan.format_advice([refusal]) == "To return to the older data, pass --return-to-data=data"
+    assert dataplan.format_advice([refusal]).endswith("To return to the older data, pass --return-to-data=data")
 
 
 def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():

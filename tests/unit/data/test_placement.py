@@ -48,9 +48,9 @@ def test_data_on_several_nodes_is_refused_until_a_constraint_chooses() -> None:
     assert placed({"db": mounting("v")}, *copies) == ["s_db: volume v is on m1 and w1"]
     assert placed({"db": mounting("v", on="node.role==worker")}, *copies) == {"s_db": "w1"}
     assert placed({"db": mounting("v", on="node.hostname==w1")}, *copies) == {}
-    assert placed({"db": mounting("a", "b")}, copy("a", "w1"), copy("b", "w2")) == [
+    assert set(placed({"db": mounting("a", "b")}, copy("a", "w1"), copy("b", "w2"))) == {
         "s_db: volume a is on w1, volume b is on w2"
-    ]
+    }
     assert placed({"db": mounting("v", replicas=3)}, *copies, copy("v", "w2")) == {}
 
 

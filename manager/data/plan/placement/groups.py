@@ -13,6 +13,7 @@ from api.types.objects import Node
 from manager.data.places import describe_place, is_path, name_for_slot, slots_of
 from manager.data.plan import copies
 from manager.data.plan.copies import host_directories_of, local_volumes_of
+from manager.data.plan.placement import conflicts
 from manager.data.plan.placement.choices import REACH, Choices
 from manager.data.plan.state import Planned
 from manager.labels.definitions import STAY, stays_with_data, volume_policy
@@ -21,6 +22,9 @@ from manager.labels.volumelabels import has_move_policy
 _CHOOSE: Final = "Among several copies, choose one with deploy.placement.constraints, or remove the others"
 _MOVE_LATER: Final = (
     "To move the data of a new or renamed service, deploy it on that node first, and then change its constraints"
+)
+_COPY_FILES: Final = (
+    "If the service only reads the project's files, add :ro to their mounts, so that any node gets a copy"
 )
 _SHARED_STORAGE: Final = "For a path on shared storage, set the label shoal.volumes: prefer"
 
@@ -57,7 +61,9 @@ def assign_group(choices: Choices, group: list[Planned]) -> None:
         for service in group:
             _keep_with_data(choices, service, together=together)
         return
-    doubtful = _doubtful_places(choices, group, needs)
+    if conflicts.refuse_separate_homes(choices, group):
+        return
+    doubtful, places = _doubtful_places(choices, group, needs), needs
     needs = {describe_place(name): nodes for name, nodes in needs.items()}
     needs |= {
         f"the present data of {service.name}": choices.home_nodes_of(service)
@@ -65,8 +71,9 @@ def assign_group(choices: Choices, group: list[Planned]) -> None:
         if choices.home_nodes_of(service)
     }
     if has_project:
-        needs["the project's directory"] = _project_nodes(choices, group)
-    node = _choose(choices, group, needs, doubtful) if needs else _first_node(choices, group, together=together)
+        needs["the project's directory"] = nodes = _project_nodes(choices, group)
+        places |= {path: nodes for service in group for path in service.given.project_paths}
+    node = _choose(choices, group, needs, places, doubtful) if needs else _first_node(choices, group, together=together)
     if not node:
         return
     for service in group:
@@ -175,8 +182,17 @@ def _doubtful_places(choices: Choices, group: Sequence[Planned], needs: Mapping[
     return [name for name, nodes in needs.items() if len(nodes & eligible) != 1] or list(needs)
 
 
-def _choose(choices: Choices, group: Sequence[Planned], needs: Mapping[str, set[str]], doubtful: Sequence[str]) -> str:
-    """The one node that has all the data; empty if there is none, or if the service needs none."""
+def _choose(
+    choices: Choices,
+    group: Sequence[Planned],
+    needs: Mapping[str, set[str]],
+    places: Mapping[str, set[str]],
+    doubtful: Sequence[str],
+) -> str:
+    """The one node that has all the data; empty if there is none, or if the service needs none.
+
+    `needs` has the nodes by a description of the data, and `places` by the name that a flag gives it.
+    """
     plan, eligible, (first, *others) = choices.plan, choices.eligible_nodes(group), group
     with_data = {node for nodes in needs.values() for node in (nodes & eligible or nodes)}
     if len(with_data) == 1 and with_data <= eligible:
@@ -194,8 +210,15 @@ def _choose(choices: Choices, group: Sequence[Planned], needs: Mapping[str, set[
     where = ", ".join(f"{what} is on {plan.node_names(nodes)}" for what, nodes in needs.items())
     if not with_data <= eligible:
         where += ", which the placement constraints exclude"
-    plan.refuse_unless_allowed(group, where, *remedies, places=doubtful)
-    return choices.best_node(eligible) if others or first.given.project_paths else ""
+    # A task stays on the node of its data, whichever node the plan would choose.
+    homes = eligible & {node for service in group for node in choices.home_nodes_of(service)}
+    node = choices.best_node(homes or eligible) if others or first.given.project_paths else ""
+    emptied = conflicts.find_emptied_places(choices, group, places, node)
+    if any(path in service.given.project_paths for service in group for path in emptied):
+        remedies.insert(0, _COPY_FILES)
+    for names in [[name] for name in emptied] or [list(doubtful)]:
+        plan.refuse_unless_allowed(group, where, *remedies, places=names)
+    return node
 
 
 def _has_a_copy_per_replica(choices: Choices, service: Planned, nodes: set[str], needs: Collection[str]) -> bool:

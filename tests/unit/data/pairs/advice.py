@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import csv
+import itertools
+import posixpath
 import re
+import shlex
 from dataclasses import replace
 
 from tests.unit.data.pairs.grammar import DATA_NODE, EXTERNAL, NAMED
@@ -19,7 +23,9 @@ BY_HAND = (
     "For data of its own",
     "For a volume per replica",
     "move the files into a volume",
-    "docker service update --label-add",
+    "docker service update --label-add shoal.share",
+    "The refusal then has the commands",
+    "Constraints or directories keep both",
 )
 """Advice that no file of the grammar can express."""
 
@@ -45,6 +51,16 @@ def followed(sentence, refusal, site, file, deployed):
         return _mounting(file, refusal, match[2] if match[1] == "directory" else NAMED + match[2], is_about_web)
     if match := re.search(r"mount the volume (?:without a subpath|with subpath: (\S+))", sentence):
         return replace(file, subpath=match[1] or "")
+    if match := re.search(r"mount a volume with a new name at (\S+)", sentence):
+        if is_about_web:
+            return replace(file, second_service="fresh")
+        return (
+            replace(file, second_mount="fresh")
+            if match[1] == "/logs"
+            else replace(file, source="fresh", target=match[1])
+        )
+    if "without another node or more replicas" in sentence:
+        return replace(file, node=deployed.node, replicas=deployed.replicas)
     if "this file is outdated" in sentence:
         return deployed
     if "one replica" in sentence:
@@ -56,10 +72,40 @@ def followed(sentence, refusal, site, file, deployed):
         return replace(file, node=DATA_NODE)
     if "set the label shoal.volumes: move" in sentence:
         return replace(file, labels="move")
+    if "To bring the volumes together" in sentence:
+        for command in sentence.partition(": ")[2].split(" && "):
+            run(command, site)
+        return file
     if "Create it with docker volume create" in sentence:
         site.create_external_volumes(file)
         return file
     raise AssertionError(f"unknown advice: {sentence}")
+
+
+def run(command, site):
+    """Runs a printed command. Returns the refusals."""
+    match shlex.split(command, comments=True):
+        case ["shoal", "scale", *counts]:
+            return site.scale_services({name: int(count) for name, count in (text.split("=") for text in counts)})
+        case ["docker", "service", "create", *words]:
+            options = list(itertools.pairwise(words))
+            node = dict(options)["--constraint"].removeprefix("node.id==")
+            mounts = [next(csv.reader([value])) for option, value in options if option == "--mount"]
+            mounts = [dict(field.partition("=")[::2] for field in fields) for fields in mounts]
+            places = {mount["target"]: mount["source"] for mount in mounts}
+            program = " ".join(words[words.index("busybox") + 1 :])
+            source, destination = re.search(r"cp -a /old/(\S*) /new/(\S*)", program).groups()
+            paths = posixpath.normpath(source), posixpath.normpath(destination)
+            site.copy_files(node, (places["/old"], paths[0]), (places["/new"], paths[1]))
+        case ["docker", "service", "update", "-d", "--label-add", label, name]:
+            site.add_label(name, *label.split("="))
+        case ["shoal", "volume", "move", name, node]:
+            site.move_service(name, node)
+        case ["mkdir", "-p", _]:
+            pass
+        case _:
+            raise AssertionError(f"unknown command: {command}")
+    return []
 
 
 def _mounting(file, refusal, source, is_about_web):

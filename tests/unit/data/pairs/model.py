@@ -7,13 +7,16 @@ refused, unless the user has named the data. If the programs would have seen the
 from __future__ import annotations
 
 import functools
+import re
 from dataclasses import dataclass, replace
 
+from cli.swarm.deploy.plan.copycommands import format_commands
 from tests.unit.data.pairs import advice
 from tests.unit.data.pairs.grammar import DATA_NODE, EXTERNAL, File, first_files, near
 from tests.unit.data.pairs.site import Replica, Site, Spot
 
 PASSES, REFUSED, NO_WAY = "a harmful step passes", "a harmless step is refused", "no flag allows the step"
+DEAD_END = "no advice leads to the second file"
 STATES = ("running", "scaled to 0", "node down")
 ADVICE_DEPTH = 2
 
@@ -113,6 +116,7 @@ def _try(before, case, followed):
         yield Finding(REFUSED, case, plan.refusals[0].text, followed)
     if not followed:
         yield from _check_flags(before, case, plan.refusals)
+    yield from _follow_commands(before, case, plan.refusals, followed)
     if len(followed) == ADVICE_DEPTH:
         return
     for refusal in plan.refusals:
@@ -123,11 +127,42 @@ def _try(before, case, followed):
                 yield from _try(site, replace(case, command="deploy", second=file), (*followed, sentence))
 
 
+def _follow_commands(before, case, refusals, followed):
+    """The printed commands must lead to the second file, with the rows. Other refusals may remain."""
+    lines = format_commands(case.second.stack, refusals)
+    if not lines:
+        if case.command == "deploy" and not before.silent and not followed:
+            yield from (Finding(DEAD_END, case, refusal.text) for refusal in refusals if _only_undoes(refusal))
+        return
+    site, followed = before.copy(), (*followed, *lines)
+    again = next(index for index, line in enumerate(lines) if line.startswith("Then deploy again"))
+    for command in lines[1:again]:
+        assert not advice.run(command, site)
+    allowed = re.findall(r"--allow-empty-volumes=([^ ,]+)", lines[again])
+    remaining = site.deploy(case.second, allowed=allowed).refusals
+    for command in [] if remaining else lines[again + 1 :]:
+        remaining = advice.run(command, site)
+    if not remaining:
+        site.use_copies()
+        yield from (replace(harm, advice=followed) for harm in _harms(site, case))
+    elif all(refusal.copy for refusal in refusals):
+        yield Finding(DEAD_END, case, remaining[0].text, followed)
+
+
+def _only_undoes(refusal):
+    """Whether all its advice is to keep the earlier mount."""
+    sentences = advice.sentences_of(refusal)
+    return bool(sentences) and all(sentence.startswith("To keep the data") for sentence in sentences)
+
+
 def _check_flags(before, case, refusals):
-    """The flags that the refusals name must allow the step. The other refusals must name a label."""
+    """The flags that the refusals name must allow the step. The other refusals must name a label or a move."""
     places = [refusal.place for refusal in refusals if refusal.place]
     for refusal in _run(before.copy(), case, places).refusals:
-        if refusal.place or "shoal.share-volumes" not in " ".join([refusal.text, *refusal.remedies]):
+        text = " ".join([refusal.text, *refusal.remedies])
+        if refusal.place or not any(
+            way in text for way in ("shoal.share-volumes", "shoal volume move", "first move one")
+        ):
             yield Finding(NO_WAY, case, refusal.text)
 
 

@@ -92,6 +92,8 @@ class Site:
         """By node and place, for each one that exists."""
         self.last_rows = {}
         """By program: the spot with the last row that it has acknowledged."""
+        self.copies = []
+        """Each is a program, or None for other files than rows, and the spot to which a user has copied its rows."""
         self.replicas = []
         """The running ones."""
         self.files = {}
@@ -157,6 +159,54 @@ class Site:
             self._update(file, replace(spec, mode=mode), None)
         return plan
 
+    def scale_services(self, counts):
+        """Returns the refusals."""
+        stack = records.stack_of(self.swarm.view.service_named(min(counts)).spec)
+        survey = Survey(self._survey(), self.silent)
+        refusals = admit(self.swarm.view, survey, stack, DataRequest(counts=counts), DATA_NODE).plan.refusals
+        for name, count in {} if refusals else counts.items():
+            spec = self.swarm.view.service_named(name).spec
+            mode = replace(spec.mode, replicated=replace(spec.mode.replicated, replicas=count))
+            self._update(self.files[records.stack_of(spec)], replace(spec, mode=mode), None)
+        return refusals
+
+    def copy_files(self, node, source, destination):
+        """`source` and `destination`: a place, and a directory of it."""
+        for replica in self.replicas:
+            assert replica.node != node or source[0] not in replica.written_places(), (
+                f"{replica} writes during the copy"
+            )
+        assert self.has_files[node, source[0]]
+        self.has_files[node, destination[0]] = True
+        self.copies = [*self.copies, (None, Spot(node, *destination))]
+        for program, spot in self.last_rows.items():
+            below = posixpath.relpath(spot.subdirectory, source[1])
+            if spot[:2] == (node, source[0]) and not below.startswith(".."):
+                path = posixpath.normpath(posixpath.join(destination[1], below))
+                self.copies = [*self.copies, (program, Spot(node, destination[0], path))]
+
+    def use_copies(self):
+        """A program that has a copy of its rows no longer needs the original."""
+        for replica in self.replicas:
+            places = [replica.file.place_of(mount, replica.slot) for mount in replica.file.mounts_of(replica.service)]
+            mounted = [spot for program, spot in self.copies if program == replica.program and spot.place in places]
+            if mounted and replica.spot != self.last_rows[replica.program]:
+                self.last_rows[replica.program] = replica.spot if replica.spot in mounted else mounted[0]
+
+    def add_label(self, name, key, value):
+        service = self.swarm.view.service_named(name)
+        self.swarm.put(replace(service, spec=replace(service.spec, labels=service.spec.labels | {key: value})))
+
+    def move_service(self, name, node):
+        """As `shoal volume move`."""
+        service = self.swarm.view.service_named(name)
+        assert service.spec.labels["shoal.volumes"] == "move"
+        file = self.files[records.stack_of(service.spec)]
+        for number, slot in service.slots.items():
+            if self._move(Replica(file, name.removeprefix(f"{file.stack}_"), number, slot.home), node):
+                self.swarm.put(replace(service, slots=service.slots | {number: replace(slot, home=node)}))
+                self._update(file, service.spec, None)
+
     # --- what the nodes do ------------------------------------------------------------------------------------------
 
     def _survey(self):
@@ -167,7 +217,7 @@ class Site:
             users = [replica for replica in self.replicas if replica.node == node and place in replica.written_places()]
             slots = [f"{replica.full_name}.{replica.slot}" for replica in users]
             rows.append(SwarmVolume(name=place, node_id=node, node=node, empty=not has_files, slots=slots))
-        for spot in self.last_rows.values():
+        for spot in (*self.last_rows.values(), *(spot for _, spot in self.copies)):
             path = spot.subdirectory if spot.node not in self.silent else "."
             while path not in ("", "."):
                 rows.append(SwarmVolume(name=f"{spot.place}/{path}", node_id=spot.node, node=spot.node))

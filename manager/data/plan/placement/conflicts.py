@@ -1,0 +1,95 @@
+"""Refuses a group of services for which no node has all data. Pure.
+
+A flag allows only what it names. So it must name each place that a service would find empty, and it cannot allow
+services to share a volume while their own data keeps them on different nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from api.types.dataplan import RefusalCode
+from manager.data.places import describe_place
+from manager.data.plan import copies
+from manager.data.plan.copies import host_directories_of, local_volumes_of
+from manager.data.plan.placement.choices import Choices
+from manager.data.plan.state import Planned
+from manager.labels.volumelabels import has_move_policy
+
+
+def refuse_separate_homes(choices: Choices, group: Sequence[Planned]) -> bool:
+    """Return whether a service would get the volume of another one, which stays on a different node."""
+    plan = choices.plan
+    if plan.request.is_rollback:
+        return False  # it has no file to correct, and returns to what has run
+    homes = {service.name: _lasting_homes(choices, service) for service in group}
+    owners = {
+        name: service
+        for service in group
+        if homes[service.name]
+        for name in local_volumes_of(service)
+        if copies.has_run_with(service, name)
+    }
+    for taker in group:
+        for name in local_volumes_of(taker) if homes[taker.name] else ():
+            owner = owners.get(name)
+            if (
+                owner is None
+                or copies.has_run_with(taker, name)
+                or homes[taker.name] & copies.recorded_nodes(plan, name)
+            ):
+                continue
+            if homes[taker.name].isdisjoint(homes[owner.name]):
+                text = (
+                    f"its data is on {plan.node_names(homes[taker.name])}, but {describe_place(name)} is on "
+                    f"{plan.node_names(homes[owner.name])}, with {owner.name}"
+                )
+                plan.refuse(taker, RefusalCode.NO_NODE, f"{text}. {_advise_move(choices, group, taker, owner)}")
+                return True
+    return False
+
+
+def _lasting_homes(choices: Choices, service: Planned) -> set[str]:
+    """The nodes that its tasks leave neither for a location nor for the file's constraints."""
+    return choices.home_nodes_of(service) & copies.find_allowed_nodes(choices.plan, [service])
+
+
+def _advise_move(choices: Choices, group: Sequence[Planned], taker: Planned, owner: Planned) -> str:
+    """The service that the edit changes moves, if it can. Those that share its node in the group go with it."""
+    plan = choices.plan
+    for mover, stayer in ((taker, owner), (owner, taker)):
+        targets = _lasting_homes(choices, stayer)
+        movers = [service for service in group if _lasting_homes(choices, service) & _lasting_homes(choices, mover)]
+        is_allowed = len(targets) == 1 and targets <= copies.find_allowed_nodes(plan, movers)
+        if not is_allowed or any(copies.find_own_directories(service) for service in movers):
+            continue
+        unlabelled = [
+            service for service in movers if service.before and not has_move_policy(service.before.spec.labels)
+        ]
+        commands = [f"docker service update -d --label-add shoal.volumes=move {service.name}" for service in unlabelled]
+        commands.append(f"shoal volume move {mover.name} {plan.node_names(targets)}")
+        return f"To bring the volumes together, run these commands and deploy again: {' && '.join(commands)}"
+    return (
+        "Constraints or directories keep both on their nodes, so first move one of them to the other's node, in a "
+        "deployment without this mount"
+    )
+
+
+def find_emptied_places(
+    choices: Choices, group: Sequence[Planned], places: Mapping[str, set[str]], node: str
+) -> list[str]:
+    """Return those that a service would find without their data, if the group is given `node`.
+
+    Args:
+        places: the nodes that have each one.
+        node: empty if the scheduler chooses it.
+    """
+    emptied: dict[str, None] = {}
+    for service in group:
+        homes = _lasting_homes(choices, service)
+        nodes = homes or ({node} if node else choices.eligible_nodes([service]))
+        for name in (*local_volumes_of(service), *host_directories_of(service), *service.given.project_paths):
+            is_kept = bool(homes) and copies.has_run_with(service, name)
+            if name in places and not is_kept and not nodes <= places[name]:
+                emptied[name] = None
+    return list(emptied)
