@@ -69,7 +69,7 @@ from daemon.engine import Engine
 from daemon.features.accesslog import AccessLogs
 from daemon.features.audit.log import AuditLog
 from daemon.features.containers.api import SwarmWideApi
-from daemon.features.deploychecks import responses
+from daemon.features.deploychecks import composecontainers, responses
 from daemon.features.deploychecks.datachanges import SwarmDataChanges
 from daemon.features.deploychecks.listeners import SwarmListeners
 from daemon.features.history.service import SwarmHistory
@@ -231,6 +231,7 @@ class Daemon:
                 partial(responses.probe_urls, self._swarm),
                 partial(responses.closed_ports, self._swarm),
                 data_changes.list_changing_tasks,
+                lambda project: composecontainers.find_nodes(self._engine, swarm_wide.require_nodes(), project),
             ),
             *wireguard.routes(self._swarm),
             *httpproxy.routes(self._swarm, access_logs),

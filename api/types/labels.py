@@ -18,6 +18,10 @@ DEPENDS_ON: Final = "com.docker.stack.depends-on"
 help (`manager.startup.order`)."""
 ANONYMOUS_LABEL: Final = "com.docker.stack.anonymous"
 """On a volume that a Compose file does not name: its path in the container."""
+CREATE_SUBPATH_LABEL: Final = "com.docker.stack.create-subpath"
+"""On the mount of a volume: a missing subpath is created, as the source of a bind mount is. It is a label, because the
+docker CLI drops the fields that it does not know when it updates a service."""
+COMPOSE_PROJECT_LABEL: Final = "com.docker.compose.project"
 
 SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 """On a task's container."""

@@ -56,5 +56,7 @@ def level_needed_by(spec: Any, path: str = "") -> Need:
         if levels and isinstance(value, list):  # options, each a list that begins with its name
             names = [option[0] for option in value if isinstance(option, list) and option]
             level = max([level, *(levels.get(f"{field.name}={option}", 0) for option in names)])
+        if levels and isinstance(value, dict):  # labels
+            level = max([level, *(levels.get(f"{field.name}={key}", 0) for key in value)])
         highest = max(highest, Need(level, name) if level else Need(), level_needed_by(value, name))
     return highest

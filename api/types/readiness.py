@@ -71,6 +71,15 @@ class NodeListeners(Api, kw_only=True):
     """Those of the host's programs, and of its containers that are no tasks."""
 
 
+class ComposeContainers(Api, kw_only=True):
+    """`GET /swarm/stacks/{name}/compose-containers`."""
+
+    nodes: list[str] = []
+    """The names of those that have containers of a Compose project with the stack's name."""
+    silent: list[str] = []
+    """The names of those that have not responded."""
+
+
 class UrlResponse(Api, kw_only=True):
     """An item of `POST /services/{id}/responses`."""
 

@@ -23,6 +23,7 @@ from api.types.container import (
 )
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.genericresource import to_environment
+from api.types.labels import CREATE_SUBPATH_LABEL
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
@@ -240,7 +241,8 @@ def _to_engine_mount(mount: Mount) -> EngineMount:
     fields = msgspec.structs.asdict(mount)
     options = mount.volume_options
     if mount.source and options is not None:
-        fields["volume_options"] = VolumeOptions(no_copy=options.no_copy, subpath=options.subpath)
+        labels = {name: value for name, value in options.labels.items() if name == CREATE_SUBPATH_LABEL}
+        fields["volume_options"] = VolumeOptions(no_copy=options.no_copy, subpath=options.subpath, labels=labels)
     return EngineMount(**fields)
 
 

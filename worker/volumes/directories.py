@@ -8,14 +8,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from api.rules.placeholders import PLACEHOLDER_BYTES_MAX, PLACEHOLDERS
 from worker.engine.files import openat2, pathcalls
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.root import Root
 
-PLACEHOLDERS: Final = frozenset({".gitkeep", ".keep", ".gitignore", ".empty", ".placeholder", "README", "README.md"})
-"""The files by which a repository keeps an empty directory, so that each new checkout has them."""
-PLACEHOLDER_BYTES_MAX: Final = 4096
-"""For all placeholders of a path together. More than that is content, such as the pages of a wiki."""
 DEPTH_MAX: Final = 4
 
 

@@ -117,6 +117,7 @@ ADMINS: Final = frozenset(
         "GET /swarm/access",
         "GET /swarm/alerts",
         "GET /swarm/listeners",
+        "GET /swarm/stacks/{name}/compose-containers",
         "GET /swarm/stacks/{name}/grants",
         "GET /swarm/stacks/{name}/value-names",
         "GET /system/df",

@@ -9,7 +9,7 @@ from aiohttp import web
 from api.server.backends import ClusterBackend
 from api.server.http import Route, reply
 from api.types.objects import Service
-from api.types.readiness import NodeListeners, UrlResponse
+from api.types.readiness import ComposeContainers, NodeListeners, UrlResponse
 
 
 def routes(
@@ -18,6 +18,7 @@ def routes(
     responses: Callable[[Service], Awaitable[list[UrlResponse]]],
     closed_ports: Callable[[Service], Awaitable[list[int]]],
     changing_tasks: Callable[[Service], Awaitable[list[str]]],
+    compose_containers: Callable[[str], Awaitable[ComposeContainers]],
 ) -> list[Route]:
     """The routes of this area."""
 
@@ -34,7 +35,12 @@ def routes(
     async def find_data_changes(request: web.Request) -> web.StreamResponse:
         return reply(request, await changing_tasks(await backend.control().get_service(request.match_info["id"])))
 
+    async def find_compose_containers(request: web.Request) -> web.StreamResponse:
+        backend.control()
+        return reply(request, await compose_containers(request.match_info["name"]))
+
     return [
+        Route("GET", "/swarm/stacks/{name}/compose-containers", find_compose_containers),
         Route("GET", "/swarm/listeners", list_listeners),
         Route("POST", "/services/{id}/responses", request_urls),
         Route("POST", "/services/{id}/closed-ports", try_ports),

@@ -31,6 +31,8 @@ _KEY: Final = re.compile(r"[A-Za-z0-9._-]+")
 _MAPPING_KEY: Final = re.compile(r"""(?<![A-Za-z0-9._-])([A-Za-z0-9._-]+)["']?[ \t]*:""")
 _MESSAGE: Final = re.compile(r'level=warning msg="(.*)"')
 _UNSET: Final = re.compile(r'The "(\w+)" variable is not set')
+_OBSOLETE_VERSION: Final = re.compile(r"`version` is obsolete")
+"""That key has no effect, so the warning would only hide others."""
 READ_BYTES_MAX: Final = 1000 * 1024
 
 
@@ -231,7 +233,7 @@ class Project:
         for text in self._warnings:
             if variable := _UNSET.match(text):
                 unset.append(variable[1])
-            else:
+            elif not _OBSOLETE_VERSION.search(text):
                 output.warn(text)
         if unset:
             output.warn(f"these variables are not set, and count as empty: {', '.join(sorted(unset))}")
@@ -374,14 +376,27 @@ class Project:
         inside = self.directory != Path("/") and path.is_relative_to(os.path.realpath(self.directory))
         return inside or path in self._relative_sources
 
+    def relative_name(self, source: str) -> str:
+        """Returns the name that a project's path has in every checkout, such as `data` or `../files`. Empty if there is
+        none, as for a path that begins with `~`."""
+        relative = os.path.relpath(source, self.directory) if source.startswith("/") else ""
+        if not relative or not self.is_project_path(source):
+            return ""
+        is_outside = relative.split("/")[0] == ".."
+        return "" if is_outside and relative not in map(os.path.normpath, self._written_sources) else relative
+
     @cached_property
     def _relative_sources(self) -> set[Path]:
+        relative = [os.path.expanduser(source) for source in self._written_sources if not source.startswith("/")]
+        return {Path(os.path.realpath(self.directory / path)) for path in relative}
+
+    @cached_property
+    def _written_sources(self) -> list[str]:
+        """Of the bind mounts, before Compose makes them absolute."""
         done = self._run_compose("config", "--format=json", "--no-path-resolution", directory=self.directory)
         services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
         mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
-        sources = [mount["source"] for mount in mounts if mount.get("type") == "bind"]
-        relative = [os.path.expanduser(source) for source in sources if not source.startswith("/")]
-        return {Path(os.path.realpath(self.directory / path)) for path in relative}
+        return [mount["source"] for mount in mounts if mount.get("type") == "bind"]
 
 
 def references_in(config: Mapping[str, Any]) -> dict[str, list[Reference]]:

@@ -21,6 +21,16 @@ def call_with_retries(request: Callable[[], T]) -> T:
     return apply_once(request, lambda: None)
 
 
+def call_first(request: Callable[[], T]) -> T:
+    """For a command's first request. It waits for an election, but a wrong address fails at once."""
+    try:
+        return request()
+    except Unreachable:
+        raise
+    except Unavailable:
+        return call_with_retries(request)
+
+
 def apply_once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
     """For a change whose response may be lost after it was committed. `outcome` reads its result, or None if it was
     not made. Raises the errors of both."""

@@ -65,7 +65,7 @@ def _build_parser() -> Parser:
     add("--ignore-unsupported", action="store_true", help="only warn about keys that a swarm cannot apply")
     add(ALLOW_UNKNOWN_LABELS, action="store_true", help="deploy a new label that looks like a misspelled shoal.* label")
     add(usedports.ALLOW, action="store_true", help="only warn if a new port takes the connections of a host's program")
-    add("--no-project-mounts", action="store_true", help="copy or refuse the project's paths, as from another machine")
+    add("--no-project-mounts", action="store_true", help="do not mount the project's paths, as from another machine")
     add("--copy-project-mounts", action="store_true", help="copy the project's paths as if they were mounted with :ro")
     add_arguments(parser)
     return parser

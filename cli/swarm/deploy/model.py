@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+import enum
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 import msgspec
@@ -14,6 +15,7 @@ from api.rules.references import VERSION_OF
 from api.types.labels import STACK_LABEL
 from api.types.mountsharing import holds_data, is_local_volume
 from api.types.network import NetworkCreate
+from api.types.readiness import ComposeContainers
 from api.types.secret import DependencySpec, Kind
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
@@ -28,6 +30,8 @@ IMAGE_ID: Final = IMAGE_ID_LABEL
 SOURCE: Final = VERSION_OF
 ONE_OFF: Final = ONE_OFF_LABEL
 """On the temporary services of `shoal run`."""
+DATABASE_IMAGES: Final = ("postgres", "postgis", "mysql", "mariadb", "mongo", "redis", "valkey")
+"""Their entrypoints take options to mean the server."""
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,6 +60,32 @@ class Versioning(msgspec.Struct, frozen=True, kw_only=True):
     """For the versions of secrets without a key."""
 
 
+class PathState(enum.Enum):
+    """Of a project's path on this machine."""
+
+    MISSING = enum.auto()
+    EMPTY = enum.auto()
+    """A directory that has at most placeholders."""
+    FILLED = enum.auto()
+    """Any other directory."""
+    EMPTY_FILE = enum.auto()
+    OTHER = enum.auto()
+
+
+class ProjectPaths(msgspec.Struct, frozen=True, kw_only=True):
+    """The facts that decide whether a project's directory is a volume. With the defaults, none is."""
+
+    name_of: Callable[[str], str] = lambda path: ""
+    """As `Project.relative_name`."""
+    state_of: Callable[[str], PathState] = lambda path: PathState.OTHER
+    present: Mapping[str, ServiceSpec] = {}
+    """The stack's services, by name."""
+    list_volumes: Callable[[], Collection[str]] = frozenset
+    """The names of those that any node has."""
+    find_compose_containers: Callable[[], ComposeContainers | None] = ComposeContainers
+    """None if the manager cannot tell."""
+
+
 class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """What the translation needs from the machine that has the Compose file."""
 
@@ -72,6 +102,7 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     copies_writable: bool = False
     """Whether a project's path is copied, and so read-only, also without `:ro`."""
     versioning: Versioning = Versioning()
+    paths: ProjectPaths = ProjectPaths()
 
 
 class File(msgspec.Struct, frozen=True):
@@ -96,7 +127,9 @@ class StackService(msgspec.Struct, kw_only=True):
     builds_afresh: bool = False
     """Its `build` has `no_cache` or `pull`."""
     pull: bool = False
-    may_be_one_shot: bool = False
+    restarts_by_default: bool = False
+    """The file has no restart policy for it, so Compose would leave it stopped."""
+    container_name: str = ""
     has_order: bool = False
     """The file sets the order of updates."""
     has_volume_policy: bool = False
@@ -112,6 +145,8 @@ class StackService(msgspec.Struct, kw_only=True):
     """After the plan for the data: the node to which that binds it."""
     plan_lines: list[str] = []
     """What the deployment has decided for it, beyond its file."""
+    warnings: list[str] = []
+    """Every plan shows them."""
     risks: list[str] = []
     """Why it might start without the data that it had under Compose."""
 

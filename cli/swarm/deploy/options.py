@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import argparse
+from functools import partial
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotInSwarm
 from api.types.stacks import TIMEOUT_S
 from api.types.system import SystemInfo
 from cli.parser import Parser
+from cli.swarm.common.retry import call_first
 from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN
 from cli.swarm.deploy.plan import dataplan
 
@@ -41,7 +43,7 @@ def manager_info(client: Client, args: argparse.Namespace) -> SystemInfo:
     """Also checks the arguments."""
     if args.timeout <= 0:
         raise InvalidArgument(f"invalid --timeout {args.timeout}: it must be at least 1 second")
-    info = client.get("/info", SystemInfo)
+    info = call_first(partial(client.get, "/info", SystemInfo))
     if not info.swarm.control_available or info.swarm.cluster is None:
         raise NotInSwarm(
             f"cannot deploy: {client.target.name} is not a swarm manager. Run docker swarm init, or use a manager"

@@ -45,15 +45,13 @@ from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
 from cli.swarm.deploy.translate.mounts import NOT_ON_NODES
+from cli.swarm.deploy.translate.projectpaths import describe_paths
 from cli.swarm.deploy.translate.promotion import Promotion, digest_arguments
 from cli.swarm.deploy.translate.stack import translate
 from cli.swarm.deploy.translate.versions import versioning_of
 from cli.swarm.deploy.values import hint
 from cli.swarm.deploy.values.reader import Reader
 
-RESTARTED = (
-    'is restarted whenever it exits, unlike under Compose. Set restart: always, or restart: "no" if it should run once'
-)
 PROJECT_PATHS = (
     "For the project's paths, deploy on the manager, or use named volumes or absolute paths of the nodes. "
     "Configuration below 500 KiB is copied if it has :ro, or with --copy-project-mounts"
@@ -237,8 +235,7 @@ class FilePhases:
         if before is not None:
             lost = accesscontrol.lost_protections(before.spec, service.spec)
             self._planner.notes += [f"{service.spec.name}: {text}" for text in lost]
-        if service.may_be_one_shot and before is None:
-            self._planner.notes.append(f"{service.spec.name}: {RESTARTED}")
+        self._planner.notes += service.warnings
         if self._args.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
             self._planner.notes.append(f"{service.spec.name}: {NOT_BUILT}")
 
@@ -321,8 +318,8 @@ def describe_workstation(
 ) -> Workstation:
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not args.no_project_mounts
-    specs = (service.spec for service in services_of(client, stack).values())
-    mounts = (mount for spec in specs for mount in spec.task_template.container_spec.mounts)
+    specs = {name: service.spec for name, service in services_of(client, stack).items()}
+    mounts = (mount for spec in specs.values() for mount in spec.task_template.container_spec.mounts)
     return Workstation(
         read=project.read,
         variable=project.get_variable,
@@ -332,6 +329,7 @@ def describe_workstation(
         copies_writable=args.copy_project_mounts,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
         versioning=versioning_of(client, info, stack),
+        paths=describe_paths(client, project, stack, specs),
     )
 
 

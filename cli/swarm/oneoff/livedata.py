@@ -23,7 +23,7 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.model import written_sources_by_path
+from cli.swarm.deploy.model import DATABASE_IMAGES, written_sources_by_path
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 _SERVERS: Final = frozenset(
@@ -34,8 +34,6 @@ _SERVERS: Final = frozenset(
 )
 _CONTROLLERS: Final = ("pg_ctl", "pg_ctlcluster")
 """They start a server with `start` or `restart`."""
-_IMAGES: Final = ("postgres", "postgis", "mysql", "mariadb", "mongo", "redis", "valkey")
-"""Their entrypoints take options to mean the server."""
 _LAUNCHERS: Final = ("env", "exec", "nohup", "tini", "dumb-init")
 _USER_LAUNCHERS: Final = ("gosu", "su-exec", "su", "runuser")
 """Their first operand is a user, who is often named like the server."""
@@ -82,7 +80,7 @@ def protection_beside(
         bool(own) and _strip_program_directory(requested_command) == _strip_program_directory(own)
     )
     runs_server = starts_server([*spec.task_template.container_spec.command, *own]) or starts_server(own)
-    runs_server = runs_server or repository_of(spec.task_template) in _IMAGES
+    runs_server = runs_server or repository_of(spec.task_template) in DATABASE_IMAGES
     is_database = runs_server or _has_labels_of_database(spec)
     # The entrypoint of a database image starts the server if its first argument is an option.
     only_options = entrypoint is None and bool(command) and command[0].startswith("-")

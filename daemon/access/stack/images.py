@@ -11,9 +11,9 @@ from typing import Final
 
 from api.rules.grants import Need, Scope, registry_needs, ungrantable_need
 from api.types.auth import AuthConfig
+from api.types.labels import COMPOSE_PROJECT_LABEL
 from api.types.objects import Service
 from api.types.swarm import BUILD_REPOSITORY, ServiceSpec
-from manager.access.stack.labels import PROJECT_LABEL
 from manager.access.stack.ownership import ImageUse, Ownership, image_of
 from manager.access.stack.specs import needs_of_image, specs_of_tasks
 from worker.distribution.local import parse_name
@@ -79,7 +79,7 @@ class ScopedImages:
     def _owns_name(self, owner: Ownership, name: Reference) -> bool:
         repository, present = name.familiar_name, self.index.references.get(str(name))
         if present is not None and not self.may_use(present):
-            project = labels_of(self.index.configs[present]).get(PROJECT_LABEL, "")
+            project = labels_of(self.index.configs[present]).get(COMPOSE_PROJECT_LABEL, "")
             if not owner.scope.covers(project):  # otherwise an administrator has built it for this stack
                 return False
         if repository == BUILD_REPOSITORY:

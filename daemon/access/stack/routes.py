@@ -16,6 +16,7 @@ from api.types.access import GrantCheck
 from api.types.auth import AuthConfig
 from api.types.container import ContainerBrief
 from api.types.dataplan import DataRequest
+from api.types.labels import COMPOSE_PROJECT_LABEL
 from api.types.network import NetworkCreate
 from api.types.objects import Service, Task
 from api.types.servicestatus import PlanRequest
@@ -26,7 +27,6 @@ from daemon.access.stack.beforebuild import find_needs
 from daemon.access.stack.call import Call, Rule, fetch_full_and_masked
 from daemon.access.stack.execgrant import records, tasks
 from manager.access.stack import specs
-from manager.access.stack.labels import PROJECT_LABEL
 from manager.access.stack.ownership import Ownership, stack_of
 from manager.access.stack.volumes import needs_of_existing
 from manager.controlapi.lookup import find_service, find_task
@@ -85,7 +85,7 @@ async def _compose_containers(call: Call) -> web.StreamResponse:
     """A deployment looks for the data that Compose has left."""
     _, rows = await fetch_full_and_masked(call)
     covers = call.owner.scope.covers
-    return reply(call.request, [row for row in rows if covers((row["Labels"] or {}).get(PROJECT_LABEL, ""))])
+    return reply(call.request, [row for row in rows if covers((row["Labels"] or {}).get(COMPOSE_PROJECT_LABEL, ""))])
 
 
 async def _own_stack(call: Call) -> web.StreamResponse:
@@ -296,6 +296,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /containers/task/{id}/attach": tasks.attach,
     "POST /containers/task/{id}/{what:resize}": tasks.resize,
     "POST /containers/task/{id}/connect": tasks.connect,
+    "GET /swarm/stacks/{name}/compose-containers": _own_stack,
     "GET /swarm/stacks/{name}/revisions": _own_stack,
     "GET /swarm/stacks/{name}/value-names": _own_stack,
     "GET /swarm/stacks/{name}/values": _own_stack,

@@ -51,6 +51,10 @@ class SwarmWideApi:
         finally:
             await server.close()
 
+    def require_nodes(self) -> Nodes:
+        """Raises Unavailable unless this node is a manager."""
+        return self._service.require_nodes()
+
     def routes(self, local: Iterable[Route]) -> list[Route]:
         handlers = {LIST: self._list, **dict.fromkeys(FORWARDED, self._route_request)}
         return [

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.rules.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
-from api.types.labels import STACK_LABEL
+from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
 from api.types.volumelocations import NODE_IS
@@ -15,7 +15,6 @@ from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
 from base.clock import NS, rfc3339nano
-from manager.access.stack.labels import PROJECT_LABEL
 from manager.data import origins
 from manager.data.membership import may_run
 from manager.labels.volumelabels import bind_sources, volume_names
@@ -43,7 +42,7 @@ def list_volumes(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) ->
             writers=volume.writers,
             path=volume.path,
             stack=volume.labels.get(STACK_LABEL, ""),
-            project=volume.labels.get(PROJECT_LABEL, ""),
+            project=volume.labels.get(COMPOSE_PROJECT_LABEL, ""),
         )
         for node_id, volumes in inventories.items()
         for volume in volumes

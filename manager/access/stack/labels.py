@@ -9,7 +9,7 @@ from typing import Final
 from api.rules import httplabels, secretenv
 from api.rules.grants import Need, ungrantable_need
 from api.rules.references import VERSION_OF, Reference, find_in_labels
-from api.types.labels import STACK_LABEL
+from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.swarm import ServiceSpec
 from manager.access.stack import references, sizes
 from manager.access.stack.ownership import Ownership, stack_of
@@ -31,7 +31,6 @@ NAMING: Final = frozenset(
     "after backup.secret env. http.basic-auth http.forward-auth http.host http.maintenance-page http.tls".split()  # noqa: SIM905
 )
 """Their values name objects or hosts, which `needs_of_service` checks."""
-PROJECT_LABEL: Final = "com.docker.compose.project"
 _FAMILIES: Final = ("env.", "http.header.", "publish.")
 _OTHER_PROXIES: Final = ("traefik", "caddy")
 """They route any host name to the service that has their labels."""
@@ -96,7 +95,7 @@ def needs_of_container(owner: Ownership, labels: Mapping[str, str]) -> Iterator[
 
 def needs_of_object(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     for name, value in labels.items():
-        if name in (STACK_LABEL, PROJECT_LABEL) and not owner.scope.covers(value):
+        if name in (STACK_LABEL, COMPOSE_PROJECT_LABEL) and not owner.scope.covers(value):
             yield ungrantable_need(f"the label of the stack {value}")
         elif name == VERSION_OF:
             yield from references.new_name(owner, value)

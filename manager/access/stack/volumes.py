@@ -7,7 +7,8 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from api.rules.grants import FIXED_PLACEHOLDER, Need
-from api.types.swarm import Mount
+from api.types.labels import CREATE_SUBPATH_LABEL
+from api.types.swarm import Mount, VolumeOptions
 from api.types.volumeviews import SwarmVolume
 from manager.access.stack.ownership import Ownership
 
@@ -35,8 +36,9 @@ def needs_of_mount(owner: Ownership, need: Need, mount: Mount) -> Iterator[Need]
         yield need
         return
     yield Need(f"{need.text}:ro")
-    # A node fills an empty volume or subpath with the image's files, also for a read-only mount.
-    if mount.type != "bind" and not (mount.volume_options and mount.volume_options.no_copy):
+    # A node fills an empty volume or subpath with the image's files, or creates a subpath, also for a read-only mount.
+    options = mount.volume_options or VolumeOptions()
+    if mount.type != "bind" and (not options.no_copy or CREATE_SUBPATH_LABEL in options.labels):
         yield Need(f"fill:{mount.source}")
 
 

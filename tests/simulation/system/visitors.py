@@ -23,6 +23,7 @@ def routes(world, cluster, changing_tasks):
     """The endpoints of the product, with this module in place of its sockets. Release 0.3.1 has none."""
     try:
         from api.server.routers import deploychecks
+        from api.types.readiness import ComposeContainers
         from daemon.features.deploychecks import responses
     except ImportError:
         return []
@@ -43,11 +44,19 @@ def routes(world, cluster, changing_tasks):
     async def no_listeners():
         return []
 
+    async def no_compose_containers(project):
+        return ComposeContainers()
+
     responses._fetch_status = status
     responses._accepts_connections = accepts
     of_service = partial(responses.probe_urls, cluster)
     return deploychecks.routes(
-        cluster, no_listeners, of_service, partial(responses.closed_ports, cluster), changing_tasks
+        cluster,
+        no_listeners,
+        of_service,
+        partial(responses.closed_ports, cluster),
+        changing_tasks,
+        no_compose_containers,
     )
 
 

@@ -47,6 +47,8 @@ class MountRecord(Record, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     subpath: str = ""
     """The part of the volume or image that is mounted; empty for all of it."""
+    creates_subpath: bool = False
+    """A missing subpath is created at each start."""
     tmpfs: str = ""
     """Options of a tmpfs."""
     alone: bool = False

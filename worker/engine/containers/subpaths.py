@@ -21,6 +21,7 @@ from base.ids import hex_id
 from base.offload import Pool
 from base.supervise import to_its_end
 from worker.engine.files import pathcalls
+from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_beneath
 from worker.engine.remap import Remap
 from worker.engine.syscalls import mounts
@@ -66,6 +67,30 @@ class Subpaths:
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
         await self._disk.run(take_away_all, self._directory)
+
+
+def create_subpath(whole: Path, subpath: str) -> None:
+    """Creates the missing directories, with the owner of the volume's root, which differs under `userns-remap`.
+
+    It follows no link, because containers write to the volume meanwhile. The mount reports what is in the way.
+    """
+    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+    with contextlib.ExitStack() as stack:
+        parent = stack.enter_context(closing_fd(os.open(whole, flags)))
+        owner = os.fstat(parent)
+        for name in posixpath.normpath(subpath).split("/"):
+            try:
+                os.mkdir(name, dir_fd=parent)
+                is_new = True
+            except FileExistsError:
+                is_new = False
+            try:
+                parent = stack.enter_context(closing_fd(os.open(name, flags | os.O_NOFOLLOW, dir_fd=parent)))
+            except NotADirectoryError:
+                return
+            if is_new:
+                os.fchown(parent, owner.st_uid, owner.st_gid)
+                os.fchmod(parent, 0o755)
 
 
 def _mount_subpath(whole: Path, subpath: str, mountpoint: Path) -> None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from api.client.client import Client, Unreachable
 from api.errors import InvalidArgument, OutOfSequence, ShoalError, Unavailable
 from api.rules import accesscontrol
+from api.rules.httplabels import is_on_ingress
 from api.rules.rollout.templates import is_same_template
 from api.rules.waits import has_code
 from api.types import waits
@@ -40,6 +41,7 @@ BESIDE_OLD_TASK: Final = (
     "deploy.update_config.order: stop-first"
 )
 WITHOUT_MAJORITY: Final = "repair the other members. If the cluster is broken anyway, pass --ignore-majority"
+HAS_ENDED: Final = 'exited with 0, and is restarted. If it should run only once, set restart: "no"'
 UNSCHEDULABLE_S: Final = 20.0
 ROLLBACK_S: Final = 120.0
 FIRST_START_S: Final = 60.0
@@ -261,6 +263,10 @@ class Rollout:
         if is_slow and watch.is_awaited and watch.progress.phase is Phase.WORKING:
             line += f" (waiting up to {self._timeout_s:g} s)"
         self._display.show(line, name, done=watch.finished and watch.progress.phase is Phase.DONE)
+        task = watch.progress.task
+        # Only a report: a server may exit with 0 too, for example until its database accepts connections.
+        if watch.restarts_by_default and task is not None and task.status.state == "complete":
+            self._display.show(f"warning: {name}: {HAS_ENDED}", f"{name} has ended", done=True)
 
     def _observe_unchanged(self, name: str, watch: Watch) -> None:
         progress = self._read_progress(watch)
@@ -314,6 +320,7 @@ class Rollout:
             if has_code(progress.wait, waits.MEMBERS):
                 lines.append(f"  {WITHOUT_MAJORITY}")
             lines += [f"  {line}" for line in self._protection_after_failure(name)]
+            lines += [f"  {line}" for line in self._explain_wait_for_health(name)]
             if progress.task is not None:
                 lines += [f"  {line}" for line in explain_task(self._client, progress.task)]
                 lacks_resources = progress.wait is not None and progress.wait.awaited == waits.RESOURCES
@@ -326,6 +333,24 @@ class Rollout:
                 f"version, run {output.program} rollback {self._changes.stack.name}"
             )
         return InvalidArgument("\n".join(map(make_printable, [*lines, *self._describe_skipped()])))
+
+    def _explain_wait_for_health(self, name: str) -> list[str]:
+        """Under Compose a container gets connections, and its dependents start, before its health check passes."""
+        watch = self._watches[name]
+        if not any(not task.status.port_check and task.status.listens is not False for task in watch.progress.starting):
+            return []
+        lines = []
+        if is_on_ingress(watch.planned):
+            lines.append(
+                "it gets no connections until it is healthy, so its health check cannot pass if it needs its published "
+                "port or URL"
+            )
+        if dependents := [service.spec.name for service in self._waiting if name in service.after]:
+            lines.append(
+                f"{', '.join(dependents)} waits until it is healthy. If its health check needs that service, remove "
+                "that depends_on"
+            )
+        return lines
 
     def _runs_beside_old_task(self, name: str) -> bool:
         config = self._watches[name].planned.update_config

@@ -85,7 +85,13 @@ class Submitter:
             template=view.spec["TaskTemplate"], iteration=job_iteration_of(view), sent=True, baseline=Baseline()
         )
         return Watch(
-            id=identifier, change=change, planned=planned, sent=True, submitted_at=time.monotonic(), is_new=True
+            id=identifier,
+            change=change,
+            planned=planned,
+            sent=True,
+            submitted_at=time.monotonic(),
+            is_new=True,
+            restarts_by_default=service.restarts_by_default,
         )
 
     def _submit_existing(self, service: StackService, spec: ServiceSpec, headers: dict[str, str]) -> Watch:

@@ -22,6 +22,8 @@ class Watch(msgspec.Struct, kw_only=True):
     sent: bool
     submitted_at: float
     is_new: bool = False
+    restarts_by_default: bool = False
+    """As in `StackService`. Set only for a new service."""
     is_awaited: bool = True
     """False for a service that the deployment leaves as it is. It holds nothing back, and cannot fail."""
     progress: Progress = msgspec.field(default_factory=lambda: Progress(phase=Phase.WORKING, text=""))

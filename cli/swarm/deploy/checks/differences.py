@@ -7,7 +7,7 @@ Each difference is told once, by the deployment that introduces it, so that an e
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Network
 from typing import Final
@@ -16,9 +16,11 @@ from api.rules import httplabels, publishing
 from api.rules.httplabels import is_on_ingress
 from api.rules.specparts import constraints_of
 from api.types.labels import MESH, VOLUMES
+from api.types.mountsharing import has_writable_data, repository_of
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, PortConfig, ServiceSpec
+from api.types.swarm_views import NodeView
 from base.clock import NS
-from cli.swarm.deploy.model import STACK, Stack, pinned_image
+from cli.swarm.deploy.model import DATABASE_IMAGES, STACK, Stack, StackService, mounts_of, pinned_image
 from cli.swarm.deploy.nodes import possible_nodes
 from cli.swarm.deploy.swarm import Deployed
 
@@ -59,6 +61,7 @@ OWN_NODE: Final = (
     "host-gateway is the node that runs the task, which may not be this one. Constrain the service to the node that "
     "has the program"
 )
+NO_VOLUME: Final = "has no volume, so it loses its data in a crash, unlike under Compose. Mount a named volume"
 UDP_OVER_IPV4: Final = "its UDP ports get nothing over IPv6, unlike under Compose. A port with mode: host does"
 GENERAL: Final = 'A swarm differs from Compose in a few general ways: see "Compose files" in the manual.'
 _CLIENT_PORTS: Final = frozenset({25, 80, 443, 465, 587, 993})
@@ -82,8 +85,6 @@ def find_warnings(
     """`nodes`: how many the swarm has. `image_checks`: from `images.health_checks`."""
     internal = {network.name for network in stack.networks if network.internal}
     specs = [*(service.spec for service in stack.services), *stack.unselected]
-    readers = [service.spec for service in stack.services if _reads_socket(service.spec)]
-    has_new_reader = any(spec.name not in current or not _reads_socket(current[spec.name].spec) for spec in readers)
     with_subnet = {network.name for network in stack.networks if network.ipam and network.ipam.config}
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
@@ -107,10 +108,13 @@ def find_warnings(
             warnings.append(DOCKER_RANGE)
         if targets and targets <= internal and is_on_ingress(spec) and not (before and is_on_ingress(before.spec)):
             warnings.append(NOT_INTERNAL)
-        is_new = has_new_reader or before is None or not _is_proxied(before.spec)
-        # The proxy may also belong to another stack.
-        if nodes > 1 and is_new and _is_proxied(spec) and not _shares_node_with(spec, readers):
-            warnings.append(UNSEEN)
+        known_names = set(_find_container_names(before.spec, stack)) if before is not None else set()
+        warnings += [
+            f"names the container {name}, but a task's container has a generated name. container_name is only an alias "
+            "on networks"
+            for name in _find_container_names(spec, stack)
+            if name not in known_names
+        ]
         yield from (f"{spec.name}: {text}" for text in warnings)
 
 
@@ -119,8 +123,15 @@ def notes_on_placement(stack: Stack, current: Mapping[str, Deployed]) -> Iterato
     have under Compose."""
     if len(stack.nodes) < 2:
         return
+    readers = [service for service in stack.services if _reads_socket(service.spec)]
+    specs = [reader.spec for reader in readers]
+    has_new_reader = any(spec.name not in current or not _reads_socket(current[spec.name].spec) for spec in specs)
     for service in stack.services:
         before = current.get(service.spec.name)
+        is_new = has_new_reader or before is None or not _is_proxied(before.spec)
+        # The proxy may also belong to another stack.
+        if is_new and _is_proxied(service.spec) and not _shares_node_with(service, readers, stack.nodes):
+            yield f"{service.spec.name}: {UNSEEN}"
         known = _warn_about_ports(before.spec) if before is not None else []
         texts = [text for text in _warn_about_ports(service.spec) if text not in known]
         node_ids = [node.id for node in possible_nodes(service, stack.nodes)] if texts else []
@@ -160,11 +171,14 @@ def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
 
 def _warn_about_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthCheck]) -> Iterator[str]:
     check = _health_check(spec, image_checks)
-    if check is not None and not check.start_period and check.interval > LATE_CHECK_S * NS:
+    has_data = has_writable_data(mounts_of(spec))
+    if has_data and check is not None and not check.start_period and check.interval > LATE_CHECK_S * NS:
         yield (
-            f"a task that fills an empty volume takes no connections for {check.interval // NS} s, until its "
-            "first regular health check. With a start_period, that check comes after 5 s"
+            f"a task that fills an empty volume or directory takes no connections for {check.interval // NS} s, "
+            "until its first regular health check. With a start_period, that check comes after 5 s"
         )
+    if repository_of(spec.task_template) in DATABASE_IMAGES and _is_server_without_volume(spec):
+        yield NO_VOLUME
     if _listens_on_own_name(spec):
         yield LISTEN
     yield from _unreadable_files(spec)
@@ -184,6 +198,14 @@ def _warn_about_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, H
     names_gateway = any("host-gateway" in entry for entry in spec.task_template.container_spec.hosts)
     if names_gateway and is_anywhere:
         yield OWN_NODE
+
+
+def _is_server_without_volume(spec: ServiceSpec) -> bool:
+    """With a command of its own, the image may be a client. A tmpfs says that the data is not meant to last."""
+    container = spec.task_template.container_spec
+    runs_server = not container.command and (not container.args or container.args[0].startswith("-"))
+    has_place = any(not mount.read_only and mount.target != "/dev/shm" for mount in container.mounts)
+    return runs_server and not has_place and not spec.mode.is_job
 
 
 def _warn_about_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str]:
@@ -322,6 +344,16 @@ def _is_proxied(spec: ServiceSpec) -> bool:
     return has_label or any(variable.startswith("VIRTUAL_HOST=") for variable in container.env)
 
 
-def _shares_node_with(spec: ServiceSpec, readers: Collection[ServiceSpec]) -> bool:
-    one_node = {text for text in constraints_of(spec) if re.match(r"node\.(id|hostname)\s*==", text)}
-    return any(one_node & set(constraints_of(reader)) for reader in readers)
+def _shares_node_with(service: StackService, readers: Collection[StackService], nodes: Sequence[NodeView]) -> bool:
+    own = possible_nodes(service, nodes)
+    return len(own) == 1 and any(possible_nodes(reader, nodes) == own for reader in readers)
+
+
+def _find_container_names(spec: ServiceSpec, stack: Stack) -> list[str]:
+    """Those of other services that a service with the engine's socket has as a whole argument or value. In a URL, or
+    before a port, the name is an alias, which works."""
+    if not _reads_socket(spec):
+        return []
+    words = {word for text in _setting_texts_of(spec) for word in re.split(r"""[\s=,;"']+""", text)}
+    names = [service.container_name for service in stack.services if service.spec.name != spec.name]
+    return sorted(words.intersection(filter(None, names)))

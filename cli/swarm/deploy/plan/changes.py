@@ -189,7 +189,7 @@ class Changes:
             )
             lines += changed
             if change.kind == "services" and change.verb != "remove":
-                lines += self._format_details(result)
+                lines += self._format_details(result, show_values=show_values)
         if self.stack.is_from_file:
             self.notes += unchanged_jobs(self.stack, self.changed | self._find_failed_jobs())
             self.notes += notes_on_placement(self.stack, self.current)
@@ -205,11 +205,11 @@ class Changes:
                     failed.add(name)
         return failed
 
-    def _format_details(self, result: PlannedResult) -> list[str]:
+    def _format_details(self, result: PlannedResult, *, show_values: bool) -> list[str]:
         """The lines about a created or updated service, apart from its differences."""
         service = self._get_service(result.name)
         if result.before is None:
-            return list(plantext.describe_new_service(service, self._get_nodes()))
+            return list(plantext.describe_new_service(service, self._get_nodes(), show_values=show_values))
         if not result.effect:
             return []
         nodes = self._get_nodes() if service.spec.mode.on_each_node else []

@@ -19,7 +19,7 @@ from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import digest_note, group_notes
 from cli.swarm.deploy.origin import describe_lost_commits
-from cli.swarm.deploy.plan import dataplan, plantext, replacement, withdrawals
+from cli.swarm.deploy.plan import copycommands, dataplan, plantext, replacement, withdrawals
 from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.revert import Present, Revert, with_present_protection
 from cli.swarm.deploy.plan.withdrawals import Withdrawal
@@ -86,7 +86,7 @@ class Planner:
                     last = [name for name in last if name not in early]
                     changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
             if changes.lines:
-                changes.lines += [line for service in stack.services for line in service.plan_lines]
+                changes.lines += dict.fromkeys(line for service in stack.services for line in service.plan_lines)
                 changes.lines += plantext.merge_node_lines(data.lines)
             for service in stack.services:
                 changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
@@ -99,7 +99,7 @@ class Planner:
                     self.lost_commits = []
                 changes.lines += describe_lost_commits(self.lost_commits)
                 self._require_successor_images(current)
-                self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
+                self._note_outages(stack, current, changes.changed, set(orphans) - set(changes.removed_names))
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
             self.standing_notes += changes.notes
         finally:
@@ -183,11 +183,14 @@ class Planner:
                 changes.priorities[name] = labels
         return changes, changes.check(show_values=self._args.show_values)
 
-    def _note_outages(self, stack: Stack, current: Mapping[str, Deployed], staying: Collection[str]) -> None:
+    def _note_outages(
+        self, stack: Stack, current: Mapping[str, Deployed], changed: Collection[str], staying: Collection[str]
+    ) -> None:
         """`staying`: the services that are not in the file, and are not removed."""
         for name, (reason, successors) in self.successions.items():
-            listed = ", ".join(service.spec.name for service in successors)
-            self.notes.append(f"{name}: is removed before {listed} can start, because {reason}. Expect an outage")
+            # A successor that runs already, and stays as it is, does not wait for the removal.
+            if listed := ", ".join(service.spec.name for service in successors if service.spec.name in changed):
+                self.notes.append(f"{name}: is removed before {listed} can start, because {reason}. Expect an outage")
         for name in sorted(staying):
             if outranked := replacement.find_outranked(current[name].spec, stack):
                 self.notes.append(f"{name}: has a higher priority, and gets the requests of {', '.join(outranked)}")
@@ -220,7 +223,8 @@ class Planner:
         elif risks or data.refusals:
             advice = dataplan.format_advice(data.refusals, has_other_risks=bool(risks))
             texts = [*(refusal.text for refusal in data.refusals), *risks]
-            raise refusal(", because these services might start without their data", texts, advice)
+            commands = copycommands.format_commands(stack.name, data.refusals)
+            raise refusal(", because these services might start without their data", texts, *commands, advice)
 
     def plan_return(
         self,

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from api.rules import httplabels, publishing
+from api.types.datarecords import SLOT
 from api.types.labels import CANARY, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data
@@ -23,20 +25,30 @@ _NODE_LINE: Final = re.compile(r"run (?P<service>\S+) on (?P<node>[^,]+), for (?
 _BIND_MOUNT: Final = "its bind mount"
 
 
-def describe_new_service(service: StackService, nodes: Sequence[NodeView]) -> Iterator[str]:
-    """The indented lines below `create service`. They have no variables or arguments, which may hold passwords."""
+def describe_new_service(
+    service: StackService, nodes: Sequence[NodeView], *, show_values: bool = False
+) -> Iterator[str]:
+    """The indented lines below `create service`. Variables and arguments may hold passwords, so need `show_values`."""
     spec = service.spec
-    image = spec.labels.get(IMAGE, spec.task_template.container_spec.image)
+    container = spec.task_template.container_spec
+    image = spec.labels.get(IMAGE, container.image)
     values = {
         "image": [f"a build of {image}" if service.build else image],
         "host names": _host_names(spec),
         "ports": [_port_text(spec, port) for port in _ports_of(spec)],
-        "volumes": [_mount_text(mount) for mount in mounts_of(spec) if mount.type != "tmpfs"],
+        "volumes": [_mount_text(mount, replicas_of(spec, None)) for mount in mounts_of(spec) if mount.type != "tmpfs"],
         "node": [_node_text(service, nodes)],
     }
     for title, entries in values.items():
         if entries:
             yield f"    {title}: {', '.join(entries)}"
+    if show_values:
+        for title, words in (("Command", container.command), ("Args", container.args)):
+            if words:
+                yield f"    {title}: {shlex.join(words)}"
+        for variable in container.env:
+            name, _, value = variable.partition("=")
+            yield f"    Env.{name}: {value}"
 
 
 def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[NodeView], *, advises: bool) -> str:
@@ -124,8 +136,11 @@ def _port_text(spec: ServiceSpec, port: PortConfig) -> str:
     return f"{text} (mode: host)" if port.on_host else text
 
 
-def _mount_text(mount: Mount) -> str:
-    text = f"{mount.source}:{mount.target}" if mount.source else mount.target
+def _mount_text(mount: Mount, replicas: int) -> str:
+    source = mount.source.replace(SLOT, "1" if replicas <= 1 else f"[1-{replicas}]")
+    if mount.volume_options is not None and mount.volume_options.subpath:
+        source += f"/{mount.volume_options.subpath}"
+    text = f"{source}:{mount.target}" if source else mount.target
     return f"{text}:ro" if mount.read_only else text
 
 

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.types.mountsharing import holds_data
 from api.types.swarm import (
     BindOptions,
@@ -19,9 +21,10 @@ from api.types.swarm import (
     VolumeOptions,
 )
 from base.text import parse_byte_size
-from cli.swarm.deploy.model import STACK, Copy, Workstation
+from cli.swarm.deploy.model import STACK, Copy, PathState, Workstation
 from cli.swarm.deploy.translate.document import Section
 from cli.swarm.deploy.translate.files import Files
+from cli.swarm.deploy.translate.projectvolumes import ProjectVolumes, Use
 
 NOT_ON_NODES: Final = "is on this machine, not on the swarm's nodes"
 
@@ -29,8 +32,19 @@ NOT_ON_NODES: Final = "is on this machine, not on the swarm's nodes"
 class Mounts:
     """Those of one service."""
 
-    def __init__(self, stack: str, document: Section, service: Section, files: Files, workstation: Workstation) -> None:
+    def __init__(
+        self,
+        stack: str,
+        name: str,
+        document: Section,
+        service: Section,
+        files: Files,
+        volumes: ProjectVolumes,
+        workstation: Workstation,
+    ) -> None:
+        """`name`: the service's full name."""
         self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
+        self._name, self._volumes = name, volumes
         mounted = [*service.get("volumes", []), *service.get("secrets", []), *service.get("configs", [])]
         self._targets = [mount.get("target") or "" for mount in mounted] + service.get_texts("tmpfs")
         self.mounts: list[Mount] = []
@@ -40,6 +54,8 @@ class Mounts:
         self.project_paths: list[str] = []
         self.directories: list[str] = []
         self.external_volumes: list[str] = []
+        self.plan_lines: list[str] = []
+        self.warnings: list[str] = []
         kinds = {"volume": self._add_volume, "bind": self._add_bind_mount, "tmpfs": self._add_tmpfs}
         for entry in service.get_sections("volumes"):
             entry.get("consistency")  # has an effect on macOS only
@@ -89,16 +105,29 @@ class Mounts:
             read_only_non_recursive=recursive == "writable",
             read_only_force_recursive=recursive == "readonly",
         )
-        if self._may_copy(mount) and (copy := self._workstation.copy_of(mount.source)) is not None:
+        use = self._volumes.use_at(self._name, mount.target)
+        if use is not None and (volume := self._volumes.as_volume(use)) is not None:
+            self.mounts.append(volume)
+            self.plan_lines += self._volumes.describe_change(use)
+            self.warnings += self._volumes.find_warnings(use)
+        elif self._may_copy(mount) and (copy := self._workstation.copy_of(mount.source)) is not None:
             self._add_copied_mount(entry, mount, copy)
             return
-        if not self._use_path(entry, mount.source, mount):
-            return
-        self.mounts.append(
-            Mount(
-                type="bind", source=mount.source, target=mount.target, read_only=mount.read_only, bind_options=settings
-            )
-        )
+        elif use is not None and (empty := self._volumes.as_empty_directory(use)) is not None:
+            self.mounts.append(empty)
+            if not any(self._volumes.list_inner_volumes(use)):
+                entry.note("source", f"{use.shown_path} has no files, so the service gets an empty directory")
+        elif self._use_path(entry, mount.source, mount):
+            self.mounts.append(replace(mount, bind_options=settings))
+        if use is not None:
+            self._add_inner_volumes(use)
+
+    def _add_inner_volumes(self, use: Use) -> None:
+        """The service's own mounts stay in place, as they would under Compose."""
+        taken = {posixpath.normpath(target) for target in (*self._targets, *(mount.target for mount in self.mounts))}
+        self.mounts += [
+            mount for mount in self._volumes.list_inner_volumes(use) if posixpath.normpath(mount.target) not in taken
+        ]
 
     def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
         """Records what a path of a host means for the placement. Returns False if it is refused."""
@@ -108,12 +137,25 @@ class Mounts:
         elif self._workstation.is_manager:
             self.project_paths.append(posixpath.normpath(path))
         else:
-            reason = "is missing, empty or too large to copy" if self._is_copy(mount) else "is mounted without :ro"
-            if self._is_copy(mount) and self._workstation.copy_of(path) is not None:
-                reason = "cannot be copied, because a service writes to it or mounts something below it"
+            reason = self._explain_refusal(path, mount)
             entry.refuse("source", f"{path} {NOT_ON_NODES}, and {reason}", has_data=not mount.read_only)
             return False
         return True
+
+    def _explain_refusal(self, path: str, mount: Mount) -> str:
+        state = self._workstation.paths.state_of(path)
+        if state in (PathState.MISSING, PathState.EMPTY):
+            text = "is missing" if state is PathState.MISSING else "is empty"
+            use = self._volumes.use_at(self._name, mount.target)
+            objection = self._volumes.objection(use) if use is not None else ""
+            return f"{text}, but {objection}" if objection else text
+        if not self._is_copy(mount):
+            return "is mounted without :ro"
+        if self._workstation.copy_of(path) is not None:
+            return "cannot be copied, because a service writes to it or mounts something below it"
+        if state is PathState.EMPTY_FILE:
+            return "is an empty file, which a swarm cannot store"
+        return "cannot be copied, because it is too large, unreadable, or has special files"
 
     def _is_copy(self, mount: Mount) -> bool:
         """Whether the user accepts a copy in place of the project's path."""

@@ -41,6 +41,7 @@ from cli.swarm.deploy.translate.container import container_spec
 from cli.swarm.deploy.translate.document import Section
 from cli.swarm.deploy.translate.files import Files
 from cli.swarm.deploy.translate.mounts import Mounts
+from cli.swarm.deploy.translate.projectvolumes import ProjectVolumes
 
 COMPLETED: Final = "service_completed_successfully"
 _READ_BY_COMPOSE: Final = ("profiles", "env_file", "label_file", "extends", "expose", "attach")
@@ -83,14 +84,20 @@ def read_relations(document: Section) -> Relations:
 
 
 def translate(
-    stack: str, name: str, document: Section, relations: Relations, files: Files, workstation: Workstation
+    stack: str,
+    name: str,
+    document: Section,
+    relations: Relations,
+    files: Files,
+    volumes: ProjectVolumes,
+    workstation: Workstation,
 ) -> StackService:
     services = relations.services
     service = services[name]
     deploy = service.get_section("deploy")
     _report_unsupported_keys(service)
     container, run_labels = container_spec(service, workstation)
-    mounts = Mounts(stack, document, service, files, workstation)
+    mounts = Mounts(stack, service_name(stack, name), document, service, files, volumes, workstation)
     secrets, configs = files.references_of_service(service)
     image = service.text("image") or f"{stack}-{name}"
     own_labels = service.get_pairs("labels")
@@ -139,7 +146,10 @@ def translate(
         ],
         has_volume_policy=VOLUMES in user_labels,
         copied_files=[file.name for file in mounts.copied],
-        may_be_one_shot=_may_be_one_shot(service, spec),
+        restarts_by_default=not (
+            mode.is_job or "restart" in service or "condition" in deploy.get_section("restart_policy")
+        ),
+        container_name=service.text("container_name"),
         build=service.get("build") is not None,
         builds_afresh=any(service.get("build", {}).get(key) for key in ("no_cache", "pull")),
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
@@ -147,6 +157,8 @@ def translate(
         project_paths=sorted(set(mounts.project_paths)),
         directories=mounts.directories,
         external_volumes=mounts.external_volumes,
+        plan_lines=mounts.plan_lines,
+        warnings=mounts.warnings,
     )
 
 
@@ -154,15 +166,6 @@ def _checks_own_name(container: ContainerSpec, name: str, networks: list[Network
     """Otherwise the health check of a new task would reach the old one, and pass."""
     words = re.findall(r"[\w.-]+", " ".join(container.healthcheck.test)) if container.healthcheck else []
     return not {name, *(alias for network in networks for alias in network.aliases)}.isdisjoint(words)
-
-
-def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
-    """It has no restart policy, so Compose would leave it stopped. It has a command, and nothing of a server."""
-    has_restart_setting = (
-        "restart" in service or service.get_section("deploy").get_section("restart_policy") or spec.mode.is_job
-    )
-    serves = httplabels.HOST in spec.labels or any(key in service for key in ("ports", "expose", "healthcheck"))
-    return not has_restart_setting and not serves and ("command" in service or "entrypoint" in service)
 
 
 def _report_unsupported_keys(service: Section) -> None:

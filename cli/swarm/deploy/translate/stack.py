@@ -13,6 +13,7 @@ from cli.swarm.deploy.model import IMAGE, STACK, Stack, StackService, Workstatio
 from cli.swarm.deploy.translate import service
 from cli.swarm.deploy.translate.document import Findings, Section
 from cli.swarm.deploy.translate.files import Files
+from cli.swarm.deploy.translate.projectvolumes import ProjectVolumes
 
 
 def translate(name: str, config: Mapping[str, Any], workstation: Workstation) -> tuple[Stack, Findings]:
@@ -24,7 +25,10 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
     document.get("volumes")
     files = Files(name, document, workstation)
     relations = service.read_relations(document)
-    services = [service.translate(name, key, document, relations, files, workstation) for key in relations.services]
+    volumes = ProjectVolumes(name, config, workstation)
+    services = [
+        service.translate(name, key, document, relations, files, volumes, workstation) for key in relations.services
+    ]
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
     built = {with_default_tag(translated.spec.labels[IMAGE]) for translated in services if translated.build}

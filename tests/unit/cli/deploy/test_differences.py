@@ -17,6 +17,7 @@ from tests.unit.manager import make
 
 SOCKET = bind("/var/run/docker.sock", read_only=True)
 PORT = {"target": 80, "published": "8080"}
+DATA = {"volumes": [bind("/srv/data", read_only=False)]}
 CHECK = {"test": ["CMD", "true"]}
 
 
@@ -35,8 +36,6 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
         ({"volumes": [SOCKET]}, differences.SOCKET),
         ({"network_mode": "host"}, differences.ANY_NODE),
         ({"extra_hosts": ["host.docker.internal=host-gateway"]}, differences.OWN_NODE),
-        ({"labels": {"traefik.http.routers.a.rule": "Host(`a`)"}}, differences.UNSEEN),
-        ({"environment": {"VIRTUAL_HOST": "a"}}, differences.UNSEEN),
     ],
 )
 def test_warnings_that_apply_only_with_several_nodes(keys: dict, text: str) -> None:
@@ -49,12 +48,6 @@ def test_a_udp_port_in_the_mesh_is_only_for_ipv4(port: dict, warns: bool) -> Non
     assert (f"s_a: {differences.UDP_OVER_IPV4}" in found) == warns
 
 
-def test_a_service_on_the_node_of_its_proxy_is_found() -> None:
-    placed = {"deploy": {"placement": {"constraints": ["node.hostname==m1"]}}}
-    services = {"proxy": {"volumes": [SOCKET], **placed}, "a": {"labels": {"traefik.enable": "true"}, **placed}}
-    assert notes(services) == [f"s_proxy: {differences.SOCKET}"]
-
-
 def test_an_ordinary_file_gets_no_warning() -> None:
     database = {"healthcheck": CHECK, "security_opt": ["label=disable"], "networks": {"n": None}}
     web = {"ports": [PORT], "depends_on": {"db": {"condition": "service_started"}}, "networks": {"n": None}}
@@ -62,7 +55,6 @@ def test_an_ordinary_file_gets_no_warning() -> None:
     top = {"networks": {"n": {"driver": "bridge"}}, "volumes": {"v": {}}}
     stack, findings = stack_of({"db": database, "web": web}, **top)
     assert [*findings.notes, *notes({"db": database, "web": web}, **top)] == []
-    assert not any(service.may_be_one_shot for service in stack.services)
     assert "shoal.run.security-opt" not in stack.services[0].spec.labels
 
 
@@ -95,8 +87,10 @@ def test_an_ipv6_network_has_no_outbound_ipv6() -> None:
 
 
 def test_a_late_first_health_check_is_named_with_its_time() -> None:
-    assert "no connections for 300 s" in notes({"a": {"healthcheck": CHECK | {"interval": "5m"}}})[0]
-    assert notes({"a": {"healthcheck": CHECK | {"interval": "5m", "start_period": "1m"}}}) == []
+    late = CHECK | {"interval": "5m"}
+    assert "no connections for 300 s" in notes({"a": {"healthcheck": late, **DATA}})[0]
+    assert notes({"a": {"healthcheck": late | {"start_period": "1m"}, **DATA}}) == []
+    assert notes({"a": {"healthcheck": late}}) == []
 
 
 def test_a_common_warning_is_one_line_for_the_stack() -> None:
@@ -148,8 +142,33 @@ def test_detects_an_awaited_job_that_does_not_run_again() -> None:
     assert not [*differences.unchanged_jobs(stack, {"s_a", "s_seed"}), *differences.unchanged_jobs(stack, set())]
 
 
-def test_a_command_without_a_restart_policy_may_be_meant_to_run_once() -> None:
-    assert stack_of({"a": {"command": ["migrate"]}})[0].services[0].may_be_one_shot
+@pytest.mark.parametrize(
+    ("keys", "warns"),
+    [
+        ({}, True),
+        ({"command": ["-c", "fsync=on"], "shm_size": "1g"}, True),
+        ({"volumes": [bind("/srv/db", read_only=False)]}, False),
+        ({"tmpfs": ["/var/lib/postgresql/data"]}, False),
+        ({"command": ["pg_dump"]}, False),
+        ({"image": "app"}, False),
+    ],
+)
+def test_a_database_without_a_volume_gets_a_warning(keys: dict, warns: bool) -> None:
+    assert (notes({"a": {"image": "postgres:17"} | keys}) == [f"s_a: {differences.NO_VOLUME}"]) == warns
+
+
+@pytest.mark.parametrize(
+    ("keys", "warns"),
+    [
+        ({"volumes": [SOCKET], "command": ["-notify-sighup", "proxy-web"]}, True),
+        ({"volumes": [SOCKET], "environment": {"NGINX_PROXY_CONTAINER": "proxy-web"}}, True),
+        ({"volumes": [SOCKET], "environment": {"URL": "http://proxy-web:80"}}, False),
+        ({"environment": {"HOST": "proxy-web"}}, False),
+    ],
+)
+def test_a_container_name_for_the_engine_gets_a_warning(keys: dict, warns: bool) -> None:
+    found = notes({"proxy": {"container_name": "proxy-web"}, "a": keys}, nodes=1)
+    assert any(text.startswith("s_a: names the container proxy-web") for text in found) == warns
 
 
 def test_the_temporary_directory_is_no_data() -> None:
@@ -164,8 +183,6 @@ def test_configuration_without_ro_is_copied_on_request() -> None:
     stack, findings = stack_of(services, is_manager=False, copies_writable=True)
     assert (findings.data_loss, [file.spec.data for file in stack.files]) == ([], [b"a"])
     assert "cannot write" in findings.notes[0]
-    _, findings = stack_of({"a": {"volumes": [bind("/p/missing", read_only=True)]}}, is_manager=False)
-    assert findings.unsupported[0].endswith("is missing, empty or too large to copy")
 
 
 @pytest.mark.parametrize(
@@ -209,8 +226,8 @@ def test_the_health_check_of_an_image_is_named_once_with_its_delay():
     checks["new"] = checks["old"]
 
     def notes_for(image, present_image=None, **keys):
-        stack, _ = stack_of({"a": {"image": image, **keys}})
-        current = {"s_a": Deployed("id", 1, spec_of(image=present_image))} if present_image else {}
+        stack, _ = stack_of({"a": {"image": image, **DATA, **keys}})
+        current = {"s_a": Deployed("id", 1, spec_of(image=present_image, **DATA))} if present_image else {}
         return [note.removeprefix("s_a: ") for note in differences.find_warnings(stack, current, 1, checks)]
 
     (note,) = notes_for("new")

@@ -16,7 +16,7 @@ from api.types.volumelocations import Location
 from cli.swarm.deploy.checks import differences
 from cli.swarm.deploy.plan import plantext
 from cli.swarm.deploy.swarm import Deployed
-from tests.unit.cli.deploy.test_translation import stack_of
+from tests.unit.cli.deploy.test_translation import bind, stack_of
 
 PORT = {"target": 80, "published": "8080"}
 UPLOADS = {"volumes": [{"type": "volume", "source": "uploads", "target": "/uploads"}]}
@@ -187,3 +187,28 @@ def test_warnings_about_addresses_depend_on_the_node(keys, location, texts):
     assert list(differences.notes_on_placement(stack, {})) == [f"s_a: {text}" for text in texts]
     assert list(differences.notes_on_placement(stack, {"s_a": Deployed("id", 1, service.spec)})) == []
     assert list(differences.notes_on_placement(replace(stack, nodes=NODES[:1]), {})) == []
+
+
+@pytest.mark.parametrize("keys", [{"labels": {"traefik.enable": "true"}}, {"environment": {"VIRTUAL_HOST": "a"}}])
+def test_a_proxy_misses_a_service_unless_the_plan_puts_both_on_one_node(keys):
+    stack, _ = stack_of({"proxy": {"volumes": [bind("/var/run/docker.sock", read_only=True)]}, "a": keys})
+    stack.nodes = NODES
+    assert list(differences.notes_on_placement(stack, {})) == [f"s_a: {differences.UNSEEN}"]
+    present = {service.spec.name: Deployed("id", 1, service.spec) for service in stack.services}
+    assert list(differences.notes_on_placement(stack, present)) == []
+    for service in stack.services:
+        service.location = ON_MANAGER
+    assert list(differences.notes_on_placement(stack, {})) == []
+
+
+def test_a_new_service_shows_its_values_only_on_request():
+    (service,) = stack_with({"environment": {"KEY": "a=b"}, "command": ["serve", "one two"]}).services
+    hidden = list(plantext.describe_new_service(service, NODES))
+    shown = list(plantext.describe_new_service(service, NODES, show_values=True))
+    assert shown == [*hidden, "    Args: serve 'one two'", "    Env.KEY: a=b"]
+
+
+def test_the_volume_of_one_replica_is_shown_with_its_name():
+    volume = {"type": "volume", "source": "v", "target": "/v"}
+    stack, _ = stack_of({"a": {"volumes": [volume]}}, volumes={"v": {"name": "v-{{.Task.Slot}}"}})
+    assert "    volumes: v-1:/v" in plantext.describe_new_service(stack.services[0], NODES)

@@ -236,10 +236,10 @@ def test_a_health_check_by_name_reaches_its_own_task(url: str, label: str | None
     assert spec.labels.get("shoal.dns") == label
 
 
-def test_a_possible_one_shot_service_is_marked() -> None:
-    keys = {"a": {}, "b": {"restart": "no"}, "c": {"ports": [{"target": 80}]}}
-    stack, _ = stack_of({name: {"command": ["seed"], **settings} for name, settings in keys.items()})
-    assert [service.may_be_one_shot for service in stack.services] == [True, False, False]
+def test_a_service_without_a_restart_policy_is_marked() -> None:
+    job, policy = {"deploy": {"mode": "replicated-job"}}, {"deploy": {"restart_policy": {"condition": "any"}}}
+    stack, _ = stack_of({"a": {}, "b": {"restart": "no"}, "c": {"restart": "always"}, "d": job, "e": policy})
+    assert [service.restarts_by_default for service in stack.services] == [True, False, False, False, False]
 
 
 def test_selected_services_come_with_their_dependencies_and_files() -> None:

@@ -14,6 +14,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.container import ContainerConfig, HostConfig
+from api.types.labels import CREATE_SUBPATH_LABEL
 from api.types.mount import Mount
 from api.types.swarm import BindOptions
 from worker.engine.containers.config.binds import (
@@ -204,6 +205,7 @@ def _typed_volume(mount: Mount, destination: str) -> MountRecord:
         driver_options=dict(driver.options) if driver is not None else {},
         labels=dict(options.labels) if options is not None else {},
         subpath=subpath,
+        creates_subpath=options is not None and bool(subpath) and CREATE_SUBPATH_LABEL in options.labels,
     )
 
 

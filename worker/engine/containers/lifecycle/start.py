@@ -46,6 +46,7 @@ from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.rootfs.secrets import SecretMounts
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
+from worker.engine.containers.subpaths import create_subpath
 from worker.engine.files import pathcalls
 from worker.engine.files.root import Root
 from worker.engine.interfaces import ContainerPlan, Process, Sandbox
@@ -201,6 +202,8 @@ class Starter:
             if mount.type == "volume":
                 whole = await deps.volumes.mount(mount.name, record.id, mount.event_attributes())
                 undo.push_async_callback(_undo_quietly, "unmount volume", deps.volumes.unmount, mount.name, record.id)
+                if mount.creates_subpath:
+                    await pathcalls.run(whole, partial(create_subpath, whole, mount.subpath))
                 path = await made_for_runtime.enter_async_context(deps.subpaths.mount_subpath(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
                 if new_data is not None and mount.rw:

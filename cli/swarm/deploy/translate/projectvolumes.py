@@ -1,0 +1,234 @@
+"""Decides which directories of a project are volumes of its stack. Pure.
+
+A node cannot mount a directory of another machine. If the directory has no files, a volume loses nothing. The volume's
+name follows from the path within the project, so every machine finds it again, and no record is needed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import PurePosixPath
+from typing import Any, Final, NamedTuple
+
+from api.types.labels import CREATE_SUBPATH_LABEL
+from api.types.swarm import Mount, ServiceSpec, TmpfsOptions, VolumeOptions
+from cli.swarm.deploy.model import STACK, PathState, ProjectPaths, Workstation, mounts_of, service_name
+
+_WITHOUT_FILES: Final = (PathState.MISSING, PathState.EMPTY)
+_DIRECTORIES: Final = (*_WITHOUT_FILES, PathState.FILLED)
+SLUG_MAX: Final = 60
+
+
+class Use(NamedTuple):
+    """A bind mount of a project's directory, as the file has it."""
+
+    service: str
+    source: str
+    path: PurePosixPath
+    """Relative to the project's directory."""
+    target: str
+    is_writable: bool
+    state: PathState
+    may_create: bool
+    """Compose would create the directory if it is missing."""
+    is_new: bool
+    """The service does not exist yet."""
+    present: str
+    """What the present service has at the target: the type of a mount, `file` for a copy, or nothing."""
+
+    @property
+    def has_own_files(self) -> bool:
+        """Whether the present service has the files of a real directory there, which no volume may replace."""
+        return self.present in ("bind", "file")
+
+    @property
+    def shown_path(self) -> str:
+        return _show(self.path)
+
+
+def volume_name(stack: str, path: PurePosixPath) -> str:
+    """The digest keeps `./a/b` apart from `./a-b`, and `./data` from the file's own volume `data`."""
+    slug = re.sub(r"[^A-Za-z0-9]+", "-", str(path)).strip("-")[-SLUG_MAX:] or "directory"
+    digest = hashlib.sha256(str(path).encode(errors="surrogateescape")).hexdigest()[:6]
+    return f"{stack}_{slug}-{digest}"
+
+
+class ProjectVolumes:
+    """Those of one stack. The swarm is asked only about directories that no present service mounts yet."""
+
+    def __init__(self, stack: str, config: Mapping[str, Any], workstation: Workstation) -> None:
+        self._stack = stack
+        self._workstation = workstation
+        self._paths = workstation.paths
+        self._uses = {(use.service, use.target): use for use in _find_uses(stack, config, workstation)}
+        self._existing = self._find_existing_roots()
+        self._roots = set(self._existing)
+        """The directories that are volumes. Those within one are its subpaths."""
+        for use in sorted(self._uses.values(), key=lambda use: len(use.path.parts)):
+            if use.is_writable and self._find_root(use) is None and self._is_refused(use) and not self.objection(use):
+                self._roots.add(use.path)
+
+    def use_at(self, service: str, target: str) -> Use | None:
+        return self._uses.get((service, target))
+
+    def _find_existing_roots(self) -> set[PurePosixPath]:
+        mounted = {mount.source for spec in self._paths.present.values() for mount in mounts_of(spec)}
+        roots = set()
+        for use in self._uses.values():
+            for path in (use.path, *use.path.parents):
+                name = volume_name(self._stack, path)
+                if name in mounted or (not use.present and name in self._paths.list_volumes()):
+                    roots.add(path)
+        return roots
+
+    def _find_root(self, use: Use) -> PurePosixPath | None:
+        if use.has_own_files:
+            return None
+        return next(
+            (path for path in (use.path, *use.path.parents) if path in self._roots and _contains(path, use.path)), None
+        )
+
+    def _is_refused(self, use: Use) -> bool:
+        """Whether this machine can give the nodes neither the directory nor a copy of it."""
+        workstation = self._workstation
+        is_copied = workstation.copies_writable and workstation.copy_of(use.source) is not None
+        return use.state in _WITHOUT_FILES and not workstation.is_manager and not is_copied
+
+    def objection(self, use: Use) -> str:
+        """Returns why a directory without files must not become a volume, or an empty directory."""
+        if use.state is PathState.MISSING and not use.may_create:
+            return "its mount does not set bind.create_host_path"
+        if use.present not in ("", "tmpfs"):
+            return "the running service has files there"
+        for other in self._uses.values():
+            if other.has_own_files and (other.is_writable or use.is_writable) and _overlap(use, other):
+                return f"the running service {other.service} has files in {other.shown_path}"
+        if use.is_writable and not use.is_new:
+            return "only a new service gets a volume in its place"
+        if use.present == "tmpfs" and not use.is_writable:
+            return ""  # the deployment that created the empty directory has checked the rest
+        containers = self._paths.find_compose_containers()
+        if containers is None:
+            return "the manager needs an upgrade to check that no node has its data"
+        if containers.nodes:
+            nodes = " and ".join(containers.nodes)
+            return f"its data may be on {nodes}, which has containers of the Compose project {self._stack}"
+        return ""
+
+    def as_volume(self, use: Use) -> Mount | None:
+        root = self._find_root(use)
+        if root is None:
+            return None
+        subpath = "" if root == use.path else str(use.path.relative_to(root))
+        return self._make_mount(root, subpath, use.target, is_writable=use.is_writable)
+
+    def as_empty_directory(self, use: Use) -> Mount | None:
+        """For a read-only path that is not copied. Unlike a volume, it does not bind the service to a node."""
+        is_bound = self._workstation.is_manager and use.present != "tmpfs"
+        if use.is_writable or is_bound or use.state not in _WITHOUT_FILES or self.objection(use):
+            return None
+        writers = (other for other in self._uses.values() if other.is_writable and _overlap(use, other))
+        if any(self._find_root(writer) is None for writer in writers):
+            return None  # it would not show what they write
+        return Mount(type="tmpfs", target=use.target, read_only=True, tmpfs_options=TmpfsOptions(mode=0o755))
+
+    def list_inner_volumes(self, use: Use) -> Iterator[Mount]:
+        """A directory shows the files of those within it, also if they have volumes of their own."""
+        for root in sorted(self._roots):
+            if root != use.path and _contains(use.path, root) and not use.has_own_files:
+                target = posixpath.join(use.target, root.relative_to(use.path))
+                yield self._make_mount(root, "", target, is_writable=use.is_writable)
+
+    def _make_mount(self, root: PurePosixPath, subpath: str, target: str, *, is_writable: bool) -> Mount:
+        """A bind mount hides the image's files, so the volume does not get them either."""
+        labels = {STACK: self._stack} | ({CREATE_SUBPATH_LABEL: "true"} if subpath else {})
+        options = VolumeOptions(no_copy=True, subpath=subpath, labels=labels)
+        name = volume_name(self._stack, root)
+        return Mount(source=name, target=target, read_only=not is_writable, volume_options=options)
+
+    def describe_change(self, use: Use) -> Iterator[str]:
+        """The line of the plan for a directory that its service gets as a volume now."""
+        root = self._find_root(use)
+        if root is not None and use.present != "volume":
+            state = "which exists" if root in self._existing else "which starts empty"
+            yield f"keep {_show(root)} in the volume {volume_name(self._stack, root)}, {state}"
+
+    def find_warnings(self, use: Use) -> Iterator[str]:
+        root = self._find_root(use)
+        if root is None:
+            return
+        if use.state is PathState.FILLED:
+            text = (
+                f"{use.shown_path}: its files on this machine are not used, because the stack keeps that directory in "
+                f"the volume {volume_name(self._stack, root)}"
+            )
+            if (command := self._format_copy_command(use)) is not None:
+                text += f". To copy them in, run {command}"
+            yield text
+        if root not in self._existing and (containers := self._paths.find_compose_containers()) and containers.silent:
+            silent = " and ".join(containers.silent)
+            yield f"{_show(root)}: {silent} did not respond, and may have this directory's data from Compose"
+
+    def _format_copy_command(self, use: Use) -> str | None:
+        """Through a service that may write there. `shoal run` also works while that service is scaled to 0."""
+        for writer in self._uses.values():
+            if writer.is_writable and _contains(writer.path, use.path) and self._find_root(writer) is not None:
+                target = posixpath.normpath(posixpath.join(writer.target, use.path.relative_to(writer.path)))
+                pack = shlex.join(["tar", "-c", "-C", use.source, "."])
+                options = ["--write", "--user", "root", "--entrypoint", "tar"]
+                unpack = shlex.join(["shoal", "run", *options, writer.service, "--", "-x", "-C", target])
+                return f"{pack} | {unpack}"
+        return None
+
+
+def _find_uses(stack: str, config: Mapping[str, Any], workstation: Workstation) -> Iterator[Use]:
+    paths = workstation.paths
+    for key, service in (config.get("services") or {}).items():
+        name = service_name(stack, key)
+        for entry in service.get("volumes") or []:
+            source, target = str(entry.get("source") or ""), str(entry.get("target") or "")
+            if entry.get("type") != "bind" or not (relative := paths.name_of(source)):
+                continue
+            if (state := paths.state_of(source)) not in _DIRECTORIES:
+                continue
+            # Compose leaves out `create_host_path: true`, and writes `bind` only for the short syntax or other options.
+            options = entry.get("bind") or {}
+            yield Use(
+                service=name,
+                source=source,
+                path=PurePosixPath(relative),
+                target=target,
+                is_writable=entry.get("read_only") not in (True, "true"),
+                state=state,
+                may_create=options.get("create_host_path", entry.get("bind") is not None) in (True, "true"),
+                is_new=name not in paths.present,
+                present=_find_present_mount(paths, name, target),
+            )
+
+
+def _find_present_mount(paths: ProjectPaths, service: str, target: str) -> str:
+    spec: ServiceSpec | None = paths.present.get(service)
+    if spec is None:
+        return ""
+    container, target = spec.task_template.container_spec, posixpath.normpath(target)
+    files = [*(secret.file for secret in container.secrets), *(config.file for config in container.configs)]
+    if any(file is not None and posixpath.normpath(file.name) == target for file in files):
+        return "file"
+    return next((mount.type for mount in container.mounts if posixpath.normpath(mount.target) == target), "")
+
+
+def _contains(outer: PurePosixPath, inner: PurePosixPath) -> bool:
+    """`..` is no directory within another one."""
+    return inner.is_relative_to(outer) and ".." not in inner.relative_to(outer).parts
+
+
+def _overlap(one: Use, other: Use) -> bool:
+    return _contains(one.path, other.path) or _contains(other.path, one.path)
+
+
+def _show(path: PurePosixPath) -> str:
+    return str(path) if path.parts[:1] in ((), ("..",)) else f"./{path}"
