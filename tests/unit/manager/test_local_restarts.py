@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
+from api.types.labels import STANDBY
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import LocalRestart, ManagerStatus, TaskState
 from api.types.overview import FAULT
+from api.types.volumesets import Member, Standby, VolumeSet
 from base.clock import NS, SystemClock
 from daemon.features.history.entries import entries_of_state
 from manager.dispatcher.localrestarts import find_excepted_services
@@ -43,3 +46,16 @@ def test_each_crash_is_in_the_timeline():
     ]
     assert len({task.id, *(entry.key for entry in entries)}) == 3
     assert entries[1].text == "web.1 failed on host-n1, which restarted it without a manager (restart 2)"
+
+
+@pytest.mark.parametrize("reason", ["label", "copy", ""])
+def test_all_members_of_a_set_with_a_standby_copy_are_excepted(reason):
+    web = make.service()
+    labels = {STANDBY: "5m"} if reason == "label" else {}
+    db = replace(web, id="db", spec=replace(web.spec, name="db", labels=labels))
+    members = [Member(service=service.spec.name, slot=1) for service in (web, db)]
+    standby = Standby(node_id="n2") if reason == "copy" else None
+    volume_set = VolumeSet(id="set", members=members, volumes=["data"], node_id="n1", standby=standby)
+    view = view_of(services=[web, db], tasks=[make.task(web, on="n1")], volumesets=[volume_set])
+    assert find_excepted_services(view, "n1") == (sorted([web.id, db.id]) if reason else [])
+    assert find_excepted_services(view, "n3") == []
