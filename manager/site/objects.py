@@ -7,7 +7,8 @@ swarms can neither reach nor trust each other, and WireGuard, encrypted networks
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Network
 
 from msgspec.structs import replace
 
@@ -21,14 +22,17 @@ from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
 from api.types.stacks import StackRevision
+from api.types.swarm import IPAMPool
 from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from manager import revisions
+from manager.allocator.networks import INGRESS
 from manager.labels.definitions import is_replicated
 from manager.migrations.datarecords import Migration
 from manager.site import contents
 from manager.site.successors import Successors
+from manager.spec.networks6 import ipv4_pools_of
 from manager.startup.versions import routed_digest_of
 from manager.store.tables import StoreObject
 from manager.store.view import View
@@ -49,6 +53,30 @@ def check_empty(old: View, new: View) -> None:
         for dependency in old.list_dependencies(kind):
             if new.dependency_named(kind, dependency.spec.name) is not None:
                 raise Conflict(f"this swarm already has a {kind} {dependency.spec.name}. Remove it first")
+    _check_ingress(old, new)
+
+
+def _check_ingress(old: View, new: View) -> None:
+    """A network keeps the subnet that its user chose, and the new ingress network may be larger than the old one."""
+    ingress = next((network for network in new.all(SwarmNetwork) if network.spec.ingress), None)
+    if ingress is None:
+        return
+    before = next((network.pools for network in old.all(SwarmNetwork) if network.spec.ingress), [])
+    before = before or ipv4_pools_of(INGRESS)
+    for network in old.all(SwarmNetwork):
+        chosen = [] if network.spec.ingress else ipv4_pools_of(network.spec)
+        if _overlap(chosen, ingress.pools) and not _overlap(chosen, before):
+            name, subnets = ingress.spec.name, " ".join(f"--subnet {pool.subnet}" for pool in before)
+            raise Conflict(
+                f"the subnet of the network {network.spec.name} overlaps this swarm's ingress network. Replace that "
+                f"first: docker network rm {name}, then "
+                f"docker network create --driver overlay --ingress {subnets} {name}"
+            )
+
+
+def _overlap(pools: Iterable[IPAMPool], others: Iterable[IPAMPool]) -> bool:
+    subnets = [IPv4Network(pool.subnet, strict=False) for pool in pools if pool.subnet]
+    return any(subnet.overlaps(IPv4Network(other.subnet)) for other in others for subnet in subnets)
 
 
 def iter_restore_groups(old: View, new: View, successors: Successors, now: int) -> Iterator[list[StoreObject]]:
