@@ -17,7 +17,7 @@ from base.ids import swarm_id
 from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
-from manager.orchestrator.unconfirmed import awaits_reports
+from manager.orchestrator.unconfirmed import WAIT_MAX_NS, awaits_reports
 from manager.spec.updatestatus import is_under_way, starts_first
 from manager.startup.order import find_wait_of_next_task
 from manager.store.memory import Change
@@ -37,6 +37,7 @@ class Orchestrator:
     def __init__(self, store: Store, has_confirmed_tasks: Callable[[str], bool] = lambda node_id: True) -> None:
         self._store = store
         self._has_confirmed_tasks = has_confirmed_tasks
+        self._awaits_reports_since: dict[str, int] = {}
         self._dirty: set[str] = set()
         self._wake_at: dict[str, int] = {}
         self._following: set[str] = set()
@@ -103,10 +104,13 @@ class Orchestrator:
         self._wake_at.pop(service_id, None)
         self._following.discard(service_id)
         before = self._steady.pop(service_id, SteadySlots())
+        since = min(self._awaits_reports_since.pop(service_id, batch.now), batch.now)
         if service is None:
             return ServicePlan(plan_removal(tasks))
         if awaits_reports(service, tasks, nodes, self._has_confirmed_tasks):
-            return ServicePlan([], wake_at=batch.now + REPORTS_POLL_NS)
+            self._awaits_reports_since[service_id] = since
+            if batch.now - since < WAIT_MAX_NS:
+                return ServicePlan([], wake_at=batch.now + REPORTS_POLL_NS)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
         context = Context(service, nodes, batch.now, swarm_id)
         if (wait := find_wait_of_next_task(batch.view, service, batch.now)) is not None:

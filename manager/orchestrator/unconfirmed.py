@@ -7,16 +7,21 @@ that went on at once would complete the update, and stop the old tasks, just bef
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import Final
 
 from api.types.objects import Node, NodeState, Service, Task, TaskState
+from base.clock import NS
 from manager.spec import updatestatus
 from manager.startup.versions import is_from_compose
+
+WAIT_MAX_NS: Final = 60 * NS
+"""A node may send heartbeats and never confirm its tasks, and no task of the service is replaced during the wait."""
 
 
 def awaits_reports(
     service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node], has_confirmed_tasks: Callable[[str], bool]
 ) -> bool:
-    """The wait ends at the latest when a silent node is marked as down."""
+    """The wait ends when a silent node is marked as down. The caller limits it to `WAIT_MAX_NS`."""
     status = service.update_status
     if status is None or status.state != updatestatus.UPDATING or not is_from_compose(service):
         return False
