@@ -66,12 +66,18 @@ def _count_restarts(status: TaskStatus) -> int:
     return status.restarts[-1].number if status.restarts else 0
 
 
-def add_restart(ended: TaskStatus) -> list[LocalRestart]:
+def last_start_of(status: TaskStatus) -> int:
+    """When the present run of the task's container began, or the last one; 0 if it has never run."""
+    return max(status.restarts[-1].started_at, status.restarts[-1].ended_at) if status.restarts else status.ran_at
+
+
+def add_restart(ended: TaskStatus, now: int) -> list[LocalRestart]:
     """Returns the task's restarts with one after this end. The first one always stays, because it decides an update."""
     restart = LocalRestart(
         number=_count_restarts(ended) + 1,
         ended_at=ended.timestamp,
         after_ns=ended.timestamp - ended.ran_at,
+        started_at=now,
         exit_code=ended.exit_code,
         err=ended.err[:ERROR_CHARACTERS_MAX],
     )

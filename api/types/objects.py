@@ -332,6 +332,8 @@ class LocalRestart(Record, frozen=True, kw_only=True):
     ended_at: int
     after_ns: int
     """Since the task began to run."""
+    started_at: int = 0
+    """When the container was started again."""
     exit_code: int = 0
     err: str = ""
     """As in the status of a task that ends."""

@@ -56,7 +56,8 @@ class Progress(Api, kw_only=True):
     wait: WaitCause | None = None
     """What the update waits for, or else that task."""
     fresh: list[str] = []
-    """The IDs of the running tasks that the change has started, sorted."""
+    """The IDs of the running tasks that the change has started, sorted. A restart in place adds its number to
+    the ID, so that a client begins its watch again."""
     starting: list[TaskView] = []
     """The tasks of this version that have a container, and do not run yet."""
     excused: dict[int, str] = {}

@@ -209,6 +209,14 @@ class PortStatusView(Api, kw_only=True):
     ports: list[SpecBody] | UnsetType = UNSET
 
 
+class RestartsView(Api, kw_only=True):
+    """How often a node has restarted a task's container in place, and the last end."""
+
+    count: int
+    exit_code: int = 0
+    err: str = ""
+
+
 class TaskStatusView(Api, kw_only=True):
     timestamp: str
     state: str
@@ -220,6 +228,8 @@ class TaskStatusView(Api, kw_only=True):
     """A `PortCheck`; dockerd has no such field."""
     listens: Annotated[bool | UnsetType, since("1.25")] = UNSET
     """Of a task that has not run yet: whether its program has opened a port. dockerd has no such field."""
+    restarts: Annotated[RestartsView | UnsetType, since("1.25")] = UNSET
+    """dockerd has no such field."""
 
 
 class NetworkView(ObjectView, kw_only=True):

@@ -154,11 +154,12 @@ def _plan_after_failure(context: Context, task: Task, status: UpdateStatus, conf
         )
         return UpdatePlan(frozenset(), paused)
     if config.failure_action == "rollback" and (canary.promoted_spec(context.service) or context.service.previous_spec):
+        restart_error = task.status.restarts[0].err if task.status.restarts else ""
         back = UpdateStatus(
             state=updatestatus.ROLLING_BACK,
             started_at=context.now,
             message=f"update rolled back {why}",
-            failure=task.status.err or "a task ended early",
+            failure=task.status.err or restart_error or "a task ended early",
         )
         return UpdatePlan(frozenset(), back, roll_back=True)
     paused = UpdateStatus(state=updatestatus.PAUSED, started_at=status.started_at, message=f"update paused {why}")

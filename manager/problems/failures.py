@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.rules.hints import hint_for_task
+from api.rules.localrestarts import last_start_of
 from api.rules.taskerrors import Failure, failure_of, has_started
 from api.types.objects import Hold, Service, Task, TaskState
 from api.types.overview import Problem
@@ -65,12 +68,44 @@ def _was_replaced_before_start(task: Task) -> bool:
 
 
 def may_loop(task: Task) -> bool:
-    return task.wanted and (task.failures > 1 or task.crashes > 1)
+    return task.wanted and (task.failures > 1 or task.crashes > 1 or _count_restarts(task) > 1)
+
+
+def _count_restarts(task: Task) -> int:
+    return task.status.restarts[-1].number if task.status.restarts else 0
+
+
+def _find_last_end(view: View, task: Task) -> Task | None:
+    """The task as it would have ended without its last restart in place, or else its predecessor."""
+    status = task.status
+    if not status.restarts or status.state.terminal:
+        return find_predecessor(view, task)
+    *earlier, last = status.restarts
+    ran_at = last_start_of(replace(status, restarts=earlier))
+    state = TaskState.FAILED if last.err else TaskState.COMPLETE
+    ended = replace(status, state=state, timestamp=last.ended_at, ran_at=ran_at, exit_code=last.exit_code, err=last.err)
+    return replace(task, status=ended)
+
+
+def _loops_in_place(task: Task, now: int) -> bool:
+    count = _count_restarts(task)
+    if count < 2:
+        return False
+    first, last = task.status.restarts[0], task.status.restarts[-1]
+    interval = (last.ended_at - first.ended_at) // (count - 1)
+    is_repeated = not last.err and (policy_of(task).delay or 0) >= PERIODIC_DELAY_NS
+    if is_repeated or (count == 2 and interval > TWICE_NS):
+        return False
+    return now - last_start_of(task.status) < 2 * interval + TOLERANCE_NS // 4
 
 
 def is_in_crash_loop(view: View, task: Task, now: int) -> bool:
-    """Whether the task's predecessors ended again and again, and it has not yet outlived them."""
-    if not may_loop(task) or is_periodic(view, task):
+    """Whether the task's predecessors or its own container ended again and again, and it has not outlived them."""
+    if not may_loop(task):
+        return False
+    if _loops_in_place(task, now):
+        return True
+    if max(task.failures, task.crashes) <= 1 or is_periodic(view, task):
         return False
     last = find_predecessor(view, task)
     lived = last.status.timestamp - last.status.ran_at if last is not None and last.status.ran_at else 0
@@ -83,21 +118,23 @@ def is_in_crash_loop(view: View, task: Task, now: int) -> bool:
 
 
 def series_of(task: Task) -> tuple[int, int]:
-    """How many of its predecessors ended, and since when."""
+    """How many of its predecessors ended, or how often it was restarted in place, and since when."""
+    if _count_restarts(task) > max(task.crashes, task.failures):
+        return _count_restarts(task), task.status.restarts[0].ended_at
     return (task.crashes, task.crashing_since) if task.crashes > task.failures else (task.failures, task.failing_since)
 
 
 def loop_text(view: View, task: Task, now: int) -> str:
     """How the predecessors of a task end, and how often."""
     count, since = series_of(task)
-    return f"{_describe_task_end(find_predecessor(view, task))}, {count} times in {format_duration(now - since)}"
+    return f"{_describe_task_end(_find_last_end(view, task))}, {count} times in {format_duration(now - since)}"
 
 
 def crash_loop(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
     loops = [task for task in tasks if is_in_crash_loop(view, task, now)]
     if loops and now - min(series_of(task)[1] for task in loops) > TOLERANCE_NS:
         worst = max(loops, key=lambda task: series_of(task)[0])
-        last, what = find_predecessor(view, worst), f"{service.spec.name} {loop_text(view, worst, now)}"
+        last, what = _find_last_end(view, worst), f"{service.spec.name} {loop_text(view, worst, now)}"
         why = last.status.err if last is not None and not last.status.exit_code else ""
         if why and last is not None:
             why = with_check_output(last.status)

@@ -22,6 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.rules import httplabels
+from api.rules.localrestarts import last_start_of
 from api.rules.specform import normal_task
 from api.types.labels import AFTER, DEPLOYED_BY
 from api.types.objects import Service, Task, TaskState
@@ -52,12 +53,13 @@ def digest_of(template: TaskSpec) -> str:
 
 def has_task_served(service: Service, task: Task, now: int) -> bool:
     """A program without a health check runs from its first moment, so it must also last for as long as a deployment
-    watches it."""
+    watches it, without a restart in place."""
     config = service.spec.update_config
     monitor_ns = (config.monitor if config is not None else 0) or MONITOR_NS
     status = task.status
     ended_at = now if status.state is TaskState.RUNNING else status.timestamp
-    return bool(status.ran_at) and ended_at - status.ran_at >= monitor_ns
+    first_run_ns = status.restarts[0].after_ns if status.restarts else 0
+    return bool(status.ran_at) and max(first_run_ns, ended_at - last_start_of(status)) >= monitor_ns
 
 
 def find_last_served(service: Service, tasks: Sequence[Task], now: int) -> ServedVersion | None:

@@ -279,7 +279,8 @@ class Controller:
         wait_s = max(delay_ns / NS - SILENCE_S, 0)
         while not await self._wait_for_managers(managers, wait_s):
             if self._barrier.why_blocked(self.task) is None:
-                return await self._restart_container(ended, seen)
+                # A heartbeat may have withdrawn the permission during the delay.
+                return managers.allow_restart(self.task) and await self._restart_container(ended, seen)
             wait_s = RETRY_S
         return False
 
@@ -310,7 +311,8 @@ class Controller:
             return False
         log.warning("restarted a task without a manager task_id=%s service=%s", self.task.id, self.task.service_name)
         self._is_recovering = True
-        status = replace(self.status, timestamp=self._clock.now_ns(), restarts=localrestarts.add_restart(ended))
+        now = self._clock.now_ns()
+        status = replace(self.status, timestamp=now, restarts=localrestarts.add_restart(ended, now))
         with contextlib.suppress(ShoalError):
             started = await self._engine.observe(self.task)
             status = replace(status, pid=started.pid, ports=list(started.ports))

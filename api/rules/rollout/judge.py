@@ -20,7 +20,7 @@ from api.types import waits
 from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.readiness import PortCheck
 from api.types.servicestatus import ServiceReport
-from api.types.swarm_views import TaskView
+from api.types.swarm_views import ContainerStatusView, TaskView
 
 FAILURES_MAX: Final = 3
 """Of one slot. Many programs exit until their database accepts connections."""
@@ -67,14 +67,20 @@ class _Rollout:
         self._slots = {_slot_of(task): task for task in self._current if task.desired_state != "remove"}
         self._running = [task for task in self._current if task.status.state == task.desired_state == "running"]
         self._completed = [task for task in self._slots.values() if self._has_completed(task)]
-        ended = [task for task in self._current if task.id not in self._old and task.status.state in _ENDED]
+        ended = [end for task in self._current if task.id not in self._old for end in _list_ends(task)]
         self._failures = [task for task in ended if not self._has_completed(task)]
+        counts = Counter(_slot_of(task) for task in self._failures)
+        self._failing_slots = {slot for slot in counts if counts[slot] >= FAILURES_MAX and not change.is_patient}
         self._refusing = [task for task in self._slots.values() if _has_failed_port_check(task)]
         self._last_failed = self._find_last_failed()
         self._up = {_slot_of(task) for task in self._completed}
         if not self._is_job:
-            self._up |= {_slot_of(task) for task in self._running}
+            self._up |= {_slot_of(task) for task in self._running if not self._keeps_restarting(task)}
         self._wanted = self._count_wanted()
+
+    def _keeps_restarting(self, task: TaskView) -> bool:
+        """Such a task is `running` between its crashes too, so no poll finds its slot empty."""
+        return task.status.restarts is not msgspec.UNSET and _slot_of(task) in self._failing_slots
 
     def _has_completed(self, task: TaskView) -> bool:
         """Exit status 0 is a success only for a program that may end. Any other would be restarted forever."""
@@ -127,7 +133,7 @@ class _Rollout:
         awaits_port = any(task.status.state == "starting" and task.status.port_check for task in self._slots.values())
         if len(self._up) < self._wanted or awaits_port or (self._is_job and report.running_tasks):
             return None
-        fresh = sorted(task.id for task in self._running if task.id not in self._old)
+        fresh = sorted(_name_run(task) for task in self._running if task.id not in self._old)
         if report.canary is not None and report.canary.waiting:
             text = f"canary running; shoal promote {report.name} updates the rest"
             return Progress(phase=Phase.DONE, text=text, fresh=fresh)
@@ -141,8 +147,7 @@ class _Rollout:
     def find_failing_tasks(self) -> Progress | None:
         if not self._failures:
             return None
-        counts = Counter(_slot_of(task) for task in self._failures)
-        keeps_failing = not self._change.is_patient and max(counts.values()) >= FAILURES_MAX
+        keeps_failing = bool(self._failing_slots)
         is_given_up = any(task in self._failures for task in excuses.find_given_up(self._report, self._tasks))
         if self._restarts == "none" or is_given_up or keeps_failing:
             return self._fail("failed")
@@ -171,6 +176,23 @@ class _Rollout:
 
 def _slot_of(task: TaskView) -> object:
     return task.slot or task.node_id
+
+
+def _list_ends(task: TaskView) -> list[TaskView]:
+    """Each restart in place as the ended task that it stands for, up to `FAILURES_MAX`, and then the task's own end."""
+    status, restarts = task.status, task.status.restarts
+    own = [task] if status.state in _ENDED else []
+    if restarts is msgspec.UNSET:
+        return own
+    container = replace(status.container_status or ContainerStatusView(), pid=0, exit_code=restarts.exit_code)
+    state = "failed" if restarts.err or restarts.exit_code else "complete"
+    ended = replace(status, state=state, err=restarts.err or msgspec.UNSET, container_status=container)
+    return [replace(task, status=ended)] * min(restarts.count, FAILURES_MAX) + own
+
+
+def _name_run(task: TaskView) -> str:
+    restarts = task.status.restarts
+    return task.id if restarts is msgspec.UNSET else f"{task.id}.{restarts.count}"
 
 
 def _is_slow(task: TaskView) -> bool:

@@ -329,6 +329,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm_views.PortStatusView": Fields("", Ports=list[PortConfig]),
     "swarm_views.ResourcesView": Fields("NanoCPUs MemoryBytes GenericResources"),
     "swarm_views.ScalingView": Fields("At Before After", Reason=own_text),
+    "swarm_views.RestartsView": Fields("Count ExitCode", Err=mask_error),
     "swarm_views.ServiceStatusView": Fields("RunningTasks DesiredTasks CompletedTasks"),
     "swarm_views.ServiceView": Fields(
         "ID Version CreatedAt UpdatedAt Endpoint UpdateStatus ServiceStatus JobStatus Waiting NextRun LastScaling "
@@ -344,7 +345,7 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "swarm_views.TLSInfoView": Fields("TrustRoot CertIssuerSubject CertIssuerPublicKey"),
     "swarm_views.TaskStatusView": Fields(
-        "Timestamp State ContainerStatus PortStatus PortCheck Listens", Message=mask_error, Err=mask_error
+        "Timestamp State ContainerStatus PortStatus PortCheck Listens Restarts", Message=mask_error, Err=mask_error
     ),
     "swarm_views.TaskView": Fields(
         "ID Version CreatedAt UpdatedAt Name ServiceID Slot NodeID Status DesiredState NetworksAttachments "

@@ -61,6 +61,7 @@ from api.types.swarm_views import (
     PluginView,
     PortStatusView,
     ResourcesView,
+    RestartsView,
     ScalingView,
     ServiceStatusView,
     ServiceView,
@@ -304,6 +305,7 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
             port_status=PortStatusView(ports=[specs.port_config(port) for port in status.ports] or UNSET),
             port_check=status.port_check or UNSET,
             listens=UNSET if status.listens is None or status.ran_at else status.listens,
+            restarts=_restarts_view(status),
         ),
         desired_state=task.desired_label,
         networks_attachments=attachments or UNSET,
@@ -311,6 +313,13 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
         generic_resources=task.generic_resources or UNSET,
         hint=hint_for_task(task) or UNSET,
     )
+
+
+def _restarts_view(status: TaskStatus) -> RestartsView | UnsetType:
+    if not status.restarts:
+        return UNSET
+    last = status.restarts[-1]
+    return RestartsView(count=last.number, exit_code=last.exit_code, err=last.err)
 
 
 def _to_docker_status(status: TaskStatus) -> TaskStatus:

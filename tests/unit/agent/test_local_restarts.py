@@ -65,7 +65,7 @@ def count_restarts(policy, state=S.FAILED, interval_s=10):
         status = replace(status, timestamp=number * interval_s * NS)
         if localrestarts.find_delay_ns(task(policy=policy), status) is None:
             break
-        status = replace(status, restarts=localrestarts.add_restart(status))
+        status = replace(status, restarts=localrestarts.add_restart(status, status.timestamp))
     return [restart.number for restart in status.restarts]
 
 
@@ -178,3 +178,14 @@ async def test_an_unhealthy_container_restarts_once_until_it_has_been_healthy_ag
             assert len(node.status.restarts) == count
             node.engine.judge("t", HEALTHY)
             await asyncio.sleep(10)
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("is_allowed", [True, False])
+async def test_the_permission_is_checked_again_after_the_delay(tmp_path, monkeypatch, is_allowed):
+    async with running(tmp_path, task(policy=RestartPolicy(delay=30 * NS))) as node:
+        node.engine.exit("t", 3)
+        await asyncio.sleep(10)
+        monkeypatch.setattr("worker.agent.localrestarts.LocalRestarts.allow_restart", lambda self, task: is_allowed)
+        await asyncio.sleep(LONG_S)
+        assert bool(node.runs) is is_allowed
