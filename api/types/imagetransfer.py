@@ -59,6 +59,8 @@ class NeededImagesRequest(Record, frozen=True, kw_only=True):
     """The last path components of the images' names, without tags."""
     takes_spares: bool | None = None
     """Whether the node accepts spare copies of pulled images now. None: it does not ask for them."""
+    oversized: list[str] = []
+    """The references of spare copies for which the node has no room."""
 
 
 class NeededImages(Record, frozen=True, kw_only=True):

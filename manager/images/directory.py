@@ -41,8 +41,8 @@ class ImageDirectory:
         self._downloads: dict[WantedImage, dict[str, int]] = {}
         """The tickets of recent downloads by node, the oldest first."""
         self._ticket = 0
-        self._declining: set[str] = set()
-        """The IDs of the nodes that take no spare copies, by their last request."""
+        self._declining: dict[str, frozenset[str] | None] = {}
+        """A `spares.Declining`, by each node's last request."""
 
     def handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         """For `api.rpc.server.make_service_handler`."""
@@ -62,8 +62,8 @@ class ImageDirectory:
         managers = [node.id for node in nodes.values() if node.role == "manager"]
         parent = [earlier[-1 if len(earlier) < CHAIN_LENGTH else -CHAIN_LENGTH]] if earlier and image.id else []
         # Any node may have the last copy of a pinned image, or of a digest whose registry has not given its ID.
-        # Other images are not worth asking them all.
-        is_last_resort = not image.reference or ("@" in image.reference and not image.id)
+        # Other images are not worth asking them all, and plain services keep Swarm's meaning.
+        is_last_resort = not image.reference or (not image.id and spares.is_deployed(view, image.reference))
         order = [*parent, *keepers, *runners, *self._spare_keepers(image), *reversed(earlier)]
         order += nodes if is_last_resort else managers
         trusted = {*managers, *(runners if "@" not in image.reference else ())}
@@ -99,10 +99,10 @@ class ImageDirectory:
         view = self._store.view()
         needed = placement.find_needed_images(view, peer.node_id, request)
         if request.takes_spares:
-            self._declining.discard(peer.node_id)
+            self._declining[peer.node_id] = frozenset(request.oversized)
             return replace(needed, spares=spares.find_spares(view, peer.node_id, self._declining))
         if request.takes_spares is not None:
-            self._declining.add(peer.node_id)
+            self._declining[peer.node_id] = None
         return needed
 
     def _spare_keepers(self, image: WantedImage) -> list[str]:

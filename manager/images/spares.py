@@ -6,7 +6,7 @@ With a copy, such a service survives the loss of its host while the registry is 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from api.rules.constraints import meets_placement
 from api.types.levels import SPARE_IMAGES_LEVEL
@@ -17,19 +17,18 @@ from manager.images.placement import COPIES
 from manager.startup.versions import is_from_compose
 from manager.store.view import View
 
+Declining = Mapping[str, Collection[str] | None]
+"""By node ID, the references of which the node takes no spare copy now. None: it takes none at all."""
 
-def find_spares(view: View, node_id: str, declining: Collection[str]) -> list[str]:
-    """Returns the references of the images that the node should have.
 
-    Args:
-        declining: the IDs of the nodes that take no spare copies now.
-    """
+def find_spares(view: View, node_id: str, declining: Declining) -> list[str]:
+    """Returns the references of the images that the node should have."""
     templates = _iter_pulled_templates(view)
     kept = (template for service, template in templates if node_id in _keepers(view, service, template, declining))
     return sorted({template.container_spec.image for template in kept})
 
 
-def keepers_of(view: View, reference: str, declining: Collection[str]) -> list[str]:
+def keepers_of(view: View, reference: str, declining: Declining) -> list[str]:
     """Returns the IDs of the nodes that should have the image."""
     return [
         node_id
@@ -37,6 +36,11 @@ def keepers_of(view: View, reference: str, declining: Collection[str]) -> list[s
         if template.container_spec.image == reference
         for node_id in _keepers(view, service, template, declining)
     ]
+
+
+def is_deployed(view: View, reference: str) -> bool:
+    """Whether a service of `shoal deploy` runs the image by this digest."""
+    return any(template.container_spec.image == reference for _, template in _iter_pulled_templates(view))
 
 
 def _iter_pulled_templates(view: View) -> Iterator[tuple[Service, TaskSpec]]:
@@ -48,7 +52,7 @@ def _iter_pulled_templates(view: View) -> Iterator[tuple[Service, TaskSpec]]:
                 yield service, template
 
 
-def _keepers(view: View, service: Service, template: TaskSpec, declining: Collection[str]) -> list[str]:
+def _keepers(view: View, service: Service, template: TaskSpec, declining: Declining) -> list[str]:
     reference = template.container_spec.image
     # Before a task has a container, no node has an image to copy.
     tasks = [
@@ -59,7 +63,7 @@ def _keepers(view: View, service: Service, template: TaskSpec, declining: Collec
     nodes = [
         node
         for node in _find_suitable_nodes(view, template, tasks)
-        if _runs_any(node, tasks) or (node.has_level(SPARE_IMAGES_LEVEL) and node.id not in declining)
+        if _runs_any(node, tasks) or (node.has_level(SPARE_IMAGES_LEVEL) and _accepts(declining, node.id, reference))
     ]
     had_image = {task.node_id for task in tasks}
     # The hash of the name sends all versions of an image to the same node, where they share their layers.
@@ -70,6 +74,11 @@ def _keepers(view: View, service: Service, template: TaskSpec, declining: Collec
         return not _runs_any(node, tasks), node.id not in had_image, digest
 
     return [node.id for node in sorted(nodes, key=rank)[:COPIES]]
+
+
+def _accepts(declining: Declining, node_id: str, reference: str) -> bool:
+    declined = declining.get(node_id, ())
+    return declined is not None and reference not in declined
 
 
 def _find_suitable_nodes(view: View, template: TaskSpec, tasks: Sequence[Task]) -> list[Node]:

@@ -17,7 +17,7 @@ from worker.distribution import local
 from worker.distribution.link import SwarmLink
 from worker.distribution.server import ImageServer
 from worker.distribution.taskimages import TaskImageSource
-from worker.engine.gc.images import measure_used_percent
+from worker.engine.gc.images import measure_capacity_bytes, measure_used_percent
 from worker.engine.gc.policy import ImagePolicy
 from worker.engine.images.store import ImageStore
 
@@ -29,6 +29,8 @@ log = logging.getLogger(__name__)
 SYNC_S: Final = 15.0
 ASK_S: Final = 3.0
 RETRY_MAX_S: Final = 600.0
+OVERSIZED_S: Final = 3600.0
+"""How long a node declines a spare copy that was too large for it."""
 
 
 class Replication:
@@ -41,6 +43,8 @@ class Replication:
         self._due = asyncio.Event()
         self._retries: dict[str, tuple[float, int]] = {}
         """For images that failed to arrive: the time of the next attempt, and the number of failures."""
+        self._oversized: dict[str, float] = {}
+        """By reference, until when the spare copy is declined."""
 
     async def run(self, link: SwarmLink) -> None:
         """Serve and keep images for as long as the node is a member."""
@@ -67,7 +71,10 @@ class Replication:
 
     async def sync(self) -> None:
         """One round. Raises a ShoalError when no leader answers."""
-        needed = await self._ask_leader(NeededImagesRequest(takes_spares=await self._takes_spares()))
+        now = asyncio.get_running_loop().time()
+        self._oversized = {reference: until for reference, until in self._oversized.items() if now < until}
+        request = NeededImagesRequest(takes_spares=await self._takes_spares(), oversized=sorted(self._oversized))
+        needed = await self._ask_leader(request)
         names = {image: pin.name for pin in needed.keep for image in pin.images}
         self._retries = {
             image: retry for image, retry in self._retries.items() if image in names or image in needed.spares
@@ -77,7 +84,17 @@ class Replication:
         for reference in needed.spares:
             # Each copy leaves less room for the next one.
             if not local.has_image_or_name(self._store.index, reference) and await self._takes_spares():
-                await self._fetch_if_due(reference, reference, partial(self._source.fetch_spare, reference))
+                await self._fetch_if_due(reference, reference, partial(self._fetch_spare, reference))
+
+    async def _fetch_spare(self, reference: str) -> None:
+        used_percent, capacity = await measure_used_percent(self._store), await measure_capacity_bytes(self._store)
+
+        def check_room(size: int) -> None:
+            if not self._policy.has_room_for_spares(used_percent + 100 * size / max(capacity, 1)):
+                self._oversized[reference] = asyncio.get_running_loop().time() + OVERSIZED_S
+                raise Unavailable(f"this node has no room for a spare copy of about {size} bytes")
+
+        await self._source.fetch_spare(reference, check_room)
 
     async def _takes_spares(self) -> bool:
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Final
@@ -23,7 +23,7 @@ from worker.distribution.link import SwarmLink
 from worker.distribution.verify import check_description
 from worker.engine.images import reference as references
 from worker.engine.images.layers import chain_ids
-from worker.engine.images.model import no_such_image_error
+from worker.engine.images.model import no_such_image_error, parse_config
 from worker.engine.images.platforms import HOST, choose_best
 from worker.engine.images.progress import Report, ignore_progress
 from worker.engine.images.store import ImageStore
@@ -39,6 +39,8 @@ DETOUR_S: Final = 5.0
 """The limit for asking the leader, and for finding a node, when the registry can provide the image too."""
 REGISTRY_S = 10.0
 """Other nodes are asked for an image when its registry has not answered within this time."""
+UNPACK_FACTOR: Final = 4
+"""An estimate of the room that a layer takes, by the size of its blob: the blob is kept beside its unpacked files."""
 
 
 class TaskImageSource:
@@ -67,6 +69,7 @@ class TaskImageSource:
         if own is not None:
             if own not in pin.images:
                 log.warning("a task uses this node's own build, not the pinned one image=%s id=%s", reference, own)
+            await self._unmark_spare(own)
             return own
         image = choose_best(pin.platforms, HOST) or pin.id
         try:
@@ -75,6 +78,7 @@ class TaskImageSource:
             rebuilt = local.local_build(index, pin.name, node_id) if isinstance(error, NoCopy) else None
             if rebuilt is not None and not pin.exact:
                 log.warning("no node has the pinned build; using this node's image=%s id=%s", reference, rebuilt.id)
+                await self._unmark_spare(rebuilt.id)
                 return rebuilt.id
             reason = f"failed to fetch build {short_id(image)} from other nodes: {error.message}"
             raise NotFound(f"{no_such_image_error(reference).message} ({reason})") from error
@@ -92,6 +96,16 @@ class TaskImageSource:
 
     async def fetch_pinned(self, image: str) -> None:
         """Raises NoCopy, or another ShoalError."""
+        await self._fetch_by_id(image)
+        await self._unmark_spare(image)
+
+    async def _unmark_spare(self, image: str) -> None:
+        """No registry can bring a pinned image back, so it must not give way when the disk is short."""
+        record = self._store.index.images.get(image)
+        if record is not None and record.is_spare:
+            await self._store.update_record(image, is_spare=False)
+
+    async def _fetch_by_id(self, image: str) -> None:
         if local.has_image(self._store.index, image):
             return
         async with self.downloads.begin(WantedImage(id=image)) as download:
@@ -159,16 +173,27 @@ class TaskImageSource:
             if not await self._without_registry(reference):
                 await self.pull(reference, auth)
 
-    async def fetch_spare(self, reference: str) -> None:
-        """Never asks the registry, which may count pulls. Raises NotFound."""
-        if not await self._without_registry(reference, is_spare=True):
+    async def fetch_spare(self, reference: str, check_room: Callable[[int], None]) -> None:
+        """Never asks the registry, which may count pulls. Raises NotFound.
+
+        Args:
+            check_room: gets the bytes that the copy would take, and raises a ShoalError to refuse it.
+        """
+        if not await self._without_registry(reference, check_spare_room=check_room):
             raise NotFound("no other node has sent the image")
 
-    async def _without_registry(self, reference: str, *, is_spare: bool = False) -> bool:
+    def _estimate_bytes(self, description: ImageDescription) -> int:
+        # The transfer refuses a description whose layers do not match its configuration.
+        layers = zip(description.layers, chain_ids(parse_config(description.config).rootfs.diff_ids), strict=False)
+        return UNPACK_FACTOR * sum(layer.size for layer, chain in layers if chain not in self._store.index.layers)
+
+    async def _without_registry(self, reference: str, *, check_spare_room: Callable[[int], None] | None = None) -> bool:
         name = references.parse(reference).tagged()
 
         def check(source: ImageSource, description: ImageDescription) -> None:
             check_description(name, description, HOST, trusted=source.trusted)
+            if check_spare_room is not None:
+                check_spare_room(self._estimate_bytes(description))
 
         async with self.downloads.begin(WantedImage(reference=reference)) as download:
             if str(name) in self._store.index.references:
@@ -192,7 +217,7 @@ class TaskImageSource:
                 )
             if len(documents) == 1 and len(documents[0]) <= KEPT_MANIFEST_MAX:
                 await self._store.update_record(image, manifest=documents[0])
-            if is_spare and is_new:
+            if check_spare_room is not None and is_new:
                 await self._store.update_record(image, is_spare=True)
         return True
 

@@ -14,6 +14,7 @@ from api.types.labels import DEPLOYED_BY
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.swarm import Placement
+from manager.images.spares import keepers_of
 from tests.ports import free_port
 from tests.unit.distribution.cluster import Cluster, Member
 from tests.unit.images.archives import TestImage, files
@@ -148,3 +149,41 @@ async def test_the_hint_for_an_unreachable_registry_does_not_blame_the_name(clus
         await TaskImages(w1.source).ensure_for_task(task)
     failed = replace(task, status=replace(task.status, err=raised.value.message))
     assert "cannot reach the registry" in hint_for_task(failed)
+
+
+async def test_a_copy_that_would_fill_the_disk_goes_to_another_node(
+    cluster: Cluster, registry: RegistryServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reference = await start(cluster, registry, "w1", "w2", "w3")
+    small = cluster.members[keepers_of(cluster.store.view(), reference, {})[1]]
+
+    async def measure(store: object) -> int:
+        return 100 if store is small.store else 1 << 40
+
+    monkeypatch.setattr(replication, "measure_capacity_bytes", measure)
+    await sync(cluster)
+    assert await sync(cluster) == [name for name in cluster.members if name != small.name]
+
+
+def test_a_node_that_removes_no_images_takes_no_copies() -> None:
+    assert ImagePolicy().has_room_for_spares(10)
+    assert not ImagePolicy(enabled=False).has_room_for_spares(10)
+
+
+async def test_a_pinned_image_is_no_spare_copy(cluster: Cluster, registry: RegistryServer) -> None:
+    await start(cluster, registry, "w1", "w2")
+    await sync(cluster)
+    w2 = cluster.members["w2"]
+    assert w2.store.index.images[IMAGE.id].is_spare
+    await w2.source.fetch_pinned(IMAGE.id)
+    assert not w2.store.index.images[IMAGE.id].is_spare
+
+
+@pytest.mark.parametrize("is_deployed", [True, False])
+async def test_all_nodes_are_asked_only_for_a_deployed_image(
+    cluster: Cluster, registry: RegistryServer, is_deployed: bool
+) -> None:
+    reference = await start(cluster, registry, "w1", "w2", "w3", "w4", is_deployed=is_deployed)
+    assign(cluster, cluster.members["w2"], TaskState.PREPARING)
+    location = await cluster.members["w2"].ask(IMAGES_LOCATE, WantedImage(reference=reference))
+    assert ({"w3", "w4"} <= {source.address.node_id for source in location.sources}) is is_deployed

@@ -76,5 +76,11 @@ async def measure_used_percent(store: ImageStore) -> float:
     return 100 * used / (used + disk.f_bavail) if used else 0.0
 
 
+async def measure_capacity_bytes(store: ImageStore) -> int:
+    """What `measure_used_percent` counts as 100 %."""
+    disk = await store.disk.run(os.statvfs, store.layers.root)
+    return (disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize
+
+
 def _is_new_build(record: ImageRecord, now_ns: int) -> bool:
     return record.for_deployment and now_ns - record.tagged_ns < NEW_BUILD_NS

@@ -27,7 +27,8 @@ class ImagePolicy(msgspec.Struct, frozen=True):
 
     def has_room_for_spares(self, used_percent: float) -> bool:
         """Only below the level down to which images are removed, or a copy would be fetched and removed in turn."""
-        return used_percent < self.threshold_percent - MARGIN_PERCENT
+        # Without collection, a copy would never give way.
+        return self.enabled and used_percent < self.threshold_percent - MARGIN_PERCENT
 
 
 class CacheRule(msgspec.Struct, frozen=True):
