@@ -63,8 +63,8 @@ class CopyStep(Spec, frozen=True, kw_only=True):
 class DataCopy(Api, kw_only=True):
     """How the user can make the refused change with the data."""
 
-    stop: list[str] = []
-    """The services to scale to 0 first."""
+    stop: dict[str, int] = {}
+    """The services to scale to 0 first, with their present counts."""
     steps: list[CopyStep] = []
     needs_flag: bool = False
     """The next deployment must name the refusal's place, because other rules refuse it even with files."""

@@ -101,6 +101,8 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """The paths of this machine that the stack's present services mount. They are not replaced by copies."""
     copies_writable: bool = False
     """Whether a project's path is copied, and so read-only, also without `:ro`."""
+    drops_unsupported: bool = False
+    """Whether a read-only mount that a swarm cannot apply is left out, so that the service sees its image's files."""
     versioning: Versioning = Versioning()
     paths: ProjectPaths = ProjectPaths()
 

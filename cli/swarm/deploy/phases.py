@@ -327,6 +327,7 @@ def describe_workstation(
         copy_of=partial(_copy_from_project, project),
         is_manager=is_manager,
         copies_writable=args.copy_project_mounts,
+        drops_unsupported=args.ignore_unsupported,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
         versioning=versioning_of(client, info, stack),
         paths=describe_paths(client, project, stack, specs),

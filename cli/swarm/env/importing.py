@@ -36,7 +36,7 @@ from cli.swarm.env import layout as layouts
 
 def import_values(client: Client, args: argparse.Namespace) -> str:
     info = manager_info(client, args)
-    args.no_project_mounts = args.copy_project_mounts = False
+    args.no_project_mounts = args.copy_project_mounts = args.ignore_unsupported = False
     local = Project(args.stack, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
     stack = args.stack or local.declared_name() or local.name()
     with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:

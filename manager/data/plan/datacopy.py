@@ -43,6 +43,7 @@ def advise_copy(
     is_ambiguous = not steps or len({(step.node_id, step.destination) for step in steps}) < len(steps)
     # No count stops a global service, and the copy would create a volume without its driver's options.
     has_global_writer = any(writer.spec.mode.replicated is None for writer in writers)
+    is_ambiguous = is_ambiguous or not _is_plain_copy(plan, earlier, steps[0])
     if is_ambiguous or has_global_writer or mount.target in service.targets_with_driver:
         return Advice(remedies=(_BY_HAND,))
     # Otherwise the next deployment would be refused for that, while the services are stopped.
@@ -54,7 +55,7 @@ def advise_copy(
     }
     if writers and service.spec.mode.replicated is not None:  # a renamed service gets the count of its predecessor
         counts[service.name] = service.replicas
-    stop = sorted(writer.spec.name for writer in writers)
+    stop = {writer.spec.name: replicas_of(writer.spec) for writer in writers}
     start = {name: count for name, count in counts.items() if count}
     return Advice(DataCopy(stop=stop, steps=steps, needs_flag=needs_flag, start=start))
 
@@ -64,6 +65,14 @@ def advise_new_volume(plan: Plan, mount: RecordedMount) -> Advice:
     if plan.request.is_rollback:
         return Advice()
     return Advice(remedies=(f"To copy the data, mount a volume with a new name at {mount.target}. {_THEN}",))
+
+
+def _is_plain_copy(plan: Plan, earlier: RecordedMount, step: CopyStep) -> bool:
+    """Return whether the files are known to be in the source, and neither side is within the other."""
+    source, destination = PurePosixPath(step.source), PurePosixPath(step.destination)
+    if source.is_relative_to(destination) or destination.is_relative_to(source):
+        return False
+    return step.source_path == (earlier.subpath or "") or plan.has_data(f"{step.source}/{step.source_path}")
 
 
 def _count_earlier_replicas(plan: Plan, earlier: RecordedMount) -> int:

@@ -35,7 +35,7 @@ def test_a_missing_directory_becomes_a_volume_and_stays_one(project):
     project.write({"data/local": "row\n"})
     output = project.deploy("far")
     assert "update service" not in output
-    run_printed(project, re.search(r"To copy them in, run (.*)", output)[1])
+    run_printed(project, re.search(r"in that volume, run (.*)", output)[1])
     assert project.run("far_db", "--", "cat", "/db/local") == "row\n"
 
 
@@ -53,7 +53,7 @@ def test_the_printed_commands_give_an_unnamed_volume_a_name_with_its_data(projec
     project.run("named_db", "--", "sh", "-c", "echo row > /data/row; chown -R 70:70 /data; chmod 700 /data")
     write_file(project, db={"volumes": ["data:/data"]})
     lines = project.deploy("named", status=1).partition("Stop if a command fails:\n")[2].splitlines()
-    stop, copy, again, start, _ = lines
+    stop, copy, again, start, *_ = lines
     assert again == "Then deploy again, and run:"
     run_printed(project, f"{stop} && {copy} && shoal deploy named && {start}")
     script = "cat /data/row; stat -c '%u %a' /data"

@@ -62,7 +62,15 @@ def test_a_volume_that_moves_up_gets_the_files_at_their_old_path():
     facts = {"before": {"db": at("old", "/db/data")}, "homes": {"s_db": {"w1"}}}
     (refusal,) = stacks.plan({"db": at("new", "/db")}, copy("old", "w1", "s_db.1"), **facts).refusals
     step = CopyStep(node_id="w1", node="w1", source="old", destination="new", destination_path="data")
-    assert refusal.copy == DataCopy(stop=["s_db"], steps=[step], start={"s_db": 1})
+    assert refusal.copy == DataCopy(stop={"s_db": 1}, steps=[step], start={"s_db": 1})
+
+
+@pytest.mark.parametrize(("old", "new"), [(at("/srv/a"), at("/srv/a/data")), (at("old"), at("new", "/data/below"))])
+def test_no_command_copies_a_directory_into_itself_or_one_that_has_no_files(old, new):
+    facts = {"before": {"db": old}, "homes": {"s_db": {"w1"}}}
+    (refusal,) = stacks.plan({"db": new}, copy(old["volumes"][0]["source"], "w1", "s_db.1"), **facts).refusals
+    assert refusal.copy is None
+    assert "copy the files on each node" in refusal.remedies[0]
 
 
 def refusal_with(source, destination="new"):
@@ -71,7 +79,7 @@ def refusal_with(source, destination="new"):
 
 
 def test_a_path_stays_data_in_the_commands():
-    _, command, _ = format_commands("s", [refusal_with("/srv/a,b; $(reboot)")])
+    _, command, *_ = format_commands("s", [refusal_with("/srv/a,b; $(reboot)")])
     assert 'type=bind,"source=/srv/a,b; $(reboot)",target=/old,readonly' in shlex.split(command)
 
 

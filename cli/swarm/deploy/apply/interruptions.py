@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import written_sources_by_path
-from cli.swarm.deploy.plan.revert import has_same_tasks
+from cli.swarm.deploy.plan.revert import has_same_tasks, is_migration
 
 RECENT: Final = timedelta(hours=1)
 """A version that has served for longer is what users know as the site, however its deployment has ended."""
@@ -72,14 +72,20 @@ def find_unsettled(history: StackHistory, changed: Sequence[ServiceSpec]) -> lis
     return unsettled
 
 
-def find_undone_values(history: StackHistory) -> set[int]:
-    """After the last revision has failed: returns the interrupted changes of values before it that it has undone."""
+def find_undone_values(history: StackHistory) -> list[RevisionView]:
+    """After the last revision has failed: returns the interrupted changes of values before it that no service has any
+    more. Jobs are never restored, so they do not count."""
     earlier = replace(history, revisions=history.revisions[:-1])
     good = next((revision for revision in reversed(earlier.revisions) if revision.result.is_good), None)
-    present = {spec.name: spec for spec in history.present}
-    restored = {spec.name for spec in good.services if _is_same(spec, present.get(spec.name))} if good else set()
+    if good is None:
+        return []
+    changed = {
+        spec.name
+        for spec in history.present
+        if not is_migration(spec) and not _is_same(_find_spec(good, spec.name), spec)
+    }
     changes = [revision for revision in find_interrupted(earlier) if revision.origin.changed_values]
-    return {revision.number for revision in changes if not restored.isdisjoint(revision.planned)}
+    return [revision for revision in changes if changed.isdisjoint(revision.planned)]
 
 
 def find_interrupted(history: StackHistory) -> list[RevisionView]:

@@ -8,7 +8,7 @@ import posixpath
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from api.types.dataplan import CopyStep, Refusal
@@ -25,7 +25,7 @@ def format_commands(stack: str, refusals: Sequence[Refusal]) -> list[str]:
     planned = [refusal.copy for refusal in refusals if refusal.copy is not None]
     if not planned:
         return []
-    stop = sorted({name for copy in planned for name in copy.stop})
+    stop = {name: count for copy in planned for name, count in copy.stop.items()}
     start = {name: count for copy in planned for name, count in copy.start.items()}
     steps = dict.fromkeys(step for copy in planned for step in copy.steps)
     flags = dict.fromkeys(
@@ -35,13 +35,17 @@ def format_commands(stack: str, refusals: Sequence[Refusal]) -> list[str]:
     )
     lines = ["To make this change with the data, copy it. Stop if a command fails:"]
     if stop:
-        lines.append(f"  shoal scale {' '.join(f'{name}=0' for name in stop)}")
+        lines.append(f"  {_format_scale(dict.fromkeys(stop, 0))}")
     lines += [f"  {command}" for step in steps for command in _format_step(stack, step)]
     again = f"Then deploy again with {' '.join(flags)}" if flags else "Then deploy again"
-    if not start:
-        return [*lines, again]
-    counts = " ".join(f"{name}={count}" for name, count in sorted(start.items()))
-    return [*lines, f"{again}, and run:", f"  shoal scale {counts}"]
+    lines += [f"{again}, and run:", f"  {_format_scale(start)}"] if start else [again]
+    # A deployment would take a part of the files for the user's copy.
+    failure = "If a copy fails, remove its job and the files that it has copied before you deploy again"
+    return [*lines, f"{failure}. To start the present version, run {_format_scale(stop)}" if stop else failure]
+
+
+def _format_scale(counts: Mapping[str, int]) -> str:
+    return " ".join(["shoal scale", *(f"{name}={count}" for name, count in sorted(counts.items()))])
 
 
 def _without_conflicts(refusals: Sequence[Refusal]) -> list[Refusal]:

@@ -163,6 +163,9 @@ class Mounts:
 
     def _may_copy(self, mount: Mount) -> bool:
         """A copy would not show what another service writes there, and has no room for further mount points."""
+        use = self._volumes.use_at(self._name, mount.target)
+        if use is not None and any(self._volumes.list_inner_volumes(use)):
+            return False
         if any(other.startswith(f"{mount.target.rstrip('/')}/") for other in self._targets if other != mount.target):
             return False
         if (

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from api.types.labels import CREATE_SUBPATH_LABEL
 from api.types.swarm import Mount, ServiceSpec, TmpfsOptions, VolumeOptions
 from cli.swarm.deploy.model import STACK, PathState, ProjectPaths, Workstation, mounts_of, service_name
+from cli.swarm.deploy.swarm import replicas_of
 
 _WITHOUT_FILES: Final = (PathState.MISSING, PathState.EMPTY)
 _DIRECTORIES: Final = (*_WITHOUT_FILES, PathState.FILLED)
@@ -65,6 +66,9 @@ class ProjectVolumes:
         self._workstation = workstation
         self._paths = workstation.paths
         self._uses = {(use.service, use.target): use for use in _find_uses(stack, config, workstation)}
+        in_file = {service_name(stack, key) for key in config.get("services") or {}}
+        self._absent = [spec for name, spec in self._paths.present.items() if name not in in_file]
+        """The present services that the file lacks now, such as those of a profile that is not enabled."""
         self._existing = self._find_existing_roots()
         self._roots = set(self._existing)
         """The directories that are volumes. Those within one are its subpaths."""
@@ -83,7 +87,17 @@ class ProjectVolumes:
                 name = volume_name(self._stack, path)
                 if name in mounted or (not use.present and name in self._paths.list_volumes()):
                     roots.add(path)
+            roots.update(self._find_inner_roots(use))
         return roots
+
+    def _find_inner_roots(self, use: Use) -> Iterator[PurePosixPath]:
+        """Those that the present service has below the target. The file may no longer name them."""
+        spec = self._paths.present.get(use.service)
+        for mount in mounts_of(spec) if spec is not None else ():
+            if PurePosixPath(mount.target).is_relative_to(use.target):
+                path = use.path / PurePosixPath(mount.target).relative_to(use.target)
+                if mount.source == volume_name(self._stack, path):
+                    yield path
 
     def _find_root(self, use: Use) -> PurePosixPath | None:
         if use.has_own_files:
@@ -107,6 +121,9 @@ class ProjectVolumes:
         for other in self._uses.values():
             if other.has_own_files and (other.is_writable or use.is_writable) and _overlap(use, other):
                 return f"the running service {other.service} has files in {other.shown_path}"
+        for spec in self._absent:
+            if any(mount.type == "bind" and _may_overlap(mount.source, use.path) for mount in mounts_of(spec)):
+                return f"the running service {spec.name} may have files there"
         if use.is_writable and not use.is_new:
             return "only a new service gets a volume in its place"
         if use.present == "tmpfs" and not use.is_writable:
@@ -128,8 +145,10 @@ class ProjectVolumes:
 
     def as_empty_directory(self, use: Use) -> Mount | None:
         """For a read-only path that is not copied. Unlike a volume, it does not bind the service to a node."""
-        is_bound = self._workstation.is_manager and use.present != "tmpfs"
-        if use.is_writable or is_bound or use.state not in _WITHOUT_FILES or self.objection(use):
+        is_dropped = self._workstation.drops_unsupported and not any(self.list_inner_volumes(use))
+        if use.present != "tmpfs" and (self._workstation.is_manager or is_dropped):
+            return None  # it is a bind mount, or the user has asked to leave it out
+        if use.is_writable or use.state not in _WITHOUT_FILES or self.objection(use):
             return None
         writers = (other for other in self._uses.values() if other.is_writable and _overlap(use, other))
         if any(self._find_root(writer) is None for writer in writers):
@@ -167,22 +186,34 @@ class ProjectVolumes:
                 f"the volume {volume_name(self._stack, root)}"
             )
             if (command := self._format_copy_command(use)) is not None:
-                text += f". To copy them in, run {command}"
+                text += f". Only if they should overwrite the files in that volume, run {command}"
             yield text
         if root not in self._existing and (containers := self._paths.find_compose_containers()) and containers.silent:
             silent = " and ".join(containers.silent)
             yield f"{_show(root)}: {silent} did not respond, and may have this directory's data from Compose"
 
     def _format_copy_command(self, use: Use) -> str | None:
-        """Through a service that may write there. `shoal run` also works while that service is scaled to 0."""
+        """Through a service that may write there. All writers stop meanwhile, because one may be a database."""
         for writer in self._uses.values():
             if writer.is_writable and _contains(writer.path, use.path) and self._find_root(writer) is not None:
                 target = posixpath.normpath(posixpath.join(writer.target, use.path.relative_to(writer.path)))
                 pack = shlex.join(["tar", "-c", "-C", use.source, "."])
-                options = ["--write", "--user", "root", "--entrypoint", "tar"]
+                options = ["--user", "root", "--entrypoint", "tar"]
                 unpack = shlex.join(["shoal", "run", *options, writer.service, "--", "-x", "-C", target])
-                return f"{pack} | {unpack}"
+                counts = self._count_writers(use)
+                if not counts:
+                    return f"{pack} | {unpack}"
+                stop = " ".join(f"{name}=0" for name in counts)
+                start = " ".join(f"{name}={count}" for name, count in counts.items())
+                return f"shoal scale {stop} && {pack} | {unpack} && shoal scale {start}"
         return None
+
+    def _count_writers(self, use: Use) -> dict[str, int]:
+        """Returns the replicas of the services that write to the directory, if they can be scaled."""
+        names = sorted({other.service for other in self._uses.values() if other.is_writable and _overlap(use, other)})
+        specs = [self._paths.present.get(name, ServiceSpec(name=name)) for name in names]
+        scalable = [spec for spec in specs if not spec.mode.is_job and not spec.mode.on_each_node]
+        return {spec.name: count for spec in scalable if (count := replicas_of(spec, None))}
 
 
 def _find_uses(stack: str, config: Mapping[str, Any], workstation: Workstation) -> Iterator[Use]:
@@ -228,6 +259,12 @@ def _contains(outer: PurePosixPath, inner: PurePosixPath) -> bool:
 
 def _overlap(one: Use, other: Use) -> bool:
     return _contains(one.path, other.path) or _contains(other.path, one.path)
+
+
+def _may_overlap(source: str, path: PurePosixPath) -> bool:
+    """The other checkout's directory is not known, so any bind mount through the path's first name counts."""
+    first = next((name for name in path.parts if name != ".."), "")
+    return first in PurePosixPath(source).parts
 
 
 def _show(path: PurePosixPath) -> str:

@@ -67,13 +67,18 @@ def restore_interrupted(client: Client, lock: Lock, stack: str) -> list[str]:
             return []
         stored = requests.read(client, stack)
         passwords = find_password_files(history.present, stored)
-        earlier = returns.find_earlier_values(stored, {*undone, lock.revision}, passwords)
+        earlier = returns.find_earlier_values(
+            stored, {lock.revision, *(revision.number for revision in undone)}, passwords
+        )
         if not earlier:
             return []
         requests.write(client, stack, lock, ValuesBody(values=earlier))
     except ShoalError as error:
         return [f"cannot check the stored values: {error.message}"]
-    return [f"the earlier {list_keys(value.key for value in earlier)} {_STORED_AGAIN}"]
+    planned = {name for revision in undone for name in revision.planned}
+    jobs = ", ".join(sorted(spec.name for spec in history.present if spec.name in planned and is_migration(spec)))
+    report = [f"these jobs may have run with the new values: {jobs}"] if jobs else []
+    return [*report, f"the earlier {list_keys(value.key for value in earlier)} {_STORED_AGAIN}"]
 
 
 def find_passwords(specs: Sequence[ServiceSpec], stored: Stored, values: Iterable[Value]) -> dict[Key, set[str]]:

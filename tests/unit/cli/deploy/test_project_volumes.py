@@ -85,7 +85,8 @@ def test_it_stays_that_volume_from_any_machine(flags, states):
     first = Deployment(DB)
     second = Deployment(DB, states, after=first, home="/other", compose=ComposeContainers(nodes=["w1"]), **flags)
     assert (second.specs, second.refusals, second.lines) == (first.specs, [], [])
-    command = "tar -c -C /other/data . | shoal run --write --user root --entrypoint tar s_db -- -x -C /db"
+    copy = "tar -c -C /other/data . | shoal run --user root --entrypoint tar s_db -- -x -C /db"
+    command = f"shoal scale s_db=0 && {copy} && shoal scale s_db=1"
     assert [text.endswith(command) for text in second.warnings] == ([True] if states else [])
 
 
@@ -109,6 +110,30 @@ def test_an_outer_directory_shows_the_volumes_within_it(mount, outer):
     assert second.specs["s_db"] == first.specs["s_db"]
     volume = first.mounts()["/db"] + (":ro" if mount.endswith(":ro") else "")
     assert (second.mounts("backup"), second.notes) == ({"/all": outer, "/all/db": volume}, [])
+
+
+@pytest.mark.parametrize("mount", ["data:/all:ro", "data:/all"])
+def test_an_outer_directory_keeps_the_volume_of_a_service_that_the_file_lacks_now(mount):
+    inner = {"db": "data/db:/db"}
+    both = Deployment(inner | {"backup": mount}, after=Deployment(inner))
+    assert Deployment({"backup": mount}, after=both).mounts("backup") == both.mounts("backup")
+
+
+def test_an_outer_directory_is_not_copied_without_the_volume_within_it():
+    inner = {"db": "data/db:/db"}
+    second = Deployment(inner | {"backup": "data:/all:ro"}, FILLED, after=Deployment(inner), copies_writable=True)
+    assert "cannot be copied" in second.refusals[0]
+
+
+@pytest.mark.parametrize("mount", ["data:/src", "data:/src:ro", "data/db:/src"])
+def test_a_bind_mount_of_a_service_that_the_file_lacks_keeps_the_refusal(mount):
+    first = Deployment(DB, is_manager=True)
+    assert "s_db may have files there" in Deployment({"backup": mount}, after=first, home="/other").refusals[0]
+    assert Deployment({"backup": "dumps:/dumps"}, after=first, home="/other").refusals == []
+
+
+def test_a_missing_read_only_path_is_still_left_out_on_request():
+    assert Deployment({"db": "static:/static:ro"}, drops_unsupported=True).mounts() == {}
 
 
 def test_similar_paths_get_different_volumes():

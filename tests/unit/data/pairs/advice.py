@@ -24,6 +24,7 @@ BY_HAND = (
     "For a volume per replica",
     "move the files into a volume",
     "docker service update --label-add shoal.share",
+    "copy the files on each node",
     "The refusal then has the commands",
     "Constraints or directories keep both",
 )

@@ -140,7 +140,7 @@ def _follow_commands(before, case, refusals, followed):
         assert not advice.run(command, site)
     allowed = re.findall(r"--allow-empty-volumes=([^ ,]+)", lines[again])
     remaining = site.deploy(case.second, allowed=allowed).refusals
-    for command in [] if remaining else lines[again + 1 :]:
+    for command in [] if remaining else lines[again + 1 : -1]:
         remaining = advice.run(command, site)
     if not remaining:
         site.use_copies()
