@@ -366,4 +366,13 @@ MUTATIONS = (
         test="tests/unit/data/test_replicas.py::test_the_volume_of_an_added_replica_is_a_fault_until_it_is_gone",
         fails_with="assert [] == [",
     ),
+    Mutation(
+        name="one-flag-allows-other-empty-volumes",
+        file="manager/data/plan/placement/groups.py",
+        old="[[name] for name in emptied] or [list(doubtful)]",
+        new="[list(doubtful)]",
+        loses="the files of a volume that the flag does not name, because the service starts on an empty copy",
+        test="tests/unit/data/test_conflicts.py::test_a_flag_for_one_of_two_empty_volumes_does_not_allow_the_other",
+        fails_with="assert [] == ['b']",
+    ),
 )
