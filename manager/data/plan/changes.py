@@ -64,6 +64,7 @@ def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> N
     if (successor := paths.check(plan, service, new, continued)) is not None:
         accepted[successor.target] = successor
     _note_volumes_above_data(plan, service)
+    _note_shifted_files(plan, service)
     service.record = replace(service.record, accepted=list(accepted.values()))
     if service.before is None:  # if it fails, its predecessor returns to data that was not left
         mounts = list((accepted | until_it_runs).values())
@@ -272,6 +273,23 @@ def _note_volumes_above_data(plan: Plan, service: Planned) -> None:
                 f"gets an empty volume at {above.target}, above its data in {describe_place(old)}. If "
                 "the new image keeps "
                 f"its files there, it starts without that data",
+            )
+
+
+def _note_shifted_files(plan: Plan, service: Planned) -> None:
+    """A volume may move, because a new image may look elsewhere. But one level up or down, the earlier path still
+    exists, and has other files."""
+    mounts = MountIndex(service.mounts)
+    for earlier in service.record.mounts:
+        mount = mounts.find_overlapping(earlier.target) if mounts.at(earlier.target) is None else None
+        if mount is None or mount.place != earlier.place or (mount.subpath or "") != (earlier.subpath or ""):
+            continue
+        if plan.has_data(name := name_for_slot(mount.place, 1)):
+            plan.warn(
+                service,
+                f"the files of {describe_place(name)} move from {earlier.target} to {mount.target}. If the program "
+                "looks for them where they were, it starts without them. To keep their paths, mount a volume with a "
+                "new name instead: the refusal then has the commands that copy them",
             )
 
 

@@ -85,3 +85,17 @@ def test_a_path_stays_data_in_the_commands():
 
 def test_no_command_copies_two_volumes_into_one():
     assert format_commands("s", [refusal_with("a"), refusal_with("b")]) == []
+
+
+def test_the_move_removes_a_constraint_that_the_file_has_dropped():
+    before = BEFORE | {"backup": mounting("dumps", on="node.hostname == w2")}
+    volumes = copy("uploads", "w1", "s_web.1"), copy("dumps", "w2", "s_backup.1")
+    (text,) = texts(stacks.plan(JOINED, *volumes, before=before, homes={"s_web": {"w1"}, "s_backup": {"w2"}}))
+    assert "--constraint-rm 'node.hostname == w2' s_backup && shoal volume move" in text
+
+
+@pytest.mark.parametrize(("target", "warns"), [("/db", True), ("/db/data/17", True), ("/srv", False)])
+def test_a_volume_that_moves_up_or_down_gets_a_warning(target, warns):
+    facts = {"before": {"db": at("v", "/db/data")}, "homes": {"s_db": {"w1"}}}
+    found = stacks.plan({"db": at("v", target)}, copy("v", "w1", "s_db.1"), **facts)
+    assert (found.refusals, any("it starts without them" in text for text in found.warnings)) == ([], warns)

@@ -37,7 +37,7 @@ def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
     (risk,) = check({key: at("new", target)}).risks
     assert "is in volume old, but it would mount volume new, which is empty" in risk
     assert "give the volume name: old" in risk
-    assert check({key: at("old", target)}) == ([], [])
+    assert check({key: at("old", target)}).risks == []
 
 
 def test_a_path_is_not_dropped_for_an_empty_volume_at_another_one() -> None:

@@ -39,7 +39,8 @@ class Use(NamedTuple):
     is_new: bool
     """The service does not exist yet."""
     present: str
-    """What the present service has at the target: the type of a mount, `file` for a copy, or nothing."""
+    """What the present service has at the target: the type of a mount, `project` for one of these volumes, `file` for
+    a copy, or nothing."""
 
     @property
     def has_own_files(self) -> bool:
@@ -116,7 +117,9 @@ class ProjectVolumes:
         """Returns why a directory without files must not become a volume, or an empty directory."""
         if use.state is PathState.MISSING and not use.may_create:
             return "its mount does not set bind.create_host_path"
-        if use.present not in ("", "tmpfs"):
+        # The managers refuse a change from one of these volumes to another, and say how to copy the data.
+        is_changed = use.is_writable and use.present == "project"
+        if use.present not in ("", "tmpfs") and not is_changed:
             return "the running service has files there"
         for other in self._uses.values():
             if other.has_own_files and (other.is_writable or use.is_writable) and _overlap(use, other):
@@ -124,7 +127,7 @@ class ProjectVolumes:
         for spec in self._absent:
             if any(mount.type == "bind" and _may_overlap(mount.source, use.path) for mount in mounts_of(spec)):
                 return f"the running service {spec.name} may have files there"
-        if use.is_writable and not use.is_new:
+        if use.is_writable and not use.is_new and not is_changed:
             return "only a new service gets a volume in its place"
         if use.present == "tmpfs" and not use.is_writable:
             return ""  # the deployment that created the empty directory has checked the rest
@@ -133,7 +136,11 @@ class ProjectVolumes:
             return "the manager needs an upgrade to check that no node has its data"
         if containers.nodes:
             nodes = " and ".join(containers.nodes)
-            return f"its data may be on {nodes}, which has containers of the Compose project {self._stack}"
+            return (
+                f"its data may be on {nodes}, which has containers of the Compose project {self._stack}. To keep that "
+                "data, mount the directory by its absolute path on that node. If you only remove the containers, the "
+                "service starts empty"
+            )
         return ""
 
     def as_volume(self, use: Use) -> Mount | None:
@@ -172,7 +179,7 @@ class ProjectVolumes:
     def describe_change(self, use: Use) -> Iterator[str]:
         """The line of the plan for a directory that its service gets as a volume now."""
         root = self._find_root(use)
-        if root is not None and use.present != "volume":
+        if root is not None and (use.present != "project" or root not in self._existing):
             state = "which exists" if root in self._existing else "which starts empty"
             yield f"keep {_show(root)} in the volume {volume_name(self._stack, root)}, {state}"
 
@@ -237,11 +244,11 @@ def _find_uses(stack: str, config: Mapping[str, Any], workstation: Workstation) 
                 state=state,
                 may_create=options.get("create_host_path", entry.get("bind") is not None) in (True, "true"),
                 is_new=name not in paths.present,
-                present=_find_present_mount(paths, name, target),
+                present=_find_present_mount(paths, stack, name, target),
             )
 
 
-def _find_present_mount(paths: ProjectPaths, service: str, target: str) -> str:
+def _find_present_mount(paths: ProjectPaths, stack: str, service: str, target: str) -> str:
     spec: ServiceSpec | None = paths.present.get(service)
     if spec is None:
         return ""
@@ -249,7 +256,10 @@ def _find_present_mount(paths: ProjectPaths, service: str, target: str) -> str:
     files = [*(secret.file for secret in container.secrets), *(config.file for config in container.configs)]
     if any(file is not None and posixpath.normpath(file.name) == target for file in files):
         return "file"
-    return next((mount.type for mount in container.mounts if posixpath.normpath(mount.target) == target), "")
+    mount = next((mount for mount in container.mounts if posixpath.normpath(mount.target) == target), None)
+    if mount is None:
+        return ""
+    return "project" if re.fullmatch(rf"{re.escape(stack)}_[A-Za-z0-9-]+-[0-9a-f]{{6}}", mount.source) else mount.type
 
 
 def _contains(outer: PurePosixPath, inner: PurePosixPath) -> bool:

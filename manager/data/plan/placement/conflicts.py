@@ -6,8 +6,10 @@ services to share a volume while their own data keeps them on different nodes.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 
+from api.rules.specparts import constraints_of
 from api.types.dataplan import RefusalCode
 from manager.data.places import describe_place
 from manager.data.plan import copies
@@ -63,16 +65,23 @@ def _advise_move(choices: Choices, group: Sequence[Planned], taker: Planned, own
         is_allowed = len(targets) == 1 and targets <= copies.find_allowed_nodes(plan, movers)
         if not is_allowed or any(copies.find_own_directories(service) for service in movers):
             continue
-        unlabelled = [
-            service for service in movers if service.before and not has_move_policy(service.before.spec.labels)
-        ]
-        commands = [f"docker service update -d --label-add shoal.volumes=move {service.name}" for service in unlabelled]
+        commands = [command for service in movers for command in _prepare_move(service)]
         commands.append(f"shoal volume move {mover.name} {plan.node_names(targets)}")
         return f"To bring the volumes together, run these commands and deploy again: {' && '.join(commands)}"
     return (
         "Constraints or directories keep both on their nodes, so first move one of them to the other's node, in a "
         "deployment without this mount"
     )
+
+
+def _prepare_move(service: Planned) -> list[str]:
+    """The file's label and constraints do not apply yet, because its deployment is refused."""
+    present = service.before.spec if service.before is not None else service.spec
+    options = [] if has_move_policy(present.labels) else ["--label-add", "shoal.volumes=move"]
+    for constraint in constraints_of(present):
+        if constraint not in constraints_of(service.spec):
+            options += ["--constraint-rm", constraint]
+    return [shlex.join(["docker", "service", "update", "-d", *options, service.name])] if options else []
 
 
 def find_emptied_places(

@@ -136,6 +136,12 @@ def test_a_missing_read_only_path_is_still_left_out_on_request():
     assert Deployment({"db": "static:/static:ro"}, drops_unsupported=True).mounts() == {}
 
 
+def test_another_directory_in_its_place_is_left_to_the_checks_of_data():
+    second = Deployment({"db": "pg:/db"}, after=Deployment(DB))
+    assert second.refusals == []
+    assert second.lines == [f"keep ./pg in the volume {second.mounts()['/db']}, which starts empty"]
+
+
 def test_similar_paths_get_different_volumes():
     assert len(set(Deployment({"db": "a/b:/1 a-b:/2 ../a/b:/3"}).mounts().values())) == 3
 
