@@ -96,6 +96,8 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
     """By the volume's name in the snapshot, the name of its new volume."""
     replace: bool = False
     """Then give the new volumes the original names, and set the existing ones aside. Only outside a swarm."""
+    is_replicated: bool = False
+    """The snapshot is of a member of a replicated service, so those of the other members have the same data."""
 
 
 class Query(Record, frozen=True, kw_only=True):

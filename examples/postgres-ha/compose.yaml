@@ -21,6 +21,7 @@ services:
       labels:
         shoal.volumes: replicated
         shoal.backup: "0 3 * * *"
+        shoal.backup.check: "@weekly"
 
   # Only this job has the app's password, so a new one restarts no member.
   setup:

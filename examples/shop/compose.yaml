@@ -96,6 +96,7 @@ services:
         shoal.volumes: move # the volume follows when the task has to leave its node
         shoal.volumes.standby: 5m # refresh a copy on a second node this often
         shoal.backup: "0 3 * * *" # every night, in UTC
+        shoal.backup.check: "@weekly"
         shoal.backup.keep: last=5,daily=7,weekly=4 # without `last`, a manual backup removes that of the night
 
 secrets:

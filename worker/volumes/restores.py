@@ -28,6 +28,11 @@ from worker.volumes.restic import REPAIR, Restic
 from worker.volumes.watchdog import Watchdog
 
 SNAPSHOT_LABEL = "shoal.backup.snapshot"
+REPOSITORY_ADVICE = (
+    f"If the repository has lost a file, later backups are affected too until you {REPAIR}. If a file's content is "
+    'damaged, as with "ciphertext verification failed", later backups share it: back up to a new repository, and keep '
+    "the old one"
+)
 
 
 class Restores:
@@ -52,7 +57,7 @@ class Restores:
         await self._local.require_unused(replaced)
         await restic.open()
         async with self._copies.temporary_directory(f"restore-{swarm_id()}") as directory:
-            await download(restic, order.snapshot, [*order.names], directory)
+            await download(restic, order.snapshot, [*order.names], directory, is_replicated=order.is_replicated)
             await flush(directory)
             faultpoint.reach("copy.restored")
             for name, new in order.names.items():
@@ -61,12 +66,15 @@ class Restores:
         return await to_its_end(replace_volumes(self._local, replaced, now + 1))
 
 
-async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None, directory: Path) -> None:
+async def download(
+    restic: Restic, snapshot_id: str, names: Sequence[str] | None, directory: Path, *, is_replicated: bool = False
+) -> None:
     """Restore volumes, by default all, and compare them with the checksums from the time of the backup."""
     snapshots = await restic.snapshots()
     snapshot = next((snapshot for snapshot in snapshots if snapshot.id == snapshot_id), None)
     if snapshot is None:
         raise NotFound(f"the repository has no snapshot {snapshot_id}")
+    previous = describe_previous(snapshots, snapshot, is_replicated=is_replicated)
     names = snapshot.volumes if names is None else names
     require_space(directory, snapshot.size if snapshot.size >= 0 else await restic.size(snapshot_id))
     try:
@@ -74,8 +82,7 @@ async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None
     except Upstream as error:
         raise Upstream(
             f"snapshot {snapshot_id} did not restore: {error.message}. If the cause has passed, try again. "
-            f"{describe_previous(snapshots, snapshot)}. "
-            f"If the repository has lost a file, later backups are affected too until you {REPAIR}"
+            f"{previous}. {REPOSITORY_ADVICE}"
         ) from None
     for name in names:
         if not Root(directory).has_directory(name):
@@ -83,19 +90,21 @@ async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None
         expected = snapshot.digests.get(name)
         if expected and (await Index(directory / name, directory.parent).check(ignore_size)).digest != expected:
             raise Internal(
-                f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up. "
-                f"{describe_previous(snapshots, snapshot)}"
+                f"the files of {name} in snapshot {snapshot_id} differ from those that were backed up. {previous}"
             )
 
 
-def describe_previous(snapshots: Sequence[Snapshot], failed: Snapshot) -> str:
+def describe_previous(snapshots: Sequence[Snapshot], failed: Snapshot, *, is_replicated: bool = False) -> str:
     """Name the snapshot to try next. `snapshots`: oldest first.
 
     It must be of the same volumes, because `--snapshot` also restores other data that only has the same name.
+    The members of a replicated service are copies of each other, so a snapshot of any of them will do.
     """
+    service = failed.name.rpartition(".")[0]
     for snapshot in reversed(snapshots[: snapshots.index(failed)]):
         is_same = (snapshot.name, snapshot.owner, snapshot.data) == (failed.name, failed.owner, failed.data)
-        if is_same and not snapshot.failed:
+        is_of_member = is_replicated and (snapshot.name.rpartition(".")[0], snapshot.owner) == (service, failed.owner)
+        if (is_same or is_of_member) and not snapshot.failed:
             taken = datetime.fromtimestamp(snapshot.time // NS, UTC)
             return f"To restore the one before it, of {taken:%Y-%m-%d %H:%M} UTC, pass --snapshot {snapshot.id}"
     return "These volumes have no earlier snapshot of a successful backup; shoal volume backups lists all others"

@@ -357,6 +357,8 @@ class VolumeApi:
             # A refusal comes before the download.
             await self._start(request, dry_run=True, allow_empty=body.allow_empty_volumes)
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
+        if service is not None and is_replicated(service.spec.labels):
+            order = replace(order, is_replicated=True)
         result = await self._query_node(view, node_id, Query(repository=_resolve_repository(view, body), restore=order))
         return Restored(
             snapshot=_to_snapshot_view(view, snapshot, "" if body.snapshot else describe_skipped(snapshots, snapshot)),

@@ -374,7 +374,7 @@ async def test_an_emptied_data_file_fails_backups_and_restores_whose_advice_then
 
     # The repair comes first here, because restic would retry the short file for minutes.
     plain_restic(location, "rebuild-index")
-    advice = f"snapshot {second.snapshot} did not restore.*--snapshot {first.snapshot}.*restic repair index"
+    advice = f"snapshot {second.snapshot} did not restore.*--snapshot {first.snapshot}.*repair index.*a new repository"
     with pytest.raises(Upstream, match=advice):
         await restore(node, location, second.snapshot)
     await restore(node, location, first.snapshot)

@@ -72,3 +72,10 @@ def test_a_failed_restore_names_the_previous_snapshot_of_the_same_data_only() ->
     first, second, failed = map(snapshot, ("first", "second", "failed"))
     assert describe_previous([first, second, *others, failed, snapshot("later")], failed).endswith("--snapshot second")
     assert "no earlier snapshot" in describe_previous([*others, failed], failed)
+
+
+def test_a_failed_restore_of_a_member_names_the_previous_snapshot_of_any_member() -> None:
+    failed = Snapshot(id="failed", name="db.3", time=0, volumes=[], owner="ours", data="a")
+    member = replace(failed, id="member", name="db.2", data="b")
+    snapshots = [member, replace(member, id="x", name="web.2"), replace(member, id="y", owner="theirs"), failed]
+    assert describe_previous(snapshots, failed, is_replicated=True).endswith("--snapshot member")
