@@ -16,7 +16,7 @@ from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
-from manager.replication import seeds
+from manager.replication import members, seeds
 from manager.store.view import View
 
 
@@ -153,10 +153,27 @@ def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Servic
     if view.get(Node, volume_set.node_id) is not None:
         arguments = arguments_for(volume_set, service)
         return f"To let the other members fill it, create the volume again, and run shoal volume adopt {arguments} NODE"
+    name, survivors = service.spec.name, find_surviving_members(view, service)
+    if not survivors:
+        return f"No member has its data. Scale the service to 0, and run shoal volume restore --replace {name}"
+    serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
+    slot = min(survivors, key=lambda number: (number not in serving, number))
+    node = view.node_name(survivors[slot].node_id)
     return (
-        "It starts empty on another node once a majority of the members serves. If they are lost too, scale the "
-        f"service to 0, and run shoal volume restore --replace {service.spec.name}"
+        f"It starts empty on another node once a majority of the members serves. {name}.{slot} on node {node} still "
+        f"has its data. To let a lost member copy that without a majority, run shoal volume adopt {name} {node} "
+        f"--slot {slot}"
     )
+
+
+def find_surviving_members(view: View, service: Service) -> dict[int, VolumeSet]:
+    """By slot, the sets of a replicated service that are not known to be lost. A node that is down may return."""
+    return {
+        member.slot: volume_set
+        for volume_set in view.all(VolumeSet)
+        for member in volume_set.members
+        if member.service == service.spec.name and not describe_loss(view, volume_set, volume_set.volumes)
+    }
 
 
 def arguments_for(volume_set: VolumeSet, service: Service) -> str:

@@ -180,6 +180,11 @@ class VolumeController:
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
+            if (lost := replicated.find_set_to_give_up(batch.view, operation.request)) is not None:
+                if not operation.dry_run:
+                    batch.put_state(replicated.without_member(batch.view, lost, batch.now))
+                    batch.delete(lost)
+                return after  # it is not stored, because a transfer would stop the member that has the data
             service = batch.view.service_named(operation.request.service)
             if service is None:
                 replicated.check_no_other_members(batch.view, operation.request, after)

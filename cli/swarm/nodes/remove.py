@@ -17,7 +17,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
-from cli.swarm.nodes.state import State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
+from cli.swarm.nodes.state import REPLICATED, State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
 
 
 def remove(args: argparse.Namespace) -> str:
@@ -142,10 +142,20 @@ def _check_removable(state: State, node: NodeView, this_node: str, *, force: boo
     if is_healthy(node):
         state.check_quorum(node)
     if (left := _data_left(state, node)) and not force:
-        raise Conflict(
-            f"{name} has data of {', '.join(left)}, which would not move. Use shoal volume move or failover first. "
-            "With --force, these services may start with empty volumes"
-        )
+        members = [service for service in left if service in state.data_on(node, REPLICATED)]
+        reasons = []
+        if others := [service for service in left if service not in members]:
+            reasons.append(
+                f"{name} has data of {', '.join(others)}, which would not move. Use shoal volume move or failover "
+                "first. With --force, these services may start with empty volumes"
+            )
+        if members:
+            reasons.append(
+                f"no majority of the members of {', '.join(members)} serves without {name}. Bring the members back. "
+                f"If {name} is lost for good, pass --force: shoal status then names the shoal volume adopt command "
+                "that lets its member copy the data of a surviving one"
+            )
+        raise Conflict("\n".join(reasons))
 
 
 def _data_left(state: State, node: NodeView) -> list[str]:

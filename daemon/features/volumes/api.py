@@ -48,6 +48,7 @@ from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
+from manager.volumes.replicated import find_set_to_give_up
 from manager.volumes.requests import chosen_slot
 from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
@@ -216,7 +217,9 @@ class VolumeApi:
             volume_names(service, slot), body.copies, present, view.node_name(node.id)
         )
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
-        return await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
+        needs_transfer = find_set_to_give_up(view, request) is None
+        started = await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
+        return started if needs_transfer else replace(started, state="done")
 
     async def _start(self, request: TransferRequest, *, dry_run: bool, allow_empty: bool = False) -> TransferView:
         manager = self._manager()

@@ -305,6 +305,35 @@ async def a_removed_member_starts_empty_only_beside_a_majority(user):
     await deploy(user, WEB, replace(MEMBERS, setting=2))
 
 
+@case
+async def adopting_a_survivor_lets_a_lost_member_start_without_a_majority(user):
+    world = user.world
+    slot = await start_with_a_member_on_the_worker(user)
+    broken = slot % 3 + 1
+    await lose_worker(user)
+    break_member(world, broken)
+    await world.sleep(10)
+    ((number, survivor),) = members(world).items()
+    refusal = await shoal(world, "node", "remove", "w1", "--yes", status=1)
+    assert "no majority" in refusal, refusal
+    assert "volume move" not in refusal, refusal
+    await remove_worker(user)
+    await world.sleep(60)
+    status = " ".join((await shoal(world, "status", NAME)).split())
+    command = f"volume adopt {NAME} {survivor.host.name} --slot {number}"
+    assert command in status, status
+    assert "volume restore" not in status, status
+    await shoal(world, *command.split(), "--dry-run")
+    await world.sleep(60)
+    assert slot not in members(world)
+    await shoal(world, *command.split())
+    await world.sleep(60)
+    assert read_rows(world) == {slot: "", number: f"rows of {number}"}
+    assert members(world)[number] is survivor
+    world.crashing_slots.clear()
+    await world.sleep(180)
+
+
 # --- backups ----------------------------------------------------------------------------------------------------------
 
 
