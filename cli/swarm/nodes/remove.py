@@ -144,9 +144,9 @@ def _check_removable(state: State, node: NodeView, this_node: str, *, force: boo
     if (left := _data_left(state, node)) and not force:
         members = [service for service in left if service in state.data_on(node, REPLICATED)]
         reasons = []
-        if others := [service for service in left if service not in members]:
+        if single := [service for service in left if service not in members]:
             reasons.append(
-                f"{name} has data of {', '.join(others)}, which would not move. Use shoal volume move or failover "
+                f"{name} has data of {', '.join(single)}, which would not move. Use shoal volume move or failover "
                 "first. With --force, these services may start with empty volumes"
             )
         if members:
