@@ -238,6 +238,8 @@ class StackHistory(Api, kw_only=True):
     """The stack's services now, in the form of a revision. Only on request."""
     promoted: list[ServiceSpec] = []
     """As `present`, for the services whose canary waits: the specs of their other tasks."""
+    before_interruption: list[ServiceSpec] = []
+    """As `present`, if the last revision waits for a verdict: its services as they were before it."""
     warnings: list[str] = []
     """The latest `StackRevision.warnings`."""
     variables: list[SetVariable] | None = None

@@ -165,6 +165,10 @@ class StackApi:
             )
             if specs:
                 stack_history.builds |= revision.builds
+            if specs and left and revision is revisions[-1] and (pending := revision.pending) is not None:
+                # A canary that was waiting does not return.
+                earlier = {spec.name: spec for spec in (*pending.before, *pending.promoted)}
+                stack_history.before_interruption = list(earlier.values())
             if revision.warnings is not None:
                 stack_history.warnings = revision.warnings
             # A file that an earlier client has deployed may have had other variables than the last record says.

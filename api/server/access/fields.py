@@ -241,7 +241,10 @@ FIELDS: Final[dict[str, Fields]] = {
         Worked=mask_options,
     ),
     "stacks.StackHistory": Fields(
-        "Lock Revisions Present Promoted HasValues", Warnings=hide_entries, Variables=hide_all, Builds=hide_entries
+        "Lock Revisions Present Promoted BeforeInterruption HasValues",
+        Warnings=hide_entries,
+        Variables=hide_all,
+        Builds=hide_entries,
     ),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(

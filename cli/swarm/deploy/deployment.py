@@ -182,12 +182,17 @@ class Deployment:
             lines += self._recovery.restore_some(failed, before, error.returning)
         else:
             lines += self._recovery.settle_removals(failed, before)
+            # This deployment has taken the verdict on an interrupted one from the leader, and still owes it.
+            if site is not None and (inherited := site.find_inherited_failure()) is not None:
+                broken = inherited.addresses
+                lines += [output.make_printable(f"{name} is broken: {state}") for name, state in broken.items()]
+                lines += self._recovery.restore_some(failed, before, inherited.returning)
         if site is not None and isinstance(error, SiteBroken) and (atomic or error.returning):
             lines += map(output.make_printable, site.describe_still_broken())
         if not atomic:
             lines += leftstate.describe_kept(self._client, failed)
         lines += self.restore_values(failed)
-        lines += restore_interrupted(self._client, self._lock, self._name)
+        lines += restore_interrupted(self._client, self._lock, self._name, before)
         message = "\n".join(lines)
         self._lock.finish(ResultBody(result=result, addresses=broken, failure=leftstate.to_failure(message, failed)))
         self._clean_up()

@@ -79,6 +79,37 @@ async def the_leader_rolls_back_a_site_that_was_scaled_meanwhile(user):
     assert request(world) == 200
 
 
+async def deploy_after_a_broken_one(user, worker, *options):
+    """The second command waits for the lock, so it takes over before the leader has a verdict."""
+    world = user.world
+    await abandon(user, BROKEN, WORKER)
+    world.project = Project([BROKEN, worker])
+    result = await world.shoal("deploy", *options)
+    assert "the deployment of shop failed" in result.output, result.output
+    assert request(world) == 200, result.output
+
+
+@case
+async def a_deployment_of_another_service_judges_the_interrupted_one(user):
+    await start_with(user, WEB, WORKER)
+    await deploy_after_a_broken_one(user, replace(WORKER, setting=2), "--service=worker")
+    assert serving_settings(user.world, WORKER) == {"2"}
+
+
+@case
+async def a_deployment_that_fails_itself_judges_the_interrupted_one(user):
+    await start_with(user, WEB, WORKER)
+    await deploy_after_a_broken_one(user, replace(WORKER, build=2, broken=True))
+
+
+@case
+async def an_interrupted_deployment_after_a_failed_one_is_undone(user):
+    await start_with(user, WEB, WORKER)
+    user.world.project, user.had_trouble = Project([replace(BROKEN, setting=3), WORKER]), True
+    await user.world.shoal("deploy")
+    await deploy_after_a_broken_one(user, replace(WORKER, setting=2))
+
+
 @case
 async def the_leader_restores_a_published_port_while_a_host_stays_down(user):
     world, web = user.world, replace(WEB, host="", port=8080, node="m2")

@@ -27,10 +27,13 @@ def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
     if not interrupted or good is None:
         return history, []
     names = {name for revision in interrupted for name in revision.planned}
-    for revision in earlier:
-        # What a failed deployment has left of a service is not recorded, so there is nothing to return to.
-        if revision.number > good.number and revision.result is not Result.REVERTED:
-            names -= set(revision.planned)
+    # What a failed deployment has left of a service is in no revision. Only the pending verdict has it.
+    failed = [
+        revision for revision in earlier if revision.number > good.number and revision.result is not Result.REVERTED
+    ]
+    left = {name for revision in failed for name in revision.planned}
+    recorded = {spec.name: spec for spec in history.before_interruption if spec.name in left}
+    names -= left - recorded.keys()
     specs = {spec.name: spec for spec in history.present}
     report = []
     for name in sorted(names):
@@ -39,7 +42,7 @@ def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
         source = [spec for spec in planned if _is_same(spec, present)]
         if not source:
             continue  # it was never sent, or another command has changed it since
-        old = _find_spec(good, name)
+        old = recorded.get(name) or _find_spec(good, name)
         if old is None:
             specs.pop(name, None)
         elif present is None:
@@ -72,9 +75,10 @@ def find_unsettled(history: StackHistory, changed: Sequence[ServiceSpec]) -> lis
     return unsettled
 
 
-def find_undone_values(history: StackHistory) -> list[RevisionView]:
+def find_undone_values(history: StackHistory, recorded: Sequence[ServiceSpec] = ()) -> list[RevisionView]:
     """After the last revision has failed: returns the interrupted changes of values before it that no service has any
-    more. Jobs are never restored, so they do not count."""
+    more. Jobs are never restored, so they do not count. `recorded`: `before_interruption`, as it was before that
+    revision."""
     earlier = replace(history, revisions=history.revisions[:-1])
     good = next((revision for revision in reversed(earlier.revisions) if revision.result.is_good), None)
     if good is None:
@@ -82,7 +86,8 @@ def find_undone_values(history: StackHistory) -> list[RevisionView]:
     changed = {
         spec.name
         for spec in history.present
-        if not is_migration(spec) and not _is_same(_find_spec(good, spec.name), spec)
+        if not is_migration(spec)
+        if not any(old.name == spec.name and _is_same(old, spec) for old in (*good.services, *recorded))
     }
     changes = [revision for revision in find_interrupted(earlier) if revision.origin.changed_values]
     return [revision for revision in changes if changed.isdisjoint(revision.planned)]

@@ -17,7 +17,7 @@ from api.rules import httplabels, publishing
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import DATA_QUIET_S, UrlResponse
 from api.types.servicestatus import ServiceReport
-from api.types.stacks import RevisionView
+from api.types.stacks import Result, RevisionView
 from api.types.swarm import PortConfig
 from api.types.swarm_views import ServiceView
 from base import decoding
@@ -60,9 +60,16 @@ class SiteCheck:
         self._client = client
         self._changes = changes
         selected = {service.spec.name for service in changes.stack.services}
-        self._unsettled = [revision for revision in unsettled if revision.worked and selected & {*revision.planned}]
+        # Any new revision ends the leader's check of an interrupted one, also if it is about other services.
+        interrupted = [revision for revision in unsettled if revision.worked and revision.result is Result.INTERRUPTED]
+        self._interrupted = {name for revision in interrupted for name in revision.planned}
+        self._unsettled = [
+            revision
+            for revision in unsettled
+            if revision in interrupted or (revision.worked and selected & {*revision.planned})
+        ]
         planned = {name for revision in self._unsettled for name in revision.planned}
-        inherited = planned & selected & changes.current.keys()
+        inherited = planned & (selected | self._interrupted) & changes.current.keys()
         specs = [*changes.changed_specs(), *(changes.current[name].spec for name in inherited - changes.changed)]
         self._suspects = verdict.find_suspects(specs, changes.current, changes.replaced | inherited)
         self._has_listened: set[str] = set()
@@ -124,6 +131,17 @@ class SiteCheck:
         except ShoalError:
             pass  # the report of the failure matters more
         return []
+
+    def find_inherited_failure(self) -> SiteBroken | None:
+        """After a failed rollout: the verdict on the interrupted deployments. Only their services return."""
+        try:
+            if self._interrupted:
+                self.await_verdict(verdict.NO_CONNECTION_S)
+        except SiteBroken as error:
+            return SiteBroken(error.message, error.returning & self._interrupted, error.addresses)
+        except ShoalError:
+            pass  # the report of the failure matters more
+        return None
 
     def find_broken(self) -> list[Address]:
         """Tries once. For a deployment without a verdict."""

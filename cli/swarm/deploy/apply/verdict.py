@@ -112,7 +112,7 @@ def choose_returning(
         }
         return returning | set(removed) if any(_rolls_back(suspects[name]) for name in returning) else set()
     in_file = {service.spec.name for service in stack.services}
-    related = with_dependencies(stack, in_file & set(owners)) & suspects.keys()
+    related = {*owners, *with_dependencies(stack, in_file & set(owners))} & suspects.keys()
     returning = set()
     for name in related or suspects:
         spec = suspects[name]

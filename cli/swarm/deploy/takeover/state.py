@@ -62,7 +62,8 @@ class AbandonedDeployment:
         returning = set(self._order.pending.changed) - self.extent.changed_by_others
         specs = [spec for name, spec in self._present.items() if name not in returning]
         specs += [spec for name, spec in self._before.items() if name in returning]
-        return StackHistory(present=specs, promoted=self._order.pending.promoted)
+        pending = self._order.pending
+        return StackHistory(present=specs, promoted=pending.promoted, before_interruption=pending.before)
 
     def to_changes(self) -> Changes:
         extent, specs = self.extent, list(self._present.values())

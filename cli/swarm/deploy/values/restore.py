@@ -7,7 +7,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import ShoalError
-from api.types.stacks import RevisionView
+from api.types.stacks import RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.values import Value, ValuesBody
 from cli.swarm.deploy.apply.interruptions import find_undone_values
@@ -58,12 +58,12 @@ def restore_stored_by(client: Client, lock: Lock, revision: RevisionView, failed
     return restore_values(client, lock, earlier, find_passwords(revision.services, stored, earlier), failed)
 
 
-def restore_interrupted(client: Client, lock: Lock, stack: str) -> list[str]:
+def restore_interrupted(client: Client, lock: Lock, stack: str, before: StackHistory) -> list[str]:
     """After a restoration that has also undone an interrupted `shoal env set`. Otherwise each later deployment would
     apply that value again. Returns a report."""
     try:
         history = history_of(client, stack)
-        if not history.has_values or not (undone := find_undone_values(history)):
+        if not history.has_values or not (undone := find_undone_values(history, before.before_interruption)):
             return []
         stored = requests.read(client, stack)
         passwords = find_password_files(history.present, stored)
