@@ -99,3 +99,9 @@ def test_a_volume_that_moves_up_or_down_gets_a_warning(target, warns):
     facts = {"before": {"db": at("v", "/db/data")}, "homes": {"s_db": {"w1"}}}
     found = stacks.plan({"db": at("v", target)}, copy("v", "w1", "s_db.1"), **facts)
     assert (found.refusals, any("it starts without them" in text for text in found.warnings)) == ([], warns)
+
+
+@pytest.mark.parametrize(("node", "count"), [("w2", 1), ("w1", 0)])
+def test_no_flag_gives_a_new_service_the_volumes_of_two_nodes(node, count):
+    found = join(BEFORE | {"archive": mounting("dumps", "uploads")}, backup_node=node, allow_empty=True)
+    assert [text.endswith("shoal volume move s_backup w1") for text in texts(found)] == [True] * count

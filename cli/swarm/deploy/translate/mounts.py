@@ -119,8 +119,17 @@ class Mounts:
                 entry.note("source", f"{use.shown_path} has no files, so the service gets an empty directory")
         elif self._use_path(entry, mount.source, mount):
             self.mounts.append(replace(mount, bind_options=settings))
+            if use is not None and mount.read_only:
+                self._require_mount_points(entry, use)
         if use is not None:
             self._add_inner_volumes(use)
+
+    def _require_mount_points(self, entry: Section, use: Use) -> None:
+        """The engine creates no directory in a read-only bind mount."""
+        for inner in self._volumes.list_inner_volumes(use):
+            path = posixpath.join(use.source, posixpath.relpath(inner.target, use.target))
+            if self._workstation.paths.state_of(path) is PathState.MISSING:
+                entry.refuse("source", f"create the empty directory {path}, where the volume {inner.source} is mounted")
 
     def _add_inner_volumes(self, use: Use) -> None:
         """The service's own mounts stay in place, as they would under Compose."""

@@ -70,6 +70,7 @@ class ProjectVolumes:
         in_file = {service_name(stack, key) for key in config.get("services") or {}}
         self._absent = [spec for name, spec in self._paths.present.items() if name not in in_file]
         """The present services that the file lacks now, such as those of a profile that is not enabled."""
+        self._mounted = {mount.source for spec in self._paths.present.values() for mount in mounts_of(spec)}
         self._existing = self._find_existing_roots()
         self._roots = set(self._existing)
         """The directories that are volumes. Those within one are its subpaths."""
@@ -81,13 +82,13 @@ class ProjectVolumes:
         return self._uses.get((service, target))
 
     def _find_existing_roots(self) -> set[PurePosixPath]:
-        mounted = {mount.source for spec in self._paths.present.values() for mount in mounts_of(spec)}
         roots = set()
         for use in self._uses.values():
-            for path in (use.path, *use.path.parents):
-                name = volume_name(self._stack, path)
-                if name in mounted or (not use.present and name in self._paths.list_volumes()):
-                    roots.add(path)
+            names = {volume_name(self._stack, path): path for path in (use.path, *use.path.parents)}
+            found = names.keys() & self._mounted
+            if not use.present or (use.present == "project" and not found):
+                found |= names.keys() & self._paths.list_volumes()
+            roots.update(names[name] for name in found)
             roots.update(self._find_inner_roots(use))
         return roots
 
@@ -179,7 +180,7 @@ class ProjectVolumes:
     def describe_change(self, use: Use) -> Iterator[str]:
         """The line of the plan for a directory that its service gets as a volume now."""
         root = self._find_root(use)
-        if root is not None and (use.present != "project" or root not in self._existing):
+        if root is not None and (use.present != "project" or volume_name(self._stack, root) not in self._mounted):
             state = "which exists" if root in self._existing else "which starts empty"
             yield f"keep {_show(root)} in the volume {volume_name(self._stack, root)}, {state}"
 

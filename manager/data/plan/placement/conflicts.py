@@ -20,7 +20,7 @@ from manager.labels.volumelabels import has_move_policy
 
 
 def refuse_separate_homes(choices: Choices, group: Sequence[Planned]) -> bool:
-    """Return whether a service would get the volume of another one, which stays on a different node."""
+    """Return whether a service would need data on several nodes, on which services stay with it."""
     plan = choices.plan
     if plan.request.is_rollback:
         return False  # it has no file to correct, and returns to what has run
@@ -33,20 +33,20 @@ def refuse_separate_homes(choices: Choices, group: Sequence[Planned]) -> bool:
         if copies.has_run_with(service, name)
     }
     for taker in group:
-        for name in local_volumes_of(taker) if homes[taker.name] else ():
-            owner = owners.get(name)
-            if (
-                owner is None
-                or copies.has_run_with(taker, name)
-                or homes[taker.name] & copies.recorded_nodes(plan, name)
-            ):
-                continue
-            if homes[taker.name].isdisjoint(homes[owner.name]):
+        # What binds it to a node: its own data, and each volume that it gets from a service.
+        ties = [("its data", taker)] if homes[taker.name] else []
+        for name in local_volumes_of(taker):
+            is_gained = name in owners and not copies.has_run_with(taker, name)
+            if is_gained and homes[taker.name].isdisjoint(copies.recorded_nodes(plan, name)):
+                ties.append((f"{describe_place(name)} of {owners[name].name}", owners[name]))
+        for what, other in ties[1:]:
+            first_what, first = ties[0]
+            if homes[first.name].isdisjoint(homes[other.name]):
                 text = (
-                    f"its data is on {plan.node_names(homes[taker.name])}, but {describe_place(name)} is on "
-                    f"{plan.node_names(homes[owner.name])}, with {owner.name}"
+                    f"{first_what} is on {plan.node_names(homes[first.name])}, but {what} is on "
+                    f"{plan.node_names(homes[other.name])}"
                 )
-                plan.refuse(taker, RefusalCode.NO_NODE, f"{text}. {_advise_move(choices, group, taker, owner)}")
+                plan.refuse(taker, RefusalCode.NO_NODE, f"{text}. {_advise_move(choices, group, first, other)}")
                 return True
     return False
 

@@ -140,6 +140,15 @@ def test_another_directory_in_its_place_is_left_to_the_checks_of_data():
     second = Deployment({"db": "pg:/db"}, after=Deployment(DB))
     assert second.refusals == []
     assert second.lines == [f"keep ./pg in the volume {second.mounts()['/db']}, which starts empty"]
+    copied = Deployment({"db": "pg:/db"}, after=Deployment(DB), volumes={second.mounts()["/db"]})
+    assert copied.lines[0].endswith("which exists")
+
+
+@pytest.mark.parametrize(("states", "count"), [({}, 1), ({"data/db": PathState.EMPTY}, 0)])
+def test_a_read_only_bind_mount_needs_the_mount_point_of_a_volume_within_it(states, count):
+    inner = {"db": "data/db:/db"}
+    second = Deployment(inner | {"backup": "data:/all:ro"}, FILLED | states, after=Deployment(inner), is_manager=True)
+    assert ["create the empty directory /p/data/db" in text for text in second.refusals] == [True] * count
 
 
 def test_similar_paths_get_different_volumes():
