@@ -162,7 +162,7 @@ def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Servic
     return (
         f"It starts empty on another node once a majority of the members serves. {name}.{slot} on node {node} still "
         f"has its data. To let a lost member copy that without a majority, run shoal volume adopt {name} {node} "
-        f"--slot {slot}"
+        f"--slot {slot}. A program that votes, such as etcd, first needs its own recovery"
     )
 
 

@@ -13,7 +13,7 @@ from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS
 from manager.data.unprotected import reports_left_volumes
-from manager.labels.definitions import MOVE, stays_with_data
+from manager.labels.definitions import MOVE, is_replicated, stays_with_data
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
@@ -67,6 +67,8 @@ def find_moves(service: Service, tasks: Iterable[Task], now: int | None = None) 
 
 def _moves_in_history(service: Service, tasks: Iterable[Task], now: int | None) -> Iterator[Move]:
     """These need no report from the nodes, and include those of replicas that share a volume's name."""
+    if is_replicated(service.spec.labels):
+        return  # a member changes its node only to start empty, and its program then copies the data
     # Its user knows of the risk, so only a recent move that happened in spite of the label counts.
     labelled = VOLUMES in service.spec.labels
     slots: dict[int, list[Task]] = {}

@@ -330,6 +330,7 @@ async def adopting_a_survivor_lets_a_lost_member_start_without_a_majority(user):
     await world.sleep(60)
     assert read_rows(world) == {slot: "", number: f"rows of {number}"}
     assert members(world)[number] is survivor
+    assert "shoal.volumes=stay" not in await shoal(world, "status", NAME)
     world.crashing_slots.clear()
     await world.sleep(180)
 

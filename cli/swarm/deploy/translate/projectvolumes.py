@@ -82,7 +82,7 @@ class ProjectVolumes:
         return self._uses.get((service, target))
 
     def _find_existing_roots(self) -> set[PurePosixPath]:
-        roots = set()
+        roots: set[PurePosixPath] = set()
         for use in self._uses.values():
             names = {volume_name(self._stack, path): path for path in (use.path, *use.path.parents)}
             found = names.keys() & self._mounted
