@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import importlib.util
 import logging
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
+import daemon
 from base.supervise import OnFailure
 from tests.simulation.system import client
 from tests.simulation.system.loop import Process
 
-EXISTS = importlib.util.find_spec("daemon.takeover") is not None
-"""The simulation also runs release 0.3.1."""
+EXISTS = Path(daemon.__file__).with_name("takeover").is_dir()
+"""The simulation also runs release 0.3.1. An import would find the package in the installed checkout then."""
 
 
 class _Child(Process):
