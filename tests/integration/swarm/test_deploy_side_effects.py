@@ -316,7 +316,8 @@ def test_an_external_bridge_network_gets_advice_that_fits(project: Project) -> N
 def test_the_plan_names_the_late_health_check_of_an_image_and_a_protection_that_it_removes(project: Project) -> None:
     route = '{shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.tls: "off"}'
     compose = f"services: {{app: {{build: ., init: true, command: httpd -f, deploy: {{labels: {route}}}}}}}"
-    project.write({"compose.yaml": compose, "Dockerfile": "FROM busybox\nHEALTHCHECK --interval=1m CMD true\n"})
+    dockerfile = "FROM busybox\nVOLUME /data\nHEALTHCHECK --interval=1m CMD true\n"
+    project.write({"compose.yaml": compose, "Dockerfile": dockerfile})
     assert "no connections for 60 s" in project.deploy("shop")
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
     project.deploy("shop")
