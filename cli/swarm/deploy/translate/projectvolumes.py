@@ -95,7 +95,9 @@ class ProjectVolumes:
     def _find_inner_roots(self, use: Use) -> Iterator[PurePosixPath]:
         """Those that the present service has below the target. The file may no longer name them."""
         spec = self._paths.present.get(use.service)
-        for mount in mounts_of(spec) if spec is not None else ():
+        if spec is None:
+            return
+        for mount in mounts_of(spec):
             if PurePosixPath(mount.target).is_relative_to(use.target):
                 path = use.path / PurePosixPath(mount.target).relative_to(use.target)
                 if mount.source == volume_name(self._stack, path):
