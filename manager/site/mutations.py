@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument
 from api.types.alerts import AlertSettings
 from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.types.objects import Meta, Node, Service
+from api.types.objects import Meta, Node, Service, SwarmNetwork
 from api.types.site import SiteBackup, SiteRestore
 from api.types.volumesets import VolumeSet
 from manager import operations as ops
@@ -21,6 +21,7 @@ from manager.data.membership import services_of
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import inherits_repository
 from manager.replication import seeds
+from manager.site.ingress import needs_replacement
 from manager.site.objects import labelled_nodes
 from manager.store.store import Batch, Store
 from manager.store.tables import DECODERS
@@ -113,8 +114,12 @@ def _import_objects(operation: ops.ImportSiteObjects, batch: Batch) -> None:
     restore = _restore_of(batch.view)
     if restore.imported:
         return  # an object that is missing now was removed by a user
-    for table, data in operation.objects:
-        item = DECODERS[table].decode(data)
+    items = [DECODERS[table].decode(data) for table, data in operation.objects]
+    # Networks come before services, so no task has an address on the ingress network yet.
+    ingress = batch.view.ingress()
+    if ingress and needs_replacement(batch.view, [item for item in items if isinstance(item, SwarmNetwork)]):
+        batch.delete(ingress)
+    for item in items:
         stored = batch.view.get(type(item), item.id)
         if stored is None:
             batch.put(replace(item, meta=Meta()))

@@ -7,8 +7,7 @@ swarms can neither reach nor trust each other, and WireGuard, encrypted networks
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
-from ipaddress import IPv4Network
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -22,17 +21,14 @@ from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
 from api.types.stacks import StackRevision
-from api.types.swarm import IPAMPool
 from api.types.values import StackValues
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from manager import revisions
-from manager.allocator.networks import INGRESS
 from manager.labels.definitions import is_replicated
 from manager.migrations.datarecords import Migration
-from manager.site import contents
+from manager.site import contents, ingress
 from manager.site.successors import Successors
-from manager.spec.networks6 import ipv4_pools_of
 from manager.startup.versions import routed_digest_of
 from manager.store.tables import StoreObject
 from manager.store.view import View
@@ -53,30 +49,6 @@ def check_empty(old: View, new: View) -> None:
         for dependency in old.list_dependencies(kind):
             if new.dependency_named(kind, dependency.spec.name) is not None:
                 raise Conflict(f"this swarm already has a {kind} {dependency.spec.name}. Remove it first")
-    _check_ingress(old, new)
-
-
-def _check_ingress(old: View, new: View) -> None:
-    """A network keeps the subnet that its user chose, and the new ingress network may be larger than the old one."""
-    ingress = next((network for network in new.all(SwarmNetwork) if network.spec.ingress), None)
-    if ingress is None:
-        return
-    before = next((network.pools for network in old.all(SwarmNetwork) if network.spec.ingress), [])
-    before = before or ipv4_pools_of(INGRESS)
-    for network in old.all(SwarmNetwork):
-        chosen = [] if network.spec.ingress else ipv4_pools_of(network.spec)
-        if _overlap(chosen, ingress.pools) and not _overlap(chosen, before):
-            name, subnets = ingress.spec.name, " ".join(f"--subnet {pool.subnet}" for pool in before)
-            raise Conflict(
-                f"the subnet of the network {network.spec.name} overlaps this swarm's ingress network. Replace that "
-                f"first: docker network rm {name}, then "
-                f"docker network create --driver overlay --ingress {subnets} {name}"
-            )
-
-
-def _overlap(pools: Iterable[IPAMPool], others: Iterable[IPAMPool]) -> bool:
-    subnets = [IPv4Network(pool.subnet, strict=False) for pool in pools if pool.subnet]
-    return any(subnet.overlaps(IPv4Network(other.subnet)) for other in others for subnet in subnets)
 
 
 def iter_restore_groups(old: View, new: View, successors: Successors, now: int) -> Iterator[list[StoreObject]]:
@@ -189,6 +161,7 @@ def describe_differences(old: View, new: View, successors: Successors) -> Iterat
         yield "the old swarm had autolock, and this one has not: run docker swarm update --autolock=true"
     if before is not None and before.ingress_removed:
         yield "the old swarm had its own ingress network, or none. This swarm keeps the one that it has"
+    yield from ingress.describe_overlaps(old, new)
     if clients := sorted(client.id for client in old.all(ApiClient)):
         yield f"the client certificates of {', '.join(clients)} are not restored: issue new ones with shoal access"
 

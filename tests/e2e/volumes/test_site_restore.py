@@ -118,6 +118,36 @@ def test_one_repository_brings_back_the_rows_the_build_and_the_certificate(lab, 
     assert len({snapshot["Swarm"] for snapshot in listed}) == 2, user.report("m2")
 
 
+def test_the_ingress_network_makes_room_for_a_subnet_of_the_site(lab, tmp_path):
+    user, addresses = User(lab, tmp_path), {name: host.address for name, host in lab.state().hosts.items()}
+    swarm.form(lab, members=["m1"])
+    docker(lab, "m1", "network", "create", "--driver=overlay", "--subnet=10.148.5.0/24", "app")
+    server = ("busybox", "sh", "-c", "echo restored >/tmp/index.html; exec httpd -f -h /tmp")
+    docker(lab, "m1", "service", "create", "-d", "--name=web", "--network=app", "-p", "8080:80", "--init", *server)
+    user.shoal("m1", "site", "set", *user.source, "--yes")
+    user.shoal("m1", "site", "backup")
+    user.destroy("m1")
+
+    def subnet(network):
+        return docker(
+            lab, "m2", "network", "inspect", "-f", "{{range .IPAM.Config}}{{.Subnet}}{{end}}", network
+        ).strip()
+
+    docker(lab, "m2", "swarm", "init", f"--advertise-addr={addresses['m2']}", "--default-addr-pool=10.148.0.0/16")
+    token = docker(lab, "m2", "swarm", "join-token", "-q", "worker").strip()
+    docker(lab, "w2", "swarm", "join", f"--token={token}", f"{addresses['m2']}:2377")
+    swarm.wait_ready(lab, 2, via="m2")
+    assert subnet("ingress") == "10.148.0.0/20"
+    printed = user.shoal("m2", "site", "restore", *user.source, "--take-over", "--yes")
+    assert "ingress network overlaps 10.148.5.0/24 of the site, so it gets another subnet" in printed
+    assert (subnet("ingress"), subnet("app")) == ("10.148.16.0/20", "10.148.5.0/24")
+
+    def is_served_by(host):
+        return lab.run("m3", "curl", "-sm2", f"http://{addresses[host]}:8080").stdout == "restored\n"
+
+    until(lambda: is_served_by("m2") and is_served_by("w2"), what="the routing mesh on both nodes")
+
+
 def tasks(lab, host, service):
     return docker(lab, host, "service", "ps", "-q", service).split()
 
