@@ -19,6 +19,9 @@ from cli.commands import COMMANDS
 from daemon.config import settings
 from daemon.config.options import OPTIONS
 
+_FORMS: dict[int | str | None, str] = {"?": "[{}]", "*": "[{}...]", "+": "{}..."}
+"""How a usage line shows a positional argument, by its `nargs`."""
+
 
 class Argument(NamedTuple):
     names: tuple[str, ...]
@@ -61,7 +64,7 @@ def _program(name: str, parser: argparse.ArgumentParser) -> Program:
             words.append(f"{action.option_strings[-1]} {action.metavar or action.dest.upper()}")
         elif not action.option_strings:
             word = "|".join(action.choices or ()) or str(action.metavar or action.dest.upper())
-            words.append(f"[{word}]" if action.nargs == "?" else word)
+            words.append(_FORMS.get(action.nargs, "{}").format(word))
     return Program(name, parser.description or "", " ".join(words), arguments)
 
 

@@ -83,6 +83,14 @@ def test_the_command_reference_is_up_to_date() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    "usage",
+    ["shoal deploy [OPTIONS] [STACK] [NAME...]", "shoal volume rm [OPTIONS] VOLUME...", "shoal rm [OPTIONS] STACK"],
+)
+def test_a_usage_line_shows_which_arguments_are_optional_or_repeated(usage: str) -> None:
+    assert usage in (DOCS / "reference/commands.md").read_text().splitlines()
+
+
 def test_the_page_of_limits_is_up_to_date() -> None:
     text = subprocess.check_output([sys.executable, ROOT / "script/limits.py"], text=True)
     assert text == (DOCS / "reference/limits.md").read_text(), "its first lines say how to regenerate it"
