@@ -22,7 +22,7 @@ from daemon.buildkit import ClientFiles, LazyBuildKit
 from daemon.config import replacedocker
 from daemon.config.settings import Config, network_config
 from daemon.enginedb import engine_records
-from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
+from daemon.newdefaults import LARGER_RESERVE, RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.builder.builder import Builder
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.engine import Containers
@@ -38,6 +38,7 @@ from worker.engine.plugins.engine import Plugins
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
+from worker.engine.reserve.limits import DEFAULT_BYTES, EARLIER_DEFAULT_BYTES
 from worker.engine.reserve.reserve import HostReserve
 from worker.engine.runtime import scopes
 from worker.engine.runtime.host import read_host
@@ -63,7 +64,9 @@ class Engine:
         rotate_logs = ROTATE_LOGS in self.new_defaults
         self.lacks_reserve = config.host_reserve is None and RESERVE_HOST not in self.new_defaults
         """The installation is older than the reserve, and its administrator has not decided yet."""
-        self.reserve = HostReserve(0 if self.lacks_reserve else config.host_reserve, _parent_of_containers(config), run)
+        reserve_bytes = 0 if self.lacks_reserve else config.host_reserve
+        default_bytes = DEFAULT_BYTES if LARGER_RESERVE in self.new_defaults else EARLIER_DEFAULT_BYTES
+        self.reserve = HostReserve(reserve_bytes, _parent_of_containers(config), run, default_bytes)
         defaults = replace(config.containers, rotate_logs=rotate_logs, task_pids_limit=self.reserve.task_pids_limit)
         if self.reserve.containers is not None and self.reserve.cgroup and _uses_system_slice(config):
             defaults = replace(defaults, task_cgroup_parent=scopes.SHARED.slice)

@@ -10,13 +10,20 @@ from typing import Final
 
 ROTATE_LOGS: Final = "rotate-logs"
 RESERVE_HOST: Final = "reserve-host"
+LARGER_RESERVE: Final = "reserve-host-400"
+"""Without it, the reserve has the size that it had up to 0.6.0, so that tasks which fit a host still do."""
 LIMIT_BUILD_CACHE: Final = "limit-build-cache"
 _OF_AN_EARLIER_RUN: Final = ("engine.db", "records", "containers")
 
 
 def new_defaults(data_root: Path) -> frozenset[str]:
     """Those that apply. Call before the engine writes to its data root. Blocks."""
-    markers = [data_root / ROTATE_LOGS, data_root / RESERVE_HOST, data_root / LIMIT_BUILD_CACHE]
+    markers = [
+        data_root / ROTATE_LOGS,
+        data_root / RESERVE_HOST,
+        data_root / LARGER_RESERVE,
+        data_root / LIMIT_BUILD_CACHE,
+    ]
     if not any((data_root / name).exists() for name in _OF_AN_EARLIER_RUN):
         with contextlib.suppress(OSError):  # the engine reports a full or read-only disk
             for marker in markers:

@@ -217,7 +217,7 @@ class System:
     def _reserve_problems(self) -> list[str]:
         if self._engine.lacks_reserve:
             return [
-                'containers can use up the memory and process IDs of this host: set "host-reserve": "256MB" in '
+                'containers can use up the memory and process IDs of this host: set "host-reserve": "400MB" in '
                 '/etc/shoal/daemon.json and restart shoald, or set it to "0" to accept that'
             ]
         if self._config.host_reserve and not self._engine.reserve.cgroup:

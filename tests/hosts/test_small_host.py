@@ -47,7 +47,7 @@ def test_the_reserve_and_the_weights_are_in_force_also_after_a_reload(vm):
 
     vm.run("docker run --rm busybox true; systemctl daemon-reload")
     total = int(vm.run("awk '/MemTotal/ { print $2 }' /proc/meminfo")) * 1024
-    assert 256 * MIB <= total - read("shoal.slice/memory.max") < 257 * MIB
+    assert total // 3 <= total - read("shoal.slice/memory.max") < total // 3 + MIB
     assert read("shoal.slice/pids.max") < int(vm.run("cat /proc/sys/kernel/threads-max"))
     assert read("system.slice/memory.min") == read("system.slice/shoald.service/memory.min") == 200 * MIB
     assert read("system.slice/shoald.service/cpu.weight") == 1000

@@ -67,9 +67,19 @@ def test_a_host_oom_kill_is_distinguished_from_the_tasks_memory_limit(host):
 
 
 def test_reserved_host_memory_is_not_schedulable(host):
-    assert int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) == 768 << 20
+    assert int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) == 682 << 20
     host.create("large", "sleep 1d", "--reserve-memory=800M")
     host.wait_for_task("large", "insufficient resources")
+
+
+def test_an_installation_from_before_0_7_0_keeps_its_reserve(host):
+    def limit_after(command):
+        assert host.lab.run("m1", command, "/var/lib/shoal/reserve-host-400").returncode == 0
+        host.lab.stop("m1")
+        host.lab.start("m1")
+        return int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) >> 20
+
+    assert (limit_after("rm"), limit_after("touch")) == (768, 682)
 
 
 def test_a_fork_bomb_stops_at_its_own_limit_and_is_named(host):

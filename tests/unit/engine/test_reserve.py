@@ -35,13 +35,13 @@ async def start(cgroup, reserve_bytes):
     return host_reserve.problem, usage.read_number(cgroup / "memory.max") // MIB, usage.read_number(cgroup / "pids.max")
 
 
-@pytest.mark.parametrize(("host_mib", "reserve_mib"), [(480, 160), (1024, 256), (4096, 256), (25600, 1024)])
+@pytest.mark.parametrize(("host_mib", "reserve_mib"), [(480, 160), (1200, 400), (4096, 400), (25600, 1024)])
 def test_the_default_follows_the_size_of_the_host(host_mib, reserve_mib):
     assert limits.default_reserve(Capacity(host_mib * MIB, 1000)) == reserve_mib * MIB
 
 
 async def test_a_changed_setting_changes_the_limits_and_zero_lifts_them(cgroup):
-    assert await start(cgroup, None) == ("", 768, 1200)
+    assert await start(cgroup, None) == ("", 682, 1200)
     assert await start(cgroup, 128 * MIB) == ("", 896, 1200)
     assert await start(cgroup, 0) == ("", 0, 0)
 
