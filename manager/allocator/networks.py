@@ -90,6 +90,9 @@ def allocate_network(
     """
     others, nodes = list(others), list(nodes)
     taken = [IPv4Network(pool.subnet) for other in others for pool in other.pools]
+    # A restore stores many networks at once. Those that wait for their turn keep the subnets that their users chose.
+    waiting = [pool for other in others if not other.allocated for pool in networks6.ipv4_pools_of(other.spec)]
+    taken += [IPv4Network(pool.subnet) for pool in waiting if pool.subnet]
     reserved = [IPv4Network(f"{node.status.addr}/24", strict=False) for node in nodes if _is_ipv4(node.status.addr)]
     requested_pools = networks6.ipv4_pools_of(network.spec) or [IPAMPool()]
     named = (IPv4Network(pool.subnet) for pool in requested_pools if pool.subnet)

@@ -24,7 +24,7 @@ from manager.store.view import View
 
 def needs_replacement(new: View, networks: Iterable[SwarmNetwork]) -> bool:
     """Whether the ingress network overlaps one of these networks, and the allocator can choose another subnet."""
-    ingress, cluster, chosen = new.ingress(), new.cluster(), _chosen_pools(networks)
+    ingress, cluster, chosen = new.ingress(), new.cluster(), chosen_pools(networks)
     if ingress is None or cluster is None or not _find_overlaps(ingress, chosen):
         return False
     # The allocator does not create a user's ingress network again, and would repeat a fixed subnet.
@@ -39,16 +39,20 @@ def needs_replacement(new: View, networks: Iterable[SwarmNetwork]) -> bool:
 def describe_overlaps(old: View, new: View) -> Iterator[str]:
     """The note for a restore's plan, if the ingress network overlaps a restored one."""
     ingress, networks = new.ingress(), old.all(SwarmNetwork)
-    if ingress is None or not (overlaps := _find_overlaps(ingress, _chosen_pools(networks))):
+    if ingress is None or not (overlaps := _find_overlaps(ingress, chosen_pools(networks))):
         return
     cause = f"this swarm's ingress network overlaps {', '.join(overlaps)} of the site"
     if needs_replacement(new, networks):
         yield f"{cause}, so it gets another subnet"
     else:
-        yield f"{cause}, so published ports and routes can fail there. Give the ingress network another subnet"
+        yield (
+            f"{cause}, so published ports and routes can fail there. Before you restore, run docker network rm "
+            f"{ingress.spec.name}, and create it with --driver overlay --ingress and another --subnet"
+        )
 
 
-def _chosen_pools(networks: Iterable[SwarmNetwork]) -> list[IPAMPool]:
+def chosen_pools(networks: Iterable[SwarmNetwork]) -> list[IPAMPool]:
+    """The IPv4 subnets that users have given to these overlay networks."""
     specs = [network.spec for network in networks if not network.spec.ingress and not network.spec.of_nodes]
     return [pool for spec in specs for pool in ipv4_pools_of(spec) if pool.subnet]
 

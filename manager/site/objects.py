@@ -56,7 +56,8 @@ def iter_restore_groups(old: View, new: View, successors: Successors, now: int) 
     for kind in TYPES:
         for dependency in old.list_dependencies(kind):
             yield [dependency]
-    for network in old.all(SwarmNetwork):
+    # Chosen subnets come first, so that the allocator gives none of them to another network.
+    for network in sorted(old.all(SwarmNetwork), key=lambda network: not ingress.chosen_pools([network])):
         if not network.spec.ingress:
             # The allocator chooses again, because an automatic subnet has to avoid the routes of the new hosts.
             yield [SwarmNetwork(id=network.id, spec=network.spec, checks_gateway=network.checks_gateway)]

@@ -51,4 +51,4 @@ def test_the_plan_reports_an_overlap_that_the_allocator_cannot_avoid(subnet, set
     old, new = old_swarm(subnet), new_swarm(**settings)
     assert not needs_replacement(new, old.all(SwarmNetwork))
     (note,) = describe_overlaps(old, new)
-    assert "Give the ingress network another subnet" in note
+    assert "Before you restore, run docker network rm ingress" in note

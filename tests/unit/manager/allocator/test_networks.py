@@ -146,6 +146,18 @@ async def test_the_ingress_network_takes_a_sixteenth_of_the_users_pool(pools, ad
     assert [pool.subnet for pool in ingress.pools] == [subnet]
 
 
+async def test_no_automatic_subnet_is_one_that_a_waiting_network_has_chosen() -> None:
+    store, _ = new_store()
+    chosen = NetworkSpec(name="c", ipam_options=IPAMOptions(configs=[IPAMPool(subnet="10.148.1.0/24")]))
+    networks = [
+        SwarmNetwork(id=spec.name, spec=spec) for spec in (NetworkSpec(name="a"), NetworkSpec(name="b"), chosen)
+    ]
+    await fill(store, Cluster(id="c", wire=Wire(pools=["10.148.0.0/16"], subnet_size=24)), *networks)
+    await Allocator(store).allocate()
+    subnets = [store.view().network_named(name).pools[0].subnet for name in ("a", "b", "c", "ingress")]
+    assert subnets == ["10.148.0.0/24", "10.148.2.0/24", "10.148.1.0/24", "10.148.16.0/20"]
+
+
 async def test_the_loop_allocates_the_ingress_network_services_gateways_and_tasks() -> None:
     store, _ = new_store()
     ports = EndpointSpec(ports=[PortConfig(target_port=80, published_port=8080)])
