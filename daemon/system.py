@@ -48,6 +48,7 @@ from worker.engine.images.views import count_images
 from worker.engine.logs.drivers.options import DRIVERS
 from worker.engine.networks.probes.pathmtu import SIZES
 from worker.engine.pluginclient.protocol import LOG
+from worker.engine.reserve.limits import MIB
 from worker.engine.runtime import scopes
 from worker.engine.runtime.host import Host, read_host
 
@@ -216,8 +217,9 @@ class System:
 
     def _reserve_problems(self) -> list[str]:
         if self._engine.lacks_reserve:
+            size = f"{self._engine.reserve.advised_bytes // MIB}MB"
             return [
-                'containers can use up the memory and process IDs of this host: set "host-reserve": "400MB" in '
+                f'containers can use up the memory and process IDs of this host: set "host-reserve": "{size}" in '
                 '/etc/shoal/daemon.json and restart shoald, or set it to "0" to accept that'
             ]
         if self._config.host_reserve and not self._engine.reserve.cgroup:

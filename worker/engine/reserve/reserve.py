@@ -48,6 +48,8 @@ class HostReserve:
         """Why the reserve is not in force."""
         self.containers: Capacity | None = None
         """What containers may use together. None without a reserve."""
+        self.advised_bytes = limits.default_reserve(host)
+        """What a new installation would reserve on this host."""
         if reserve_bytes is None:
             reserve_bytes = limits.default_reserve(host, default_bytes)
         if reserve_bytes and host.memory_bytes - reserve_bytes < CONTAINERS_BYTES_MIN:
