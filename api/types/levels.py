@@ -29,6 +29,8 @@ LOCAL_RESTARTS_LEVEL = 8
 """Restarts on a node without a manager. An earlier manager would miss the crashes, and complete a bad update."""
 SPARE_IMAGES_LEVEL = 8
 """Spare copies of pulled images. An earlier node would not fetch its copy."""
+ADOPT_SURVIVOR_LEVEL = 8
+"""`shoal volume adopt` of a surviving member. An earlier leader would stop that member, and replace no lost one."""
 
 
 class Need(NamedTuple):

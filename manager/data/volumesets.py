@@ -14,6 +14,7 @@ from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
 from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
+from manager.data.places import replicas_of
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
 from manager.replication import members, seeds
@@ -156,6 +157,8 @@ def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Servic
     name, survivors = service.spec.name, find_surviving_members(view, service)
     if not survivors:
         return f"No member has its data. Scale the service to 0, and run shoal volume restore --replace {name}"
+    if reason := describe_wait_for_members(view, service):
+        return f"It starts empty on another node once a majority of the members serves. {reason}"
     serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
     slot = min(survivors, key=lambda number: (number not in serving, number))
     node = view.node_name(survivors[slot].node_id)
@@ -163,6 +166,32 @@ def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Servic
         f"It starts empty on another node once a majority of the members serves. {name}.{slot} on node {node} still "
         f"has its data. To let a lost member copy that without a majority, run shoal volume adopt {name} {node} "
         f"--slot {slot}. A program that votes, such as etcd, first needs its own recovery"
+    )
+
+
+def find_removed_members(view: View, service: Service) -> list[VolumeSet]:
+    """The sets of a replicated service's members whose nodes were removed from the swarm."""
+    slots = {number for number, slot in service.slots.items() if not slot.removed_at}
+    found = []
+    for volume_set in view.all(VolumeSet):
+        users = [member for member in volume_set.members if view.service_named(member.service) is not None]
+        is_member = len(users) == 1 and users[0].service == service.spec.name and users[0].slot in slots
+        if is_member and volume_set.transfer is None and view.get(Node, volume_set.node_id) is None:
+            found.append(volume_set)
+    return found
+
+
+def describe_wait_for_members(view: View, service: Service) -> str:
+    """Why no lost member may start empty without a majority; empty if one may. A member that does not serve may be an
+    earlier replacement without its copy, and two empty members could outvote the one that has the data. A single
+    remaining member need not serve, because many programs do not without their majority."""
+    remaining = replicas_of(service.spec) - len(find_removed_members(view, service))
+    serving = len(members.find_serving(view.tasks_of_service(service.id), view.by_id(Node)))
+    if remaining <= max(serving, 1):
+        return ""
+    return (
+        f"Only {serving} of the {remaining} other members {'serves' if serving == 1 else 'serve'}. Wait until they "
+        "have their copies, repair them, or remove the node of each one that is lost too"
     )
 
 

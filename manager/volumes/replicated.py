@@ -7,14 +7,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.types.levels import ADOPT_SURVIVOR_LEVEL, Need
 from api.types.objects import Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import OldCopy, OldCopyKind, TransferKind, VolumeSet
+from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import find_node
 from manager.data.homes import with_home
 from manager.data.membership import may_run, services_of, without_homes
 from manager.data.places import replicas_of
-from manager.data.volumesets import find_surviving_members
+from manager.data.volumesets import describe_wait_for_members, find_removed_members, find_surviving_members
 from manager.labels.definitions import is_replicated
 from manager.replication import members, seeds
 from manager.store.view import View
@@ -33,21 +35,25 @@ def is_replaceable(view: View, volume_set: VolumeSet, now: int) -> bool:
 
 def find_set_to_give_up(view: View, request: TransferRequest) -> VolumeSet | None:
     """By adopting a member's intact volumes where they are, the user states that they have the service's data. That
-    replaces the majority for one member of a removed node. It is only one, because two could outvote the survivor."""
+    replaces the majority for one member of a removed node. It is only one, because two could outvote the survivor.
+
+    Raises:
+        Conflict: an earlier replacement may not have its copy yet.
+        NotSupported: a manager of an earlier release would stop the survivor instead.
+    """
     service = view.service_named(request.service)
     if service is None or not is_replicated(service.spec.labels) or not request.adopts or request.restored:
         return None
     survivor = find_surviving_members(view, service).get(request.slot)
     if survivor is None or survivor.node_id != find_node(view, request.node).id:
         return None
-    for volume_set in view.all(VolumeSet):
-        users = list(services_of(view, volume_set))
-        is_lost = volume_set.transfer is None and view.get(Node, volume_set.node_id) is None
-        if is_lost and len(users) == 1:
-            user, number = users[0]
-            if user.id == service.id and number in service.slots and not service.slots[number].removed_at:
-                return volume_set
-    return None
+    lost = find_removed_members(view, service)
+    if not lost:
+        return None
+    check_level(view, Need(ADOPT_SURVIVOR_LEVEL, "a copy from a surviving member"), node_id="")
+    if reason := describe_wait_for_members(view, service):
+        raise Conflict(f"no further member of {service.spec.name} may start empty yet. {reason}")
+    return lost[0]
 
 
 def without_member(view: View, volume_set: VolumeSet, now: int) -> Service:

@@ -375,4 +375,13 @@ MUTATIONS = (
         test="tests/unit/data/test_conflicts.py::test_a_flag_for_one_of_two_empty_volumes_does_not_allow_the_other",
         fails_with="assert [] == ['b']",
     ),
+    Mutation(
+        name="two-members-start-empty",
+        file="manager/data/volumesets.py",
+        old="if remaining <= max(serving, 1):",
+        new="if remaining:",
+        loses="a replicated service's only copy, which two empty members outvote",
+        test="tests/unit/data/test_survivors.py::test_no_second_member_starts_empty_too_early[on a new node]",
+        fails_with="DID NOT RAISE",
+    ),
 )

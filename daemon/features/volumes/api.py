@@ -217,9 +217,14 @@ class VolumeApi:
             volume_names(service, slot), body.copies, present, view.node_name(node.id)
         )
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
-        needs_transfer = find_set_to_give_up(view, request) is None
+        lost = find_set_to_give_up(view, request)
         started = await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
-        return started if needs_transfer else replace(started, state="done")
+        if lost is None:
+            return started
+        name, number = service.spec.name, next(one.slot for one in lost.members if one.service == service.spec.name)
+        starts = "would start" if body.dry_run else "starts"
+        warning = f"{name}.{number} {starts} empty, to copy {name}.{slot}. Writes that only lost members had are lost"
+        return replace(started, state="done", warning=warning)
 
     async def _start(self, request: TransferRequest, *, dry_run: bool, allow_empty: bool = False) -> TransferView:
         manager = self._manager()

@@ -310,6 +310,7 @@ async def adopting_a_survivor_lets_a_lost_member_start_without_a_majority(user):
     world = user.world
     slot = await start_with_a_member_on_the_worker(user)
     broken = slot % 3 + 1
+    broken_host = members(world)[broken].host
     await lose_worker(user)
     break_member(world, broken)
     await world.sleep(10)
@@ -319,20 +320,36 @@ async def adopting_a_survivor_lets_a_lost_member_start_without_a_majority(user):
     assert "volume move" not in refusal, refusal
     await remove_worker(user)
     await world.sleep(60)
-    status = " ".join((await shoal(world, "status", NAME)).split())
     command = f"volume adopt {NAME} {survivor.host.name} --slot {number}"
+    assert "Only 1 of the 2 other members serves" in await shoal(world, *command.split(), status=1)
+    assert "volume adopt" not in await shoal(world, "status", NAME)
+
+    user.power_off(broken_host)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await shoal(world, "node", "remove", broken_host.name, "--force", "--yes")
+    del user.faults[f"power {broken_host.name}"], world.hosts[broken_host.name]
+    world.crashing_slots.clear()
+    await world.sleep(60)
+    status = " ".join((await shoal(world, "status", NAME)).split())
     assert command in status, status
     assert "volume restore" not in status, status
     await shoal(world, *command.split(), "--dry-run")
     await world.sleep(60)
-    assert slot not in members(world)
-    await shoal(world, *command.split())
-    await world.sleep(60)
-    assert read_rows(world) == {slot: "", number: f"rows of {number}"}
+    assert set(members(world)) == {number}
+
+    world.crashing_slots[NAME] = {str(slot), str(broken)}
+    assert "starts empty, to copy" in await shoal(world, *command.split())
+    for wait_s in (0, 60):
+        await world.sleep(wait_s)
+        assert "no further member" in await shoal(world, *command.split(), status=1)
+    world.crashing_slots.clear()
+    await world.sleep(120)
+    assert sorted(read_rows(world).values()) == ["", f"rows of {number}"]
     assert members(world)[number] is survivor
     assert "shoal.volumes=stay" not in await shoal(world, "status", NAME)
-    world.crashing_slots.clear()
+    await world.add_host("w2")
     await world.sleep(180)
+    assert len(members(world)) == 3
 
 
 # --- backups ----------------------------------------------------------------------------------------------------------

@@ -1,0 +1,52 @@
+"""The adoption of a surviving member lets one lost member start empty, and never a second one beside it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict, NotSupported
+from api.types.labelstate import SlotStatus
+from api.types.levels import OLDEST_LEVEL
+from api.types.volumeorders import TransferRequest
+from api.types.volumesets import Member, TransferKind, VolumeSet
+from manager.volumes.replicated import find_set_to_give_up
+from tests.unit.manager import make
+from tests.unit.manager.test_local_restarts import manager
+from tests.unit.manager.test_site import view_of
+
+ADOPT_3 = TransferRequest(kind=TransferKind.RESTORE, service="web", slot=3, node="n3", adopts=True)
+
+
+def swarm(homes, serving, *more):
+    """`homes`: the node of each slot's volume. The swarm has only the nodes n1 and n3."""
+    service = make.service(3, slots={slot: SlotStatus(home=homes.get(slot, "")) for slot in (1, 2, 3)})
+    service = replace(service, spec=replace(service.spec, labels={"shoal.volumes": "replicated"}))
+    sets = [
+        VolumeSet(id=f"v{slot}", members=[Member(service="web", slot=slot)], volumes=["data"], node_id=node)
+        for slot, node in homes.items()
+    ]
+    tasks = [make.task(service, slot, on=homes[slot]) for slot in serving]
+    return view_of(service, make.node("n1"), make.node("n3"), *sets, *tasks, *more)
+
+
+@pytest.mark.parametrize("serving", [[3], []])
+def test_the_only_survivor_need_not_serve(serving):
+    assert find_set_to_give_up(swarm({1: "gone", 2: "gone", 3: "n3"}, serving), ADOPT_3).id == "v1"
+
+
+@pytest.mark.parametrize("first", [{}, {1: "n1"}], ids=["without a node", "on a new node"])
+def test_no_second_member_starts_empty_too_early(first):
+    with pytest.raises(Conflict, match="Only 1 of the 2 other members serves"):
+        find_set_to_give_up(swarm({2: "gone", 3: "n3"} | first, [3]), ADOPT_3)
+
+
+def test_the_next_member_starts_empty_once_the_others_serve():
+    assert find_set_to_give_up(swarm({1: "n1", 2: "gone", 3: "n3"}, [1, 3]), ADOPT_3).id == "v2"
+
+
+def test_an_earlier_manager_prevents_only_the_replacement_of_a_lost_member():
+    old = manager("m1", OLDEST_LEVEL)
+    with pytest.raises(NotSupported, match="upgrade all managers first"):
+        find_set_to_give_up(swarm({1: "gone", 2: "gone", 3: "n3"}, [3], old), ADOPT_3)
+    assert find_set_to_give_up(swarm({1: "n1", 3: "n3"}, [3], old), ADOPT_3) is None
