@@ -74,3 +74,9 @@ def human_size(count: float) -> str:
             return f"{count:.3g}{unit}"
         count /= 1000
     return f"{count:.3g}PB"
+
+
+def parse_release_series(version: str) -> tuple[int, ...]:
+    """(0, 3) for 0.3.1+9fca8cd5; empty if the text is no version."""
+    match = re.match(r"(\d+)\.(\d+)", version)
+    return tuple(map(int, match.groups())) if match else ()

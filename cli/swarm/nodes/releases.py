@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from api.errors import Conflict
 from api.types.levels import OLDEST_RELEASE
 from api.types.swarm_views import NodeView
+from base.text import parse_release_series
 from cli.swarm.nodes.state import name_of
 
 
@@ -18,7 +18,7 @@ def check_no_skip(nodes: Iterable[NodeView], node_id: str, version: str) -> None
     too_old = [
         node
         for node in others
-        if () < _parse_release_series(node.description.engine.engine_version) < _parse_release_series(oldest)
+        if () < parse_release_series(node.description.engine.engine_version) < parse_release_series(oldest)
     ]
     if too_old:
         names = ", ".join(sorted(map(name_of, too_old)))
@@ -31,22 +31,16 @@ def check_no_skip(nodes: Iterable[NodeView], node_id: str, version: str) -> None
 def check_plan(nodes: Iterable[NodeView], order: Iterable[NodeView], version: str) -> None:
     """Raises Conflict. The first node that changes its release decides: if it may, no old node is left."""
     for node in order:
-        if _parse_release_series(node.description.engine.engine_version) != _parse_release_series(version):
+        if parse_release_series(node.description.engine.engine_version) != parse_release_series(version):
             check_no_skip(nodes, node.id, version)
             return
 
 
 def _oldest_peer(version: str) -> str:
     """Returns the oldest release that can share a swarm with `version`, or "" if every release can."""
-    series = _parse_release_series(version)
+    series = parse_release_series(version)
     if series < (0, 5):  # these releases work with all earlier ones
         return ""
     major, minor = series
     # The package may be newer than this client. The last release of an earlier major version cannot be computed.
     return f"{major}.{minor - 1}.0" if minor else OLDEST_RELEASE
-
-
-def _parse_release_series(version: str) -> tuple[int, ...]:
-    """(0, 3) for 0.3.1+9fca8cd5; empty if the text is no version."""
-    match = re.match(r"(\d+)\.(\d+)", version)
-    return tuple(map(int, match.groups())) if match else ()

@@ -1,4 +1,4 @@
-"""Finds the directories of `shoal.assets` that an image lacks."""
+"""Checks the label `shoal.assets`: whether the manager knows it, and the image has its directories."""
 
 from __future__ import annotations
 
@@ -7,8 +7,17 @@ from api.rules.staticfiles import directories_of
 from api.types.image import MissingDirectories
 from api.types.labels import ASSETS
 from api.types.swarm import ServiceSpec
+from base.text import parse_release_series
 from cli.swarm.deploy.model import pinned_image
 from cli.swarm.deploy.translate.lookups import ImageLookups
+
+
+def check_release(release: str, spec: ServiceSpec) -> None:
+    """Raises NotSupported if the manager's release lacks the label. It would store the label, and keep no files."""
+    if directories_of(spec.labels) and () < parse_release_series(release) < (0, 7):
+        raise NotSupported(
+            f"{spec.name}: label {ASSETS} needs release 0.7.0 on all nodes, and the manager runs {release}"
+        )
 
 
 def find_warnings(lookups: ImageLookups, spec: ServiceSpec) -> list[str]:
@@ -23,7 +32,7 @@ def find_warnings(lookups: ImageLookups, spec: ServiceSpec) -> list[str]:
         missing = lookups.client.get(
             f"/images/{image.id}/missing-directories", MissingDirectories, paths=",".join(directories)
         )
-    except (NotFound, NotSupported):  # a manager of release 0.6.0 does not know the label either
+    except NotFound:  # the image was removed meanwhile
         return []
     except Forbidden:  # a user may deploy an image without the right to look into it
         return []
