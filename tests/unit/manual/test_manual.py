@@ -108,13 +108,13 @@ def test_the_page_of_checks_is_up_to_date() -> None:
 
 
 def test_only_the_upgrade_pages_name_releases() -> None:
-    """Pages for contributors are exempt: they explain code that exists for old releases."""
+    """Pages for contributors are exempt: they explain code that exists for old releases. Figures name their release."""
     numbers = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     names = "|".join(map(re.escape, [*numbers, "d4b50dd", "a0fc947", "c63706f"]))
     release = re.compile(rf"(?<![\d.])(?:{names})(?!\.?\d)")
     assert release.search((DOCS / "guides/upgrading.md").read_text())
     for page in [ROOT / "README.md", *menu_pages("Start", "Contributing")]:
-        if page.name not in ("upgrading.md", "earlier-releases.md", "CHANGELOG.md"):
+        if page.name not in ("upgrading.md", "earlier-releases.md", "CHANGELOG.md", "PERFORMANCE.md"):
             assert release.findall(page.read_text()) == [], f"{page.name}: move that to upgrading.md"
 
 
