@@ -12,7 +12,7 @@ from tests.runner.catalog import ROOT, directory_of, function_of, matches
 FILE = ROOT / "tests/tiers.toml"
 WITHOUT_ROOT = ("unit", "conformance", "transcripts", "simulation")
 """These directories are in the default run unless a test is listed. In all others it is the other way round."""
-SAMPLE = 8
+SAMPLE = 16
 
 
 class Tier(StrEnum):
