@@ -8,6 +8,7 @@ import argparse
 import importlib
 import os
 import sys
+from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -34,8 +35,8 @@ def positive(text: str) -> int:
     return number
 
 
-def main() -> int:
-    """Choose and run one benchmark."""
+def make_parser() -> argparse.ArgumentParser:
+    """One command for each benchmark."""
     parser = argparse.ArgumentParser(prog="benchmarks/run.py", description="Benchmarks of Shoal beside a real dockerd.")
     commands = parser.add_subparsers(required=True, dest="what")
     previous = commands.add_parser("previous", help="containers, builds, services and traffic, beside the last release")
@@ -130,16 +131,27 @@ def main() -> int:
     files.add_argument("--files", type=positive, default=100_000, help="in the volume (default 100,000)")
     files.add_argument("--bytes", type=int, default=1_000, help="of each file (default 1,000)")
     files.add_argument("--turns", type=positive, default=3, help="of each figure (default 3)")
-    arguments = parser.parse_args()
+    return parser
+
+
+def load(arguments: argparse.Namespace) -> partial[None]:
+    """The chosen benchmark's `run`, with its options."""
+    options = {PARAMETERS.get(name, name): value for name, value in vars(arguments).items() if name != "what"}
+    module = importlib.import_module(f"benchmarks.{MODULES.get(arguments.what, arguments.what)}")
+    return partial(module.run, **options)
+
+
+def main() -> int:
+    """Choose and run one benchmark."""
+    arguments = make_parser().parse_args()
     if Path(sys.prefix) != ROOT / ".venv":  # started by the machine's Python
         os.execv(PYTHON, [str(PYTHON), str(Path(__file__).resolve()), *sys.argv[1:]])
     sys.path.insert(0, str(ROOT))
     from lab.paths import LabError
 
-    options = {PARAMETERS.get(name, name): value for name, value in vars(arguments).items() if name != "what"}
-    module = importlib.import_module(f"benchmarks.{MODULES.get(arguments.what, arguments.what)}")
+    benchmark = load(arguments)
     try:
-        module.run(**options)
+        benchmark()
     except LabError as error:
         print(f"benchmark: {error}", file=sys.stderr)
         return 1

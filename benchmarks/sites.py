@@ -35,7 +35,7 @@ SETTLE_S = 10
 AIM = 2.0
 
 
-def run(*, stacks: int, idle: int) -> None:
+def run(*, stacks: int, idle_s: int) -> None:
     """Measure, print, keep."""
     with (
         tempfile.TemporaryDirectory(prefix="shoal-sites-") as directory,
@@ -47,7 +47,7 @@ def run(*, stacks: int, idle: int) -> None:
         figures = {}
         for count in (SMALL, max(stacks, AT_ONCE)):
             sites.grow_to(count)
-            figures[f"{count} stacks: idle CPU %"] = sites.measure_idle_percent(idle)
+            figures[f"{count} stacks: idle CPU %"] = sites.measure_idle_percent(idle_s)
             figures[f"{count} stacks: CPU ms per poll"] = sites.measure_poll_ms()
         idle_small, _, idle_large, _ = figures.values()
         seconds = []
