@@ -38,7 +38,7 @@ def drill():
         swarm.form(lab)
         receiver = f"{sys.executable} {alertreceiver.__file__} 8099 /run/alerts.jsonl"
         run(f"touch /run/alerts.jsonl; setsid {receiver} >/dev/null 2>&1 &", host="registry")
-        yield Drill(run, f"http://{REGISTRY}:8099/", lambda: run("cat /run/alerts.jsonl", host="registry"), held_mb=620)
+        yield Drill(run, f"http://{REGISTRY}:8099/", lambda: run("cat /run/alerts.jsonl", host="registry"), held_mb=530)
 
 
 @pytest.mark.parametrize("incident", INCIDENTS)
