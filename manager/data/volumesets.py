@@ -160,7 +160,8 @@ def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Servic
     if reason := describe_wait_for_members(view, service):
         return f"It starts empty on another node once a majority of the members serves. {reason}"
     serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
-    slot = min(survivors, key=lambda number: (number not in serving, number))
+    # The newer members may be replacements, which serve without their copies if the service has no health check.
+    slot = min(survivors, key=lambda number: (number not in serving, service.slots[number].home_since, number))
     node = view.node_name(survivors[slot].node_id)
     return (
         f"It starts empty on another node once a majority of the members serves. {name}.{slot} on node {node} still "
@@ -196,13 +197,24 @@ def describe_wait_for_members(view: View, service: Service) -> str:
 
 
 def find_surviving_members(view: View, service: Service) -> dict[int, VolumeSet]:
-    """By slot, the sets of a replicated service that are not known to be lost. A node that is down may return."""
+    """By slot, the sets of a replicated service that are not known to be lost. A node that is down may return.
+    A member that was scaled away does not count: its data is outdated, and it has no task to copy from."""
+    slots = _find_member_slots(service)
     return {
         member.slot: volume_set
         for volume_set in view.all(VolumeSet)
         for member in volume_set.members
-        if member.service == service.spec.name and not describe_loss(view, volume_set, volume_set.volumes)
+        if member.service == service.spec.name
+        and member.slot in slots
+        and not describe_loss(view, volume_set, volume_set.volumes)
     }
+
+
+def _find_member_slots(service: Service) -> set[int]:
+    """At zero replicas, these are the slots that were scaled away last."""
+    present = {number for number, slot in service.slots.items() if not slot.removed_at}
+    last_removed = max((slot.removed_at for slot in service.slots.values()), default=0)
+    return present or {number for number, slot in service.slots.items() if slot.removed_at == last_removed}
 
 
 def arguments_for(volume_set: VolumeSet, service: Service) -> str:

@@ -352,6 +352,29 @@ async def adopting_a_survivor_lets_a_lost_member_start_without_a_majority(user):
     assert len(members(world)) == 3
 
 
+@case
+async def a_member_that_was_scaled_away_is_not_offered_as_a_survivor(user):
+    world = user.world
+    await start_with_a_member_on_the_worker(user)
+    await shoal(world, "scale", f"{NAME}=1")
+    await world.sleep(60)
+    kept = members(world)[1].host
+    user.power_off(kept)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await shoal(world, "node", "remove", kept.name, "--force", "--yes")
+    del user.faults[f"power {kept.name}"], world.hosts[kept.name]
+    await world.sleep(60)
+    status = " ".join((await shoal(world, "status", NAME)).split())
+    assert "volume adopt" not in status, status
+    assert "volume restore" in status, status
+    assert not members(world)
+
+    await world.add_host("w2")
+    await shoal(world, "scale", f"{NAME}=3")
+    await world.sleep(180)
+    assert read_rows(world) == {1: "", 2: "rows of 2", 3: "rows of 3"}
+
+
 # --- backups ----------------------------------------------------------------------------------------------------------
 
 

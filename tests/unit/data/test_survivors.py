@@ -10,6 +10,7 @@ from api.types.labelstate import SlotStatus
 from api.types.levels import OLDEST_LEVEL
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, TransferKind, VolumeSet
+from manager.data.volumesets import recovery_commands
 from manager.volumes.replicated import find_set_to_give_up
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import manager
@@ -18,9 +19,9 @@ from tests.unit.manager.test_site import view_of
 ADOPT_3 = TransferRequest(kind=TransferKind.RESTORE, service="web", slot=3, node="n3", adopts=True)
 
 
-def swarm(homes, serving, *more):
+def swarm(homes, serving, *more, slots=None, replicas=3):
     """`homes`: the node of each slot's volume. The swarm has only the nodes n1 and n3."""
-    service = make.service(3, slots={slot: SlotStatus(home=homes.get(slot, "")) for slot in (1, 2, 3)})
+    service = make.service(replicas, slots={slot: SlotStatus() for slot in (1, 2, 3)} | (slots or {}))
     service = replace(service, spec=replace(service.spec, labels={"shoal.volumes": "replicated"}))
     sets = [
         VolumeSet(id=f"v{slot}", members=[Member(service="web", slot=slot)], volumes=["data"], node_id=node)
@@ -50,3 +51,24 @@ def test_an_earlier_manager_prevents_only_the_replacement_of_a_lost_member():
     with pytest.raises(NotSupported, match="upgrade all managers first"):
         find_set_to_give_up(swarm({1: "gone", 2: "gone", 3: "n3"}, [3], old), ADOPT_3)
     assert find_set_to_give_up(swarm({1: "n1", 3: "n3"}, [3], old), ADOPT_3) is None
+
+
+def advice(view):
+    return recovery_commands(view, view.get(VolumeSet, "v2"), "web")
+
+
+def test_a_member_that_was_scaled_away_is_no_survivor():
+    view = swarm({1: "gone", 2: "gone", 3: "gone", 4: "n3"}, [], slots={4: SlotStatus(removed_at=5)})
+    assert find_set_to_give_up(view, replace(ADOPT_3, slot=4)) is None
+    assert "No member has its data" in advice(view)
+
+
+@pytest.mark.parametrize(("home", "expected"), [("n1", "web.1 on node"), ("gone", "No member has its data")])
+def test_at_zero_replicas_only_the_last_members_are_survivors(home, expected):
+    slots = {slot: SlotStatus(removed_at=9) for slot in (1, 2, 3)} | {4: SlotStatus(removed_at=5)}
+    assert expected in advice(swarm({1: home, 2: "gone", 3: "gone", 4: "n3"}, [], slots=slots, replicas=0))
+
+
+def test_the_advice_names_the_survivor_and_not_its_replacement():
+    slots = {1: SlotStatus(home_since=9), 3: SlotStatus(home_since=5)}
+    assert "--slot 3" in advice(swarm({1: "n1", 2: "gone", 3: "n3"}, [1, 3], slots=slots))
