@@ -227,7 +227,7 @@ class FilePhases:
                 is_fresh = self._args.pull or self._args.no_cache or self._args.no_build or service.builds_afresh
                 is_fresh = is_fresh or promotion is not None
                 self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
-            assets.check_release(self._info.shoal_version, service.spec)
+            assets.check_release(self._info.shoal_version, service.spec, before.spec if before else None)
             self._planner.notes += assets.find_warnings(lookups, service.spec)
             self._warn_about_service(service, before)
         self._planner.notes += _fit_to_nodes(lookups, stack, current, self._info.swarm.node_id)

@@ -12,8 +12,11 @@ from cli.swarm.deploy.model import pinned_image
 from cli.swarm.deploy.translate.lookups import ImageLookups
 
 
-def check_release(release: str, spec: ServiceSpec) -> None:
+def check_release(release: str, spec: ServiceSpec, before: ServiceSpec | None) -> None:
     """Raises NotSupported if the manager's release lacks the label. It would store the label, and keep no files."""
+    # As on the manager, a label that the service has already must not block a fix of that service.
+    if before is not None and ASSETS in before.labels:
+        return
     if directories_of(spec.labels) and () < parse_release_series(release) < (0, 7):
         raise NotSupported(
             f"{spec.name}: label {ASSETS} needs release 0.7.0 on all nodes, and the manager runs {release}"
@@ -32,7 +35,7 @@ def find_warnings(lookups: ImageLookups, spec: ServiceSpec) -> list[str]:
         missing = lookups.client.get(
             f"/images/{image.id}/missing-directories", MissingDirectories, paths=",".join(directories)
         )
-    except NotFound:  # the image was removed meanwhile
+    except (NotFound, NotSupported):  # the image was removed meanwhile, or the manager runs release 0.6.0
         return []
     except Forbidden:  # a user may deploy an image without the right to look into it
         return []

@@ -27,7 +27,8 @@ def test_a_user_who_may_not_look_into_the_image_gets_a_plan_without_the_warning(
 def test_the_label_is_refused_only_for_a_manager_that_would_ignore_it() -> None:
     labelled = replace(spec(), labels={"shoal.assets": "/www"})
     with pytest.raises(NotSupported, match=r"needs release 0\.7\.0 on all nodes, and the manager runs 0\.6\.0"):
-        check_release("0.6.0", labelled)
-    check_release("0.6.0", spec())
-    check_release("0.7.0", labelled)
-    check_release("0.10.0", labelled)
+        check_release("0.6.0", labelled, before=spec())
+    check_release("0.6.0", labelled, before=labelled)
+    check_release("0.6.0", spec(), before=None)
+    check_release("0.7.0", labelled, before=None)
+    check_release("0.10.0", labelled, before=None)
