@@ -6,6 +6,7 @@ import msgspec
 
 from api.types.base import Record
 from api.types.swarm import ServiceSpec
+from api.types.volumeidentity import EmptyStart
 
 
 class CanaryStatus(Record, frozen=True, kw_only=True):
@@ -132,6 +133,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     """The slot was added to a single replica, and scaled away again. These volumes at its home have what it wrote."""
     seed: int = 0
     """The slot that a restore has given the data of a replicated service. This one starts empty."""
+    empty_start: EmptyStart | None = None
+    """Of a replicated service's member. It applies while the slot has no home."""
     always_stays: bool = msgspec.field(name="always_pinned", default=False)
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
     has_shared_node: bool = False

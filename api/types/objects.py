@@ -18,7 +18,7 @@ from api.types.labelstate import CanaryStatus, Relabeling, ScalingStep, Schedule
 from api.types.levels import OLDEST_LEVEL
 from api.types.readiness import PortCheck, ServedVersion, StartChecks
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
-from api.types.volumeidentity import VolumeIdentity
+from api.types.volumeidentity import EmptyStart, VolumeIdentity
 from api.types.waits import WaitCause
 from api.types.wireguard import CONFIG_ID as WIREGUARD_ID
 from api.types.wireguard import PORT as WIREGUARD_PORT
@@ -428,6 +428,8 @@ class Task(Record, frozen=True, kw_only=True):
     """The node with the local volumes of the slot's earlier tasks, for a service with the label `shoal.volumes`."""
     volumes: dict[str, VolumeIdentity] = {}
     """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
+    empty_start: EmptyStart | None = None
+    """The node first sets aside the volumes that earlier members have left there."""
     hostname: str = ""
     """For a spec without a host name (`manager.data.hostnames`)."""
     stop_first: bool = False

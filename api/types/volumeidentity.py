@@ -39,6 +39,21 @@ class Claim(Record, frozen=True, kw_only=True):
     stays: bool = False
 
 
+class EmptyStart(Record, frozen=True, kw_only=True):
+    """A member of a replicated service has given up its data. Its next node may have been a member before, and a
+    program that started on what is left there would take that for its data."""
+
+    since: int
+    lost_set: str = ""
+    """The set that the member had. It may continue with that copy, if its host joins again."""
+    other_sets: list[str] = []
+    """Only in a task: the sets of other members whose hosts may join again."""
+
+    def replaces(self, claim: Claim) -> bool:
+        """Whether the member must not start on a volume of its service that has this claim."""
+        return claim.epoch < self.since and claim.set_id != self.lost_set
+
+
 class KnownVolume(Record, frozen=True, kw_only=True):
     identity: VolumeIdentity
     claim: Claim | None = None

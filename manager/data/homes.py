@@ -28,7 +28,7 @@ from manager.data.places import SLOTS_MAX
 from manager.data.replicas import allows_sharing, has_shared_node
 from manager.data.unprotected import with_left_volumes
 from manager.data.writers import nodes_of_replicas
-from manager.labels.definitions import stays_with_data, volume_policy
+from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import volume_names
 
 DROPPED_VOLUMES_MAX: Final = 4
@@ -238,10 +238,18 @@ def _may_end_sharing(service: Service, tasks: Sequence[Task]) -> bool:
     return is_scaling_down and replicated.replicas <= len({task.node_id for task in wanted if task.node_id})
 
 
-def removal_order(service: Service, numbers: Iterable[int]) -> list[int]:
-    """For scaling down: the slots that were added last go first, so the original data stays in service."""
+def removal_order(service: Service, numbers: Iterable[int], node_ids: Collection[str]) -> list[int]:
+    """For scaling down: the slots that were added last go first, so the original data stays in service. The members of
+    a replicated service all have that data, so those that have lost it go before them."""
     slots = service.slots
-    return sorted(numbers, key=lambda n: (n not in slots, slots[n].created_at if n in slots else 0, n), reverse=True)
+    order = sorted(numbers, key=lambda n: (n not in slots, slots[n].created_at if n in slots else 0, n), reverse=True)
+    if is_replicated(service.spec.labels):
+        order.sort(key=lambda n: n in slots and not _has_lost_data(slots[n], node_ids))
+    return order
+
+
+def _has_lost_data(slot: SlotStatus, node_ids: Collection[str]) -> bool:
+    return slot.home not in node_ids if slot.home else slot.empty_start is not None
 
 
 def free_numbers(service: Service, taken: Collection[int]) -> Iterator[int]:

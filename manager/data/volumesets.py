@@ -78,7 +78,7 @@ class Placement(NamedTuple):
 
 def find_placement(view: View, task: Task) -> Placement:
     """For a pending task."""
-    task = replace(task, volumes={}) if task.volumes else task
+    task = replace(task, volumes={}, empty_start=None) if task.volumes or task.empty_start else task
     service = view.get(Service, task.service_id) if volume_policy(task.labels) else None
     if service is None:
         return Placement(task)
@@ -86,7 +86,8 @@ def find_placement(view: View, task: Task) -> Placement:
         return Placement(task, reason)
     slot = service.slots.get(task.slot)
     if is_replicated(task.labels) and slot is not None and not slot.home:
-        task = replace(task, home="")  # the node of an earlier task has nothing that this one may start on
+        # The node of an earlier task has nothing that this one may start on.
+        task = replace(task, home="", empty_start=seeds.find_empty_start(view, service, task.slot))
     volumes, moving = volume_names(service, task.slot, task.spec), has_move_policy(task.labels)
     volume_set = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
     is_bound = volume_set is not None and decides_placement(volume_set, task.labels)
@@ -96,7 +97,7 @@ def find_placement(view: View, task: Task) -> Placement:
             return Placement(replace(task, home=target))  # the slot leaves its set when the task has started there
     if volume_set is None or not is_bound:
         return Placement(task) if task.home or not moving else _place_beside_first_user(view, task, volumes)
-    task, transfer = replace(task, home=volume_set.node_id), volume_set.transfer
+    task, transfer = replace(task, home=volume_set.node_id, empty_start=None), volume_set.transfer
     if transfer is not None and transfer.phase is not Phase.COPYING:
         kind = "adoption" if transfer.adopts else transfer.kind.value
         reason = f"waiting for the {kind} of its volume {', '.join(volume_set.volumes)}"

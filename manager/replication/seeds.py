@@ -8,19 +8,40 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.types.objects import Service, Task, TaskState
+from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.readiness import StartChecks
+from api.types.volumeidentity import EmptyStart
 from api.types.volumesets import VolumeSet
 from manager.labels.definitions import is_replicated
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
 
-def with_seed(service: Service, seed: int) -> Service:
+def with_seed(service: Service, seed: int, now: int) -> Service:
     """Returns the service after a restore of this slot. The others have lost their homes, and must not get their
     earlier volumes back."""
-    slots = {number: replace(slot, seed=0 if number == seed else seed) for number, slot in service.slots.items()}
+    slots = {
+        number: replace(slot, seed=0, empty_start=None)
+        if number == seed
+        else replace(slot, seed=seed, empty_start=EmptyStart(since=now))
+        for number, slot in service.slots.items()
+    }
     return replace(service, slots=slots)
+
+
+def find_empty_start(view: View, service: Service, number: int) -> EmptyStart | None:
+    """For the task of a member without a home. Its node may be a host that has just joined again with another member's
+    data, before the leader has heard of that."""
+    start = service.slots[number].empty_start
+    if start is None:
+        return None
+    others = {slot.empty_start.lost_set for slot in service.slots.values() if slot.empty_start and not slot.home}
+    for volume_set in view.all(VolumeSet):
+        if any(member.service == service.spec.name for member in volume_set.members):
+            node = view.get(Node, volume_set.node_id)
+            if node is None or node.status.state is not NodeState.READY:
+                others.add(volume_set.id)
+    return replace(start, other_sets=sorted(others - {"", start.lost_set}))
 
 
 def explain_wait(view: View, service: Service, task: Task) -> str:

@@ -168,7 +168,7 @@ def _unpin_unrestored_members(view: View, service: Service, now: int) -> Service
     }
     for number in service.slots.keys() - restored:
         service = homes.with_home(service, number, "", view.tasks_of_slot(service.id, number), now)
-    return seeds.with_seed(service, min(restored)) if restored else service
+    return seeds.with_seed(service, min(restored), now) if restored else service
 
 
 def _take_over_site(operation: ops.TakeOverSite, batch: Batch) -> None:

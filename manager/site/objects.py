@@ -109,7 +109,7 @@ def _restore_service(old: View, new: View, service: Service, successors: Success
 
 def _restore_slot(slot: SlotStatus) -> SlotStatus:
     """Without a backup that was under way, and without the errors and the unused volumes of the old hosts."""
-    slot = replace(slot, dropped_volumes={}, left_volumes={}, always_stays=False)
+    slot = replace(slot, dropped_volumes={}, left_volumes={}, always_stays=False, empty_start=None)
     status = slot.backup
     if status is None:
         return slot

@@ -221,7 +221,7 @@ class Copies:
                 member in known
                 or not valid
                 or view.get(VolumeSet, claim.set_id)
-                or not _may_use_volumes(view, member, node_id, names)
+                or not _may_use_volumes(view, member, node_id, names, claim)
             ):
                 continue
             volumes = self._inventories[node_id].volumes
@@ -237,12 +237,14 @@ class Copies:
         return [*sets.values()]
 
 
-def _may_use_volumes(view: View, member: Member, node_id: str, names: Sequence[str]) -> bool:
+def _may_use_volumes(view: View, member: Member, node_id: str, names: Sequence[str], claim: Claim) -> bool:
     """Whether the slot may still use these volumes, and has not started elsewhere."""
     service = view.service_named(member.service)
     slot = service.slots.get(member.slot) if service is not None else None
     if slot is not None and slot.seed and not slot.home:
         return False  # a restore has replaced that data, and its node has yet to set it aside
+    if slot is not None and slot.empty_start is not None and not slot.home and slot.empty_start.replaces(claim):
+        return False
     return _may_use(view, member, names) and (slot is None or slot.home in ("", node_id))
 
 

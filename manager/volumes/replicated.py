@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from api.errors import Conflict
 from api.types.levels import ADOPT_SURVIVOR_LEVEL, Need
 from api.types.objects import Node, Service
+from api.types.volumeidentity import EmptyStart
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import OldCopy, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.featurelevel import check_level
@@ -56,15 +57,21 @@ def find_set_to_give_up(view: View, request: TransferRequest) -> VolumeSet | Non
     return lost[0]
 
 
-def without_member(view: View, volume_set: VolumeSet, now: int) -> Service:
+def without_member(view: View, volume_set: VolumeSet, now: int, *, has_majority: bool) -> Service:
     """Returns the service after the loss of a replaceable set. Snapshots of that volume no longer count as the
-    service's data, so a backup is due at once."""
+    service's data, so a backup is due at once.
+
+    Args:
+        has_majority: the other members then bring the lost copy up to date if its host joins again. Otherwise the user
+            has chosen a survivor's data, which that copy could outvote.
+    """
     (service,) = without_homes(view, volume_set, now) or [service for service, _ in services_of(view, volume_set)]
     slots = dict(service.slots)
     for _, number in services_of(view, volume_set):
-        slot = slots.get(number)
-        if slot is not None and slot.backup is not None:
-            slots[number] = replace(slot, backup=replace(slot.backup, started_at=0))
+        if (slot := slots.get(number)) is not None:
+            backup = replace(slot.backup, started_at=0) if slot.backup is not None else None
+            start = EmptyStart(since=now, lost_set=volume_set.id if has_majority else "")
+            slots[number] = replace(slot, backup=backup, empty_start=start)
     return replace(service, slots=slots)
 
 
@@ -138,4 +145,4 @@ def plan_restore(view: View, service: Service, seed: int, volume_set: VolumeSet,
         old_copies += [*other.old_copies, old]
     for number in service.slots.keys() - {seed}:
         service = with_home(service, number, "", view.tasks_of_slot(service.id, number), now)
-    return Restore(replace(volume_set, old_copies=old_copies), seeds.with_seed(service, seed), removed)
+    return Restore(replace(volume_set, old_copies=old_copies), seeds.with_seed(service, seed, now), removed)

@@ -384,4 +384,14 @@ MUTATIONS = (
         test="tests/unit/data/test_survivors.py::test_no_second_member_starts_empty_too_early[on a new node]",
         fails_with="DID NOT RAISE",
     ),
+    Mutation(
+        name="a-replacement-starts-on-an-outdated-volume",
+        file="worker/exec/adapter.py",
+        old="if task.empty_start is not None:",
+        new="if False:",
+        loses="a survivor's writes, which members with outdated data outvote",
+        test="tests/simulation/system/test_replication.py::test_replicated_service_scenario"
+        "[a_member_that_an_adoption_has_given_up_starts_empty_on_its_own_host]",
+        fails_with='== ["", "rows of 3"]',
+    ),
 )

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from api.types.endpoint import EndpointSettings, PortBinding
-from api.types.volumeidentity import VolumeIdentity
+from api.types.volumeidentity import EmptyStart, VolumeIdentity
 
 STDIN, STDOUT, STDERR = 0, 1, 2
 
@@ -425,6 +425,11 @@ class Volumes(Protocol):
 
     def require_identities(self, expected: Mapping[str, VolumeIdentity]) -> None:
         """Raises Conflict unless each name has this very volume, or a user has removed that volume."""
+        ...
+
+    async def set_aside_replaced(self, name: str, service: str, start: EmptyStart) -> None:
+        """Renames the volume if an earlier member of the service has left it. Raises Conflict if another member may
+        still need it."""
         ...
 
     async def mount(self, name: str, holder: str, how: Mapping[str, str] | None = None) -> Path:

@@ -41,6 +41,7 @@ from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
 from api.types.lease import STOP_GRACE_S
 from api.types.logs import LogPiece, LogsWanted
+from api.types.mountsharing import is_local_volume
 from api.types.objects import Task
 from api.types.readiness import ClosedPort
 from api.types.swarm import NetworkSpec, PortConfig
@@ -312,6 +313,9 @@ class EngineAdapter:
     async def _create(self, task: Task, body: CreateBody, image_id: str, previous_image: str) -> None:
         if task.volumes:
             self._volumes.require_identities(task.volumes)
+        if task.empty_start is not None:
+            for mount in filter(is_local_volume, task.spec.container_spec.mounts):
+                await self._volumes.set_aside_replaced(mount.source, task.service_name, task.empty_start)
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
             secret_paths = [

@@ -96,6 +96,30 @@ async def remove_worker(user):
     del user.faults["power w1"], user.world.hosts["w1"]
 
 
+async def remove_host(user, host):
+    """Its disk stays, for `join_again`."""
+    user.power_off(host)
+    await user.world.sleep(lastingfaults.NOTICED_S)
+    await shoal(user.world, "node", "remove", host.name, "--force", "--yes")
+    del user.faults[f"power {host.name}"], user.world.hosts[host.name]
+    await user.world.sleep(60)
+
+
+async def join_again(world, host):
+    world.hosts[host.name] = host
+    await host.power_on()
+    await world.sleep(10)
+    await host.daemon.spawn(host.swarm.leave(force=True))
+    await world.join(host)
+    await world.sleep(180)
+
+
+def read_all_rows(host):
+    """Also those of the volumes that were set aside."""
+    paths = [host.volume_path(name) / "rows" for name in host.volume_names()]
+    return {path.read_text() for path in paths if path.exists()}
+
+
 def break_member(world, slot):
     world.crashing_slots[NAME] = {str(slot)}
     world.kill(members(world)[slot])
@@ -324,10 +348,7 @@ async def adopting_a_survivor_lets_a_lost_member_start_without_a_majority(user):
     assert "Only 1 of the 2 other members serves" in await shoal(world, *command.split(), status=1)
     assert "volume adopt" not in await shoal(world, "status", NAME)
 
-    user.power_off(broken_host)
-    await world.sleep(lastingfaults.NOTICED_S)
-    await shoal(world, "node", "remove", broken_host.name, "--force", "--yes")
-    del user.faults[f"power {broken_host.name}"], world.hosts[broken_host.name]
+    await remove_host(user, broken_host)
     world.crashing_slots.clear()
     await world.sleep(60)
     status = " ".join((await shoal(world, "status", NAME)).split())
@@ -358,12 +379,7 @@ async def a_member_that_was_scaled_away_is_not_offered_as_a_survivor(user):
     await start_with_a_member_on_the_worker(user)
     await shoal(world, "scale", f"{NAME}=1")
     await world.sleep(60)
-    kept = members(world)[1].host
-    user.power_off(kept)
-    await world.sleep(lastingfaults.NOTICED_S)
-    await shoal(world, "node", "remove", kept.name, "--force", "--yes")
-    del user.faults[f"power {kept.name}"], world.hosts[kept.name]
-    await world.sleep(60)
+    await remove_host(user, members(world)[1].host)
     status = " ".join((await shoal(world, "status", NAME)).split())
     assert "volume adopt" not in status, status
     assert "volume restore" in status, status
@@ -373,6 +389,90 @@ async def a_member_that_was_scaled_away_is_not_offered_as_a_survivor(user):
     await shoal(world, "scale", f"{NAME}=3")
     await world.sleep(180)
     assert read_rows(world) == {1: "", 2: "rows of 2", 3: "rows of 3"}
+
+
+@case
+async def a_host_that_joins_again_keeps_only_the_last_copy_of_its_member(user):
+    world = user.world
+    slot = await start_with_a_member_on_the_worker(user)
+    await world.docker("node", "update", "--availability", "pause", "m1")
+    worker = world.hosts["w1"]
+    await remove_host(user, worker)
+    await join_again(world, worker)
+    assert read_rows(world) == {number: f"rows of {number}" for number in (1, 2, 3)}
+
+    await remove_host(user, worker)
+    await world.add_host("w2")
+    await world.sleep(120)
+    write_rows(world, "later rows")
+    await remove_host(user, world.hosts["w2"])
+    await join_again(world, worker)
+    assert read_rows(world) == {number: "" if number == slot else f"later rows of {number}" for number in (1, 2, 3)}
+    assert read_all_rows(worker) == {f"rows of {slot}"}
+    assert ".old-member-" in await shoal(world, "volume", "ls")
+
+
+async def lose_two_members(user):
+    """Returns the hosts of the slots 1 and 2, which were workers. No node is free."""
+    world = user.world
+    for name in ("w2", "w3"):
+        await world.add_host(name)
+    for name in ("m1", "m2", "m3"):
+        await world.docker("node", "update", "--availability", "pause", name)
+    await start_with(user, WEB, MEMBERS)
+    write_rows(world, "rows")
+    lost = {slot: members(world)[slot].host for slot in (1, 2)}
+    user.power_off(lost[2])
+    await remove_host(user, lost[1])
+    await shoal(world, "node", "remove", lost[2].name, "--force", "--yes")
+    del user.faults[f"power {lost[2].name}"], world.hosts[lost[2].name]
+    await world.sleep(60)
+    return lost
+
+
+async def adopt_the_third_member(world):
+    """Returns the slot that starts empty."""
+    output = await shoal(world, "volume", "adopt", NAME, members(world)[3].host.name, "--slot=3")
+    return 1 if f"{NAME}.1 starts empty" in output else 2
+
+
+@case
+async def a_member_that_an_adoption_has_given_up_starts_empty_on_its_own_host(user):
+    world = user.world
+    lost = await lose_two_members(user)
+    slot = await adopt_the_third_member(world)
+    await join_again(world, lost[slot])
+    assert sorted(read_rows(world).values()) == ["", "rows of 3"]
+    assert read_all_rows(lost[slot]) == {f"rows of {slot}"}
+    await world.add_host("w4")
+
+
+@case
+async def a_member_does_not_take_the_volume_of_another_one_whose_host_joins_again(user):
+    world = user.world
+    lost = await lose_two_members(user)
+    slot = await adopt_the_third_member(world)
+    other = 3 - slot
+    await join_again(world, lost[other])
+    assert read_rows(world) == {other: f"rows of {other}", 3: "rows of 3"}
+    await world.add_host("w4")
+    await world.sleep(120)
+    assert read_rows(world)[slot] == ""
+
+
+@case
+async def scaling_down_removes_the_lost_members_and_keeps_the_survivor(user):
+    world = user.world
+    await lose_two_members(user)
+    await adopt_the_third_member(world)
+    survivor = members(world)[3]
+    await shoal(world, "scale", f"{NAME}=1")
+    await world.sleep(60)
+    assert members(world) == {3: survivor}
+    for name in ("w4", "w5"):
+        await world.add_host(name)
+    await shoal(world, "scale", f"{NAME}=3")
+    assert read_rows(world) == {1: "", 2: "", 3: "rows of 3"}
 
 
 # --- backups ----------------------------------------------------------------------------------------------------------

@@ -116,12 +116,14 @@ class World:
         return host
 
     async def add_host(self, name):
+        await self.join(await self._new_host(name))
+
+    async def join(self, host):
         manager = self.working_managers()[0]
         tokens = manager.swarm.manager().store.view().cluster().join_tokens
         request = SwarmJoin(
-            remote_addrs=[manager.address], join_token=tokens.manager if name in MANAGERS else tokens.worker
+            remote_addrs=[manager.address], join_token=tokens.manager if host.name in MANAGERS else tokens.worker
         )
-        host = await self._new_host(name)
         await host.daemon.spawn(host.swarm.join(request))
 
     def working_managers(self):

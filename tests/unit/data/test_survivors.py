@@ -1,4 +1,4 @@
-"""The adoption of a surviving member lets one lost member start empty, and never a second one beside it."""
+"""The members of a replicated service that start empty never outvote or replace the one that has the data."""
 
 from __future__ import annotations
 
@@ -8,9 +8,13 @@ from msgspec.structs import replace
 from api.errors import Conflict, NotSupported
 from api.types.labelstate import SlotStatus
 from api.types.levels import OLDEST_LEVEL
+from api.types.objects import Service
+from api.types.volumeidentity import Claim, EmptyStart
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, TransferKind, VolumeSet
-from manager.data.volumesets import recovery_commands
+from manager.data.homes import removal_order
+from manager.data.volumesets import find_placement, recovery_commands
+from manager.replication.seeds import with_seed
 from manager.volumes.replicated import find_set_to_give_up
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import manager
@@ -72,3 +76,31 @@ def test_at_zero_replicas_only_the_last_members_are_survivors(home, expected):
 def test_the_advice_names_the_survivor_and_not_its_replacement():
     slots = {1: SlotStatus(home_since=9), 3: SlotStatus(home_since=5)}
     assert "--slot 3" in advice(swarm({1: "n1", 2: "gone", 3: "n3"}, [1, 3], slots=slots))
+
+
+@pytest.mark.parametrize(("policy", "expected"), [("replicated", [2, 1, 4, 3]), ("stay", [4, 3, 2, 1])])
+def test_scaling_down_removes_lost_members_first_but_no_other_replica_with_lost_data(policy, expected):
+    slots = {
+        1: SlotStatus(empty_start=EmptyStart(since=5)),
+        2: SlotStatus(home="gone"),
+        3: SlotStatus(home="n3"),
+        4: SlotStatus(home="n1", empty_start=EmptyStart(since=5)),
+    }
+    service = make.service(4, slots=slots)
+    service = replace(service, spec=replace(service.spec, labels={"shoal.volumes": policy}))
+    assert removal_order(service, slots, {"n1", "n3"}) == expected
+
+
+@pytest.mark.parametrize(
+    ("set_id", "epoch", "expected"), [("earlier", 4, True), ("lost", 4, False), ("of the replacement", 5, False)]
+)
+def test_a_replacement_starts_only_on_its_last_copy_or_on_its_new_one(set_id, epoch, expected):
+    assert EmptyStart(since=5, lost_set="lost").replaces(Claim(set_id=set_id, members=[], epoch=epoch)) is expected
+
+
+def test_after_a_restore_the_tasks_of_the_other_members_start_empty():
+    (service,) = swarm({}, []).all(Service)
+    service = with_seed(service, 3, now=5)
+    tasks = {slot: replace(make.task(service, slot), labels=service.spec.labels) for slot in (1, 2, 3)}
+    starts = {slot: find_placement(view_of(service), task).task.empty_start for slot, task in tasks.items()}
+    assert starts == {1: EmptyStart(since=5), 2: EmptyStart(since=5), 3: None}

@@ -20,8 +20,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
+from api.rules.volumenames import old_copy_name
 from api.types.volume import Volume, VolumeCreate, VolumeList, VolumePruneReport, VolumeUsage
-from api.types.volumeidentity import Claim, VolumeIdentity, describe_mismatch
+from api.types.volumeidentity import OLD_COPY_LABEL, Claim, EmptyStart, VolumeIdentity, describe_mismatch
 from base import faultpoint
 from base.clock import NS, Clock, SystemClock, rfc3339nano
 from base.ids import hex_id
@@ -334,6 +335,26 @@ class VolumeStore:
         for name, identity in expected.items():
             if wrong := describe_mismatch(identity, self.identity(name), self.removals.of(name)):
                 raise Conflict(f"volume {name} {wrong} on node {socket.gethostname()}")
+
+    async def set_aside_replaced(self, name: str, service: str, start: EmptyStart) -> None:
+        """See `interfaces.Volumes.set_aside_replaced`."""
+        record = self._volumes.get(name)
+        if record is None or record.claim is None or not start.replaces(record.claim):
+            return
+        if not any(member.service == service for member in record.claim.members):
+            return
+        if record.claim.set_id in start.other_sets:
+            raise Conflict(f"volume {name} on node {socket.gethostname()} has the data of another member")
+        self.check_mount(record)  # the leader may have ordered a rename too
+        old = VolumeRecord(
+            # Such an order can also arrive later, and must then not find a volume with the name that it gives.
+            name=old_copy_name(name, start.since, kind="old-member"),
+            labels={OLD_COPY_LABEL: name},
+            created_ns=record.created_ns,
+            generation=start.since,
+        )
+        await self.rename(name, old)
+        log.warning("volume of an earlier member set aside volume=%s new=%s", name, old.name)
 
     async def set_claim(self, record: VolumeRecord, claim: Claim | None) -> None:
         """Nothing happens if another volume has taken the name."""
