@@ -47,7 +47,7 @@ class EmptyStart(Record, frozen=True, kw_only=True):
     lost_set: str = ""
     """The set that the member had. It may continue with that copy, if its host joins again."""
     other_sets: list[str] = []
-    """Only in a task: the sets of other members whose hosts may join again."""
+    """Only in a task: the sets of the other members, whose hosts may join again as new nodes."""
 
     def replaces(self, claim: Claim) -> bool:
         """Whether the member must not start on a volume of its service that has this claim."""

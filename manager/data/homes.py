@@ -238,18 +238,26 @@ def _may_end_sharing(service: Service, tasks: Sequence[Task]) -> bool:
     return is_scaling_down and replicated.replicas <= len({task.node_id for task in wanted if task.node_id})
 
 
-def removal_order(service: Service, numbers: Iterable[int], node_ids: Collection[str]) -> list[int]:
+def removal_order(
+    service: Service, numbers: Iterable[int], node_ids: Collection[str], running: Collection[int]
+) -> list[int]:
     """For scaling down: the slots that were added last go first, so the original data stays in service. The members of
-    a replicated service all have that data, so those that have lost it go before them."""
+    a replicated service all have that data, so those that have lost it, or wait for their copy, go first.
+
+    Args:
+        running: the slots whose task has passed its health check.
+    """
     slots = service.slots
     order = sorted(numbers, key=lambda n: (n not in slots, slots[n].created_at if n in slots else 0, n), reverse=True)
     if is_replicated(service.spec.labels):
-        order.sort(key=lambda n: n in slots and not _has_lost_data(slots[n], node_ids))
+        order.sort(key=lambda n: n in slots and not _lacks_data(slots[n], node_ids, is_running=n in running))
     return order
 
 
-def _has_lost_data(slot: SlotStatus, node_ids: Collection[str]) -> bool:
-    return slot.home not in node_ids if slot.home else slot.empty_start is not None
+def _lacks_data(slot: SlotStatus, node_ids: Collection[str], *, is_running: bool) -> bool:
+    if slot.home and slot.home not in node_ids:
+        return True
+    return slot.empty_start is not None and not is_running
 
 
 def free_numbers(service: Service, taken: Collection[int]) -> Iterator[int]:

@@ -252,7 +252,8 @@ def _add_update_status(service: Service, plan: ServicePlan, update: UpdatePlan) 
 def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:
     """Slots with data go in the reverse order of their creation. Among other slots, a canary goes last."""
     if volume_policy(context.service.spec.labels):
-        numbers = homes.removal_order(context.service, (slot.number for slot in slots.values()), context.nodes)
+        running = {slot.number for slot in slots.values() if _is_running(slot)}
+        numbers = homes.removal_order(context.service, (slot.number for slot in slots.values()), context.nodes, running)
         return [slots[str(number)] for number in numbers]
     return sorted(_sort_for_removal(list(slots.values())), key=lambda slot: holds_canary(context, slot))
 

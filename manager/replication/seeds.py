@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.types.objects import Node, NodeState, Service, Task, TaskState
+from api.types.objects import Service, Task, TaskState
 from api.types.readiness import StartChecks
 from api.types.volumeidentity import EmptyStart
 from api.types.volumesets import VolumeSet
@@ -38,9 +38,7 @@ def find_empty_start(view: View, service: Service, number: int) -> EmptyStart | 
     others = {slot.empty_start.lost_set for slot in service.slots.values() if slot.empty_start and not slot.home}
     for volume_set in view.all(VolumeSet):
         if any(member.service == service.spec.name for member in volume_set.members):
-            node = view.get(Node, volume_set.node_id)
-            if node is None or node.status.state is not NodeState.READY:
-                others.add(volume_set.id)
+            others.add(volume_set.id)  # also if its node is ready: a host that has left stays so for some seconds
     return replace(start, other_sets=sorted(others - {"", start.lost_set}))
 
 

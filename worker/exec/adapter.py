@@ -315,7 +315,8 @@ class EngineAdapter:
             self._volumes.require_identities(task.volumes)
         if task.empty_start is not None:
             for mount in filter(is_local_volume, task.spec.container_spec.mounts):
-                await self._volumes.set_aside_replaced(mount.source, task.service_name, task.empty_start)
+                if not mount.read_only:  # the program could not fill it again
+                    await self._volumes.set_aside_replaced(mount.source, task.service_name, task.empty_start)
         self._unsure.add(task.id)
         async with self._volumes_of(task), self._networks_of(task):
             secret_paths = [

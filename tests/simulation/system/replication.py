@@ -464,13 +464,16 @@ async def a_member_does_not_take_the_volume_of_another_one_whose_host_joins_agai
 async def scaling_down_removes_the_lost_members_and_keeps_the_survivor(user):
     world = user.world
     await lose_two_members(user)
+    world.crashing_slots[NAME] = {"1", "2"}
+    await world.add_host("w4")
     await adopt_the_third_member(world)
+    await world.sleep(60)
     survivor = members(world)[3]
     await shoal(world, "scale", f"{NAME}=1")
     await world.sleep(60)
     assert members(world) == {3: survivor}
-    for name in ("w4", "w5"):
-        await world.add_host(name)
+    world.crashing_slots.clear()
+    await world.add_host("w5")
     await shoal(world, "scale", f"{NAME}=3")
     assert read_rows(world) == {1: "", 2: "", 3: "rows of 3"}
 

@@ -14,7 +14,7 @@ from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, TransferKind, VolumeSet
 from manager.data.homes import removal_order
 from manager.data.volumesets import find_placement, recovery_commands
-from manager.replication.seeds import with_seed
+from manager.replication.seeds import find_empty_start, with_seed
 from manager.volumes.replicated import find_set_to_give_up
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import manager
@@ -78,17 +78,18 @@ def test_the_advice_names_the_survivor_and_not_its_replacement():
     assert "--slot 3" in advice(swarm({1: "n1", 2: "gone", 3: "n3"}, [1, 3], slots=slots))
 
 
-@pytest.mark.parametrize(("policy", "expected"), [("replicated", [2, 1, 4, 3]), ("stay", [4, 3, 2, 1])])
+@pytest.mark.parametrize(("policy", "expected"), [("replicated", [3, 2, 1, 5, 4]), ("stay", [5, 4, 3, 2, 1])])
 def test_scaling_down_removes_lost_members_first_but_no_other_replica_with_lost_data(policy, expected):
     slots = {
         1: SlotStatus(empty_start=EmptyStart(since=5)),
         2: SlotStatus(home="gone"),
-        3: SlotStatus(home="n3"),
-        4: SlotStatus(home="n1", empty_start=EmptyStart(since=5)),
+        3: SlotStatus(home="n3", empty_start=EmptyStart(since=5)),
+        4: SlotStatus(home="n4", empty_start=EmptyStart(since=5)),
+        5: SlotStatus(home="n5"),
     }
-    service = make.service(4, slots=slots)
+    service = make.service(5, slots=slots)
     service = replace(service, spec=replace(service.spec, labels={"shoal.volumes": policy}))
-    assert removal_order(service, slots, {"n1", "n3"}) == expected
+    assert removal_order(service, slots, {"n3", "n4", "n5"}, running={4}) == expected
 
 
 @pytest.mark.parametrize(
@@ -104,3 +105,9 @@ def test_after_a_restore_the_tasks_of_the_other_members_start_empty():
     tasks = {slot: replace(make.task(service, slot), labels=service.spec.labels) for slot in (1, 2, 3)}
     starts = {slot: find_placement(view_of(service), task).task.empty_start for slot, task in tasks.items()}
     assert starts == {1: EmptyStart(since=5), 2: EmptyStart(since=5), 3: None}
+
+
+def test_a_replacement_spares_the_volumes_of_all_other_members():
+    view = swarm({2: "gone", 3: "n3"}, [3], slots={1: SlotStatus(empty_start=EmptyStart(since=5, lost_set="v1"))})
+    (service,) = view.all(Service)
+    assert find_empty_start(view, service, 1) == EmptyStart(since=5, lost_set="v1", other_sets=["v2", "v3"])
