@@ -24,7 +24,7 @@ from api.types.objects import Node, Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from manager.data import stranded
-from manager.data.places import SLOTS_MAX
+from manager.data.places import SLOTS_MAX, replicas_of
 from manager.data.replicas import allows_sharing, has_shared_node
 from manager.data.unprotected import with_left_volumes
 from manager.data.writers import nodes_of_replicas
@@ -192,7 +192,7 @@ def record_homes(
             newest[task.slot] = task
             if may_have_written(task):
                 started[task.slot] = task
-    present = {task.slot for task in tasks if task.desired_state < TaskState.REMOVE}
+    present = _find_present_slots(service, tasks)
     slots = dict(service.slots)
     for number, task in newest.items():
         slot = slots.get(number)
@@ -213,8 +213,24 @@ def record_homes(
     for number, slot in slots.items():
         if (number in present) == bool(slot.removed_at):
             volumes = [] if slot.removed_at else stranded.volumes_left_by(service, slots, number)
-            slots[number] = replace(slot, removed_at=0 if slot.removed_at else now, stranded_volumes=volumes)
+            # A lost member that is scaled away gives up its last copy, so that its host can take another member.
+            start = replace(slot.empty_start, lost_set="") if slot.empty_start is not None else None
+            removed_at = 0 if slot.removed_at else now
+            slots[number] = replace(slot, removed_at=removed_at, stranded_volumes=volumes, empty_start=start)
     return _with_sharing(service if slots == service.slots else replace(service, slots=slots), tasks)
+
+
+def _find_present_slots(service: Service, tasks: Sequence[Task]) -> set[int]:
+    """The slots that are not scaled away. Scaling down leaves the task of a lost member in the history, so an orphaned
+    task keeps a member's slot only while the service waits for its successor."""
+    kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
+    present = {task.slot for task in kept}
+    if not is_replicated(service.spec.labels):
+        return present
+    active = {task.slot for task in kept if task.status.state is not TaskState.ORPHANED}
+    if len(active) >= replicas_of(service.spec):
+        return active
+    return active | {number for number in present if not service.slots.get(number, SlotStatus()).removed_at}
 
 
 def _with_sharing(service: Service, tasks: Sequence[Task]) -> Service:
@@ -249,8 +265,13 @@ def removal_order(
     """
     slots = service.slots
     order = sorted(numbers, key=lambda n: (n not in slots, slots[n].created_at if n in slots else 0, n), reverse=True)
-    if is_replicated(service.spec.labels):
-        order.sort(key=lambda n: n in slots and not _lacks_data(slots[n], node_ids, is_running=n in running))
+    if not is_replicated(service.spec.labels):
+        return order
+    order.sort(key=lambda n: n in slots and not _lacks_data(slots[n], node_ids, is_running=n in running))
+    # Users expect the last members to go, so other members that are down go first only if none would be left running.
+    kept = order[max(len(order) - replicas_of(service.spec), 0) :]
+    if not any(number in running for number in kept):
+        order.sort(key=lambda n: n in running)
     return order
 
 

@@ -32,7 +32,11 @@ def with_seed(service: Service, seed: int, now: int) -> Service:
 def find_empty_start(view: View, service: Service, number: int) -> EmptyStart | None:
     """For the task of a member without a home. Its node may be a host that has just joined again with another member's
     data, before the leader has heard of that."""
-    start = service.slots[number].empty_start
+    own = service.slots[number]
+    start = own.empty_start
+    # The first members may find their data from an earlier swarm. One that is added later copies theirs.
+    if start is None and own.created_at > min(slot.created_at for slot in service.slots.values()):
+        start = EmptyStart(since=own.created_at)
     if start is None:
         return None
     others = {slot.empty_start.lost_set for slot in service.slots.values() if slot.empty_start and not slot.home}

@@ -182,7 +182,7 @@ class VolumeController:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
             if (lost := replicated.find_set_to_give_up(batch.view, operation.request)) is not None:
                 if not operation.dry_run:
-                    batch.put_state(replicated.without_member(batch.view, lost, batch.now, has_majority=False))
+                    batch.put_state(replicated.after_adoption(batch.view, lost, batch.now))
                     batch.delete(lost)
                 return after  # it is not stored, because a transfer would stop the member that has the data
             service = batch.view.service_named(operation.request.service)
@@ -266,7 +266,7 @@ def plan(
         return now
     for stored in sets:
         if replicated.is_replaceable(view, stored, now):
-            batch.put_state(replicated.without_member(view, stored, now, has_majority=True))
+            batch.put_state(replicated.without_member(view, stored, now))
             batch.delete(stored)
             return now
         if identity.current_inventory(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):

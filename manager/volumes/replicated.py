@@ -7,6 +7,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.types.labelstate import SlotStatus
 from api.types.levels import ADOPT_SURVIVOR_LEVEL, Need
 from api.types.objects import Node, Service
 from api.types.volumeidentity import EmptyStart
@@ -57,21 +58,34 @@ def find_set_to_give_up(view: View, request: TransferRequest) -> VolumeSet | Non
     return lost[0]
 
 
-def without_member(view: View, volume_set: VolumeSet, now: int, *, has_majority: bool) -> Service:
+def without_member(view: View, volume_set: VolumeSet, now: int) -> Service:
     """Returns the service after the loss of a replaceable set. Snapshots of that volume no longer count as the
-    service's data, so a backup is due at once.
-
-    Args:
-        has_majority: the other members then bring the lost copy up to date if its host joins again. Otherwise the user
-            has chosen a survivor's data, which that copy could outvote.
-    """
+    service's data, so a backup is due at once."""
     (service,) = without_homes(view, volume_set, now) or [service for service, _ in services_of(view, volume_set)]
     slots = dict(service.slots)
     for _, number in services_of(view, volume_set):
         if (slot := slots.get(number)) is not None:
             backup = replace(slot.backup, started_at=0) if slot.backup is not None else None
-            start = EmptyStart(since=now, lost_set=volume_set.id if has_majority else "")
+            start = EmptyStart(since=now, lost_set=volume_set.id if _may_continue(slot, volume_set) else "")
             slots[number] = replace(slot, backup=backup, empty_start=start)
+    return replace(service, slots=slots)
+
+
+def _may_continue(slot: SlotStatus, lost: VolumeSet) -> bool:
+    """Whether the member may use its last copy if its host joins again. The majority then brings it up to date. But
+    several copies from before an adoption, or of members that were scaled away, could outvote the current data."""
+    is_superseded = slot.empty_start is not None and slot.empty_start.since > lost.epoch
+    return not is_superseded and not slot.removed_at
+
+
+def after_adoption(view: View, given_up: VolumeSet, now: int) -> Service:
+    """Returns the service after the user has chosen a survivor's data. That supersedes the copies of all lost members,
+    although only one of them is replaced now."""
+    service = without_member(view, given_up, now)
+    slots = {
+        number: slot if view.get(Node, slot.home) is not None else replace(slot, empty_start=EmptyStart(since=now))
+        for number, slot in service.slots.items()
+    }
     return replace(service, slots=slots)
 
 

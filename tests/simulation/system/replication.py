@@ -412,8 +412,8 @@ async def a_host_that_joins_again_keeps_only_the_last_copy_of_its_member(user):
     assert ".old-member-" in await shoal(world, "volume", "ls")
 
 
-async def lose_two_members(user):
-    """Returns the hosts of the slots 1 and 2, which were workers. No node is free."""
+async def start_on_three_workers(user):
+    """No node is free."""
     world = user.world
     for name in ("w2", "w3"):
         await world.add_host(name)
@@ -421,6 +421,12 @@ async def lose_two_members(user):
         await world.docker("node", "update", "--availability", "pause", name)
     await start_with(user, WEB, MEMBERS)
     write_rows(world, "rows")
+
+
+async def lose_two_members(user):
+    """Returns the hosts of the slots 1 and 2."""
+    world = user.world
+    await start_on_three_workers(user)
     lost = {slot: members(world)[slot].host for slot in (1, 2)}
     user.power_off(lost[2])
     await remove_host(user, lost[1])
@@ -444,7 +450,8 @@ async def a_member_that_an_adoption_has_given_up_starts_empty_on_its_own_host(us
     await join_again(world, lost[slot])
     assert sorted(read_rows(world).values()) == ["", "rows of 3"]
     assert read_all_rows(lost[slot]) == {f"rows of {slot}"}
-    await world.add_host("w4")
+    await join_again(world, lost[3 - slot])
+    assert read_rows(world) == {1: "", 2: "", 3: "rows of 3"}
 
 
 @case
@@ -476,6 +483,54 @@ async def scaling_down_removes_the_lost_members_and_keeps_the_survivor(user):
     await world.add_host("w5")
     await shoal(world, "scale", f"{NAME}=3")
     assert read_rows(world) == {1: "", 2: "", 3: "rows of 3"}
+
+
+@case
+async def scaling_down_keeps_the_survivor_while_the_other_hosts_stay_down(user):
+    world = user.world
+    await start_on_three_workers(user)
+    survivor, lost = members(world)[3], [members(world)[slot].host for slot in (1, 2)]
+    for host in lost:
+        user.power_off(host)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await shoal(world, "scale", f"{NAME}=1")
+    await world.sleep(60)
+    assert members(world) == {3: survivor}
+
+    for host in lost:
+        await shoal(world, "node", "remove", host.name, "--force", "--yes")
+        del user.faults[f"power {host.name}"], world.hosts[host.name]
+    await world.sleep(10)
+    for host in lost:
+        await join_again(world, host)
+    await shoal(world, "scale", f"{NAME}=3")
+    assert sorted(read_rows(world).values()) == ["", "", "rows of 3"]
+
+
+@case
+async def a_replacement_takes_the_host_of_a_lost_member_that_was_scaled_away(user):
+    world = user.world
+    await start_on_three_workers(user)
+    reused = members(world)[3].host
+    await remove_host(user, reused)
+    await shoal(world, "scale", f"{NAME}=2")
+    await join_again(world, reused)
+    await remove_host(user, members(world)[2].host)
+    await world.sleep(60)
+    assert read_rows(world) == {1: "rows of 1", 2: ""}
+    assert read_all_rows(reused) == {"rows of 3"}
+
+
+@case
+async def an_added_member_starts_empty_on_the_host_of_an_earlier_one(user):
+    world = user.world
+    slot = await start_with_a_member_on_the_worker(user)
+    reused = world.hosts["w1"]
+    await remove_host(user, reused)
+    await join_again(world, reused)
+    await shoal(world, "scale", f"{NAME}=4")
+    assert read_rows(world)[4] == ""
+    assert read_all_rows(reused) == {f"rows of {slot}"}
 
 
 # --- backups ----------------------------------------------------------------------------------------------------------

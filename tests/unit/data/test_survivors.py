@@ -111,3 +111,10 @@ def test_a_replacement_spares_the_volumes_of_all_other_members():
     view = swarm({2: "gone", 3: "n3"}, [3], slots={1: SlotStatus(empty_start=EmptyStart(since=5, lost_set="v1"))})
     (service,) = view.all(Service)
     assert find_empty_start(view, service, 1) == EmptyStart(since=5, lost_set="v1", other_sets=["v2", "v3"])
+
+
+@pytest.mark.parametrize(("replicas", "running", "kept"), [(1, {3}, [3]), (2, {2, 3}, [2, 1]), (1, set(), [1])])
+def test_scaling_down_keeps_the_first_members_unless_none_of_them_runs(replicas, running, kept):
+    slots = {slot: SlotStatus(home="n1") for slot in (1, 2, 3)}
+    (service,) = swarm({}, [], slots=slots, replicas=replicas).all(Service)
+    assert removal_order(service, slots, {"n1"}, running)[-replicas:] == kept
