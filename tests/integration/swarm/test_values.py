@@ -340,6 +340,15 @@ secrets: {{npm: {{file: npm.txt}}}}
 DOCKERFILE = "FROM busybox\nARG FLAVOR\nRUN --mount=type=secret,id=npm cp /run/secrets/npm /npm\nCOPY page /page\n"
 
 
+def test_a_stack_gets_the_image_of_another_with_its_own_values(ann):
+    ann.commit({"compose.yaml": BUILT, "Dockerfile": DOCKERFILE, "page": "tested"})
+    ann.write({".env": "STAGE=production\n", ".env.staging": "STAGE=staging\n", "npm.txt": "token"})
+    ann.deploy("shop-staging", "--env-file=.env.staging")
+    ann.commit({"page": "untested"})
+    ann.deploy("shop", "--images-from=shop-staging")
+    assert (ann.read("web", "/page"), ann.variables("web")["STAGE"]) == (b"tested", "production")
+
+
 def test_staging_is_promoted_exactly_and_a_plan_names_the_commits_that_it_takes_away(ann):
     ann.commit({"compose.yaml": BUILT, "Dockerfile": DOCKERFILE, "page": "1"})
     ann.write({".env": "STAGE=production\n", ".env.staging": "STAGE=staging\n", "npm.txt": "token"})
