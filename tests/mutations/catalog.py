@@ -390,7 +390,7 @@ MUTATIONS = (
         old="if task.empty_start is not None:",
         new="if False:",
         loses="a survivor's writes, which members with outdated data outvote",
-        test="tests/simulation/system/test_replication.py::test_replicated_service_scenario"
+        test="tests/simulation/system/test_replication.py::test_scenario_with_lost_members"
         "[a_member_that_an_adoption_has_given_up_starts_empty_on_its_own_host]",
         fails_with='== ["", "rows of 3"]',
     ),

@@ -13,7 +13,9 @@ from api.errors import NotFound
 from api.types.assets import AssetImage
 from api.types.container import TASK_ID_LABEL
 from api.types.objects import NetworkAttachment, Task
-from api.types.swarm import ContainerSpec, PinnedImage, TaskSpec
+from api.types.swarm import ContainerSpec, Mount, PinnedImage, TaskSpec
+from api.types.volumeidentity import EmptyStart
+from worker.engine.interfaces import Volumes
 from worker.exec.adapter import ContainerApi, EngineAdapter, NetworkApi
 from worker.exec.images import ImageApi, TaskImages
 
@@ -57,6 +59,22 @@ async def test_the_dns_process_starts_before_the_pull_if_the_task_needs_it(
     with pytest.raises(NotFound, match="no such image"):
         await EngineAdapter(unused, unused, unused, networks, unused).prepare(task)
     assert networks.expect_dns.called == attached
+
+
+async def test_an_empty_start_spares_read_only_volumes() -> None:
+    containers, images, networks, volumes = (
+        create_autospec(interface, instance=True) for interface in (ContainerApi, ImageApi, NetworkApi, Volumes)
+    )
+    images.ensure_pinned.return_value = "sha256:app"
+    mounts = [
+        Mount(type="volume", source="data", target="/data"),
+        Mount(type="volume", source="keys", target="/keys", read_only=True),
+    ]
+    container_spec = ContainerSpec(image="app", mounts=mounts)
+    spec = TaskSpec(container_spec=container_spec, pinned_image=PinnedImage(id="sha256:app"))
+    task = Task(id="t1", service_id="s1", spec=spec, empty_start=EmptyStart(since=5))
+    await EngineAdapter(containers, images, volumes, networks, cast(Any, None)).prepare(task)
+    assert [call.args[0] for call in volumes.set_aside_replaced.call_args_list] == ["data"]
 
 
 class Starts:

@@ -1,4 +1,4 @@
-"""The pure rules for `shoal.volumes=replicated`. tests/simulation/system/replication.py has the whole sequences."""
+"""The pure rules for `shoal.volumes=replicated`. tests/simulation/system/test_replication.py has whole sequences."""
 
 from __future__ import annotations
 
