@@ -44,6 +44,7 @@ class EmptyStart(Record, frozen=True, kw_only=True):
     program that started on what is left there would take that for its data."""
 
     since: int
+    """0 for one of the first members, which sets nothing aside."""
     lost_set: str = ""
     """The set that the member had. It may continue with that copy, if its host joins again."""
     other_sets: list[str] = []

@@ -37,13 +37,16 @@ def find_empty_start(view: View, service: Service, number: int) -> EmptyStart | 
     # The first members may find their data from an earlier swarm. One that is added later copies theirs.
     if start is None and own.created_at > min(slot.created_at for slot in service.slots.values()):
         start = EmptyStart(since=own.created_at)
-    if start is None:
-        return None
     others = {slot.empty_start.lost_set for slot in service.slots.values() if slot.empty_start and not slot.home}
     for volume_set in view.all(VolumeSet):
-        if any(member.service == service.spec.name for member in volume_set.members):
+        numbers = {member.slot for member in volume_set.members if member.service == service.spec.name}
+        numbers.discard(number)
+        # A first member may continue with the data of a slot that the service no longer has.
+        if numbers and (start is not None or not numbers.isdisjoint(service.slots)):
             others.add(volume_set.id)  # also if its node is ready: a host that has left stays so for some seconds
-    return replace(start, other_sets=sorted(others - {"", start.lost_set}))
+    start = start or EmptyStart(since=0)
+    other_sets = sorted(others - {"", start.lost_set})
+    return replace(start, other_sets=other_sets) if start.since or other_sets else None
 
 
 def explain_wait(view: View, service: Service, task: Task) -> str:

@@ -113,6 +113,15 @@ def test_a_replacement_spares_the_volumes_of_all_other_members():
     assert find_empty_start(view, service, 1) == EmptyStart(since=5, lost_set="v1", other_sets=["v2", "v3"])
 
 
+@pytest.mark.parametrize(
+    ("homes", "expected"), [({}, None), ({4: "n1"}, None), ({2: "gone"}, EmptyStart(since=0, other_sets=["v2"]))]
+)
+def test_a_first_member_that_gets_its_node_late_spares_the_volumes_of_the_others(homes, expected):
+    view = swarm(homes, [])
+    (service,) = view.all(Service)
+    assert find_empty_start(view, service, 1) == expected
+
+
 @pytest.mark.parametrize(("replicas", "running", "kept"), [(1, {3}, [3]), (2, {2, 3}, [2, 1]), (1, set(), [1])])
 def test_scaling_down_keeps_the_first_members_unless_none_of_them_runs(replicas, running, kept):
     slots = {slot: SlotStatus(home="n1") for slot in (1, 2, 3)}

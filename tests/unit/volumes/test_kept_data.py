@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from api.types.volumeidentity import OLD_COPY_LABEL, Claim
+from api.errors import Conflict
+from api.types.volumeidentity import OLD_COPY_LABEL, Claim, EmptyStart
 from api.types.volumeorders import SetAsideOrder
 from api.types.volumepeers import VolumeInfo
+from api.types.volumesets import Member
 from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Records
 from worker.engine.volumes.model import VolumeRecord
@@ -41,6 +43,16 @@ async def test_a_standby_copy_that_no_order_names_becomes_a_volume(store):
     await copies.mark_complete(copy_id, Complete(side="a", volumes=[VolumeInfo(name="data")]))
     await copies.retire_unused(copy_id)
     assert [(store.data(record.name) / "rows").read_text() for record in store.all()] == ["the last rows"]
+
+
+@pytest.mark.parametrize("epoch", [4, 6], ids=["before its adoption", "after its adoption"])
+async def test_no_member_starts_on_the_volume_of_another_one_whose_host_has_joined_again(store, epoch):
+    await store.ensure("data", "", {}, {})
+    (record,) = store.all()
+    await store.set_claim(record, Claim(set_id="other", members=[Member(service="db", slot=1)], epoch=epoch))
+    with pytest.raises(Conflict, match="has the data of another member"):
+        await store.set_aside_replaced("data", "db", EmptyStart(since=5, other_sets=["other"]))
+    assert [record.name for record in store.all()] == ["data"]
 
 
 def test_an_outdated_order_does_not_set_the_current_volume_aside():

@@ -339,12 +339,16 @@ class VolumeStore:
     async def set_aside_replaced(self, name: str, service: str, start: EmptyStart) -> None:
         """See `interfaces.Volumes.set_aside_replaced`."""
         record = self._volumes.get(name)
-        if record is None or record.claim is None or not start.replaces(record.claim):
+        if record is None or record.claim is None:
             return
-        if not any(member.service == service for member in record.claim.members):
-            return
+        # Whatever its epoch: that grows when the other member adopts the volume again, just after its host has joined.
         if record.claim.set_id in start.other_sets:
-            raise Conflict(f"volume {name} on node {socket.gethostname()} has the data of another member")
+            raise Conflict(
+                f"volume {name} on node {socket.gethostname()} has the data of another member, so this one needs "
+                "another node"
+            )
+        if not start.replaces(record.claim) or not any(member.service == service for member in record.claim.members):
+            return
         self.check_mount(record)  # the leader may have ordered a rename too
         old = VolumeRecord(
             # Such an order can also arrive later, and must then not find a volume with the name that it gives.
