@@ -134,7 +134,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     seed: int = 0
     """The slot that a restore has given the data of a replicated service. This one starts empty."""
     empty_start: EmptyStart | None = None
-    """Of a replicated service's member. Its tasks get it while the slot has no home."""
+    """Of a replicated service's member, until it serves. Its tasks get it while the slot has no home."""
     always_stays: bool = msgspec.field(name="always_pinned", default=False)
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
     has_shared_node: bool = False

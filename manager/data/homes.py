@@ -209,6 +209,8 @@ def record_homes(
                 if home and any(node.id == slot.home and not node.is_outdated for node in nodes):
                     slot = with_left_volumes(service, number, slot, home)
                 slot = replace(slot, home=home, home_since=last.meta.created_at)
+        if slot.empty_start is not None and _serves_at_home(task, slot, nodes):
+            slot = replace(slot, empty_start=None)  # it has its copy, and is a member like the others
         slots[number] = slot
     for number, slot in slots.items():
         if (number in present) == bool(slot.removed_at):
@@ -218,6 +220,12 @@ def record_homes(
             removed_at = 0 if slot.removed_at else now
             slots[number] = replace(slot, removed_at=removed_at, stranded_volumes=volumes, empty_start=start)
     return _with_sharing(service if slots == service.slots else replace(service, slots=slots), tasks)
+
+
+def _serves_at_home(task: Task, slot: SlotStatus, nodes: Collection[Node]) -> bool:
+    """The task of a removed node may still have the state `RUNNING`."""
+    is_running = task.wanted and task.status.state is TaskState.RUNNING
+    return is_running and task.node_id == slot.home and any(node.id == slot.home for node in nodes)
 
 
 def _find_present_slots(service: Service, tasks: Sequence[Task]) -> set[int]:

@@ -44,9 +44,11 @@ def location_of(view: View, labels: Mapping[str, str]) -> DataLocation | None:
 
 def location_of_slot(view: View, labels: Mapping[str, str], slot: int) -> DataLocation | None:
     location = location_of(view, labels)
-    if location is None or not (location.shared or slot == 1):
+    if location is None:
         return None
-    return location
+    # Members of a replicated service never share a volume, also if a deployment has found only one.
+    binds_all_slots = location.shared and not is_replicated(labels)
+    return location if binds_all_slots or slot == 1 else None
 
 
 def with_present_constraints(view: View, earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:

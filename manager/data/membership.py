@@ -115,6 +115,8 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
         service = view.service_named(member.service)
         if volume_set.transfer is not None:
             return True
+        if _is_taken_over(view, volume_set, member):
+            return False
         if service is None:
             return not volume_set.stays or bool(volume_set.identities)
         shares = not set(slot_volumes(view, service, member.slot)).isdisjoint(volume_set.volumes)
@@ -127,6 +129,18 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
 
     members = list(filter(stays, volume_set.members))
     return volume_set if members == volume_set.members else replace(volume_set, members=members)
+
+
+def _is_taken_over(view: View, volume_set: VolumeSet, member: Member) -> bool:
+    """A replicated service that is renamed or created again may continue with the data of a slot that it does not have.
+    If that slot kept the set, it would run on the same volume after scaling up."""
+    service = view.service_named(member.service)
+    if service is not None and member.slot in service.slots:
+        return False
+    return any(
+        is_replicated(user.spec.labels) and number in user.slots and number != member.slot
+        for user, number in services_of(view, volume_set)
+    )
 
 
 def _add_members(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[str]) -> VolumeSet:

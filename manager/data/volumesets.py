@@ -35,6 +35,8 @@ def find_set(
         # A member has the set's node as its home, so a replica that must not share the volume cannot become one.
         forbidden = forbidden_nodes(view, service, slot)
         sharing = [volume_set for volume_set in sharing if volume_set.node_id not in forbidden]
+        if is_replicated(service.spec.labels):
+            sharing = [volume_set for volume_set in sharing if not _awaits_other_slot(volume_set, service, slot)]
     location = location_of_slot(view, service.spec.labels, slot)
     if not home and location is not None and not _has_adopted_volume(service, slot):
         home = location.node_id
@@ -42,6 +44,12 @@ def find_set(
         return next((volume_set for volume_set in sharing if volume_set.node_id == home), None)
     newest_first = sorted(sharing, key=lambda volume_set: volume_set.epoch, reverse=True)
     return next((volume_set for volume_set in newest_first if _may_join(view, volume_set, service, slot)), None)
+
+
+def _awaits_other_slot(volume_set: VolumeSet, service: Service, slot: int) -> bool:
+    """The members of a renamed service are placed together, before the sets show which of them has taken which one."""
+    numbers = {member.slot for member in volume_set.members}
+    return slot not in numbers and not numbers.isdisjoint(service.slots)
 
 
 def _has_adopted_volume(service: Service, slot: int) -> bool:

@@ -211,6 +211,7 @@ class Copies:
         """Sets that only a node remembers: after `shoal restore`, or after it has left and joined again."""
         view = self._view
         known = {member for other in view.all(VolumeSet) for member in other.members}
+        old_copies = {old.id for other in view.all(VolumeSet) for old in other.old_copies}
         sets: dict[str, VolumeSet] = {}
         for member, claimed in self._claimed.items():
             node_id, _, claim = max(claimed, key=lambda entry: entry[2].epoch)
@@ -221,6 +222,7 @@ class Copies:
                 member in known
                 or not valid
                 or view.get(VolumeSet, claim.set_id)
+                or deleted_set_copy_id(claim.set_id) in old_copies  # its node has yet to set it aside
                 or not _may_use_volumes(view, member, node_id, names, claim)
             ):
                 continue
@@ -235,6 +237,11 @@ class Copies:
                 identities={name: volumes[name].identity for name in names},
             )
         return [*sets.values()]
+
+
+def deleted_set_copy_id(set_id: str) -> str:
+    """The ID of the old copy that the volumes of a replicated service's member become when their set is deleted."""
+    return f"{set_id}-old"
 
 
 def _may_use_volumes(view: View, member: Member, node_id: str, names: Sequence[str], claim: Claim) -> bool:

@@ -269,6 +269,12 @@ def plan(
             batch.put_state(replicated.without_member(view, stored, now))
             batch.delete(stored)
             return now
+        if (outdated := replicated.plan_outdated_member(view, stored, now)) is not None:
+            service, remaining = outdated
+            batch.put_state(service)
+            batch.put(remaining)
+            batch.delete(stored)
+            return now
         if identity.current_inventory(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):
             for service in membership.without_homes(view, stored, now):
                 batch.put_state(service)

@@ -22,6 +22,7 @@ from manager.data.volumesets import describe_wait_for_members, find_removed_memb
 from manager.labels.definitions import is_replicated
 from manager.replication import members, seeds
 from manager.store.view import View
+from manager.volumes.identity import deleted_set_copy_id
 
 
 def is_replaceable(view: View, volume_set: VolumeSet, now: int) -> bool:
@@ -89,6 +90,47 @@ def after_adoption(view: View, given_up: VolumeSet, now: int) -> Service:
     return replace(service, slots=slots)
 
 
+def plan_outdated_member(view: View, volume_set: VolumeSet, now: int) -> tuple[Service, VolumeSet] | None:
+    """For a member that was scaled away while one with a higher number serves. A renamed or newly deployed service
+    begins with the lowest numbers, and would take that outdated data for its own, so it is set aside.
+
+    Returns:
+        The service, and a remaining member's set, which keeps the record of the old copy. None for any other set.
+    """
+    users = list(services_of(view, volume_set))
+    if len(users) != 1 or volume_set.transfer is not None:
+        return None
+    ((service, number),) = users
+    if not is_replicated(service.spec.labels) or number not in service.slots or not service.slots[number].removed_at:
+        return None
+    present = [other for other, slot in service.slots.items() if not slot.removed_at]
+    is_scaling = len(present) != replicas_of(service.spec)
+    if is_scaling or number > max(present, default=0):
+        return None
+    # Until the remaining members serve, this copy may be the best one.
+    if not members.has_majority(service, view.tasks_of_service(service.id), view.by_id(Node), now):
+        return None
+    if any(may_run(task) and not task.unreachable for task in view.tasks_of_slot(service.id, number)):
+        return None
+    remaining = next(iter(find_surviving_members(view, service).values()), None)
+    if remaining is None:
+        return None
+    old_copies = [*remaining.old_copies, *_as_old_copies(volume_set, now)]
+    return without_member(view, volume_set, now), replace(remaining, old_copies=old_copies)
+
+
+def _as_old_copies(deleted: VolumeSet, generation: int) -> list[OldCopy]:
+    """Returns what another set has to record, so that the nodes set this one's volumes aside and keep them."""
+    old = OldCopy(
+        id=deleted_set_copy_id(deleted.id),
+        kind=OldCopyKind.REPLACED,
+        node_id=deleted.node_id,
+        volumes=deleted.volumes,
+        generation=max(generation, deleted.epoch + 1),
+    )
+    return [*deleted.old_copies, old]
+
+
 class Restore(NamedTuple):
     """The changes that go with the restore of one member."""
 
@@ -148,15 +190,7 @@ def plan_restore(view: View, service: Service, seed: int, volume_set: VolumeSet,
         if other.transfer is not None or len(list(services_of(view, other))) > 1:
             raise Conflict(f"volume {', '.join(other.volumes)} of another member is in use; see shoal volume ls")
         removed.append(other)
-        generation = max(volume_set.transfer.generation, other.epoch + 1)
-        old = OldCopy(
-            id=f"{other.id}-old",
-            kind=OldCopyKind.REPLACED,
-            node_id=other.node_id,
-            volumes=other.volumes,
-            generation=generation,
-        )
-        old_copies += [*other.old_copies, old]
+        old_copies += _as_old_copies(other, volume_set.transfer.generation)
     for number in service.slots.keys() - {seed}:
         service = with_home(service, number, "", view.tasks_of_slot(service.id, number), now)
     return Restore(replace(volume_set, old_copies=old_copies), seeds.with_seed(service, seed, now), removed)

@@ -394,4 +394,24 @@ MUTATIONS = (
         "[a_member_that_an_adoption_has_given_up_starts_empty_on_its_own_host]",
         fails_with='== ["", "rows of 3"]',
     ),
+    Mutation(
+        name="members-share-the-only-volume",
+        file="manager/data/locations.py",
+        old="location.shared and not is_replicated(labels)",
+        new="location.shared",
+        loses="a database whose files several members write to",
+        test="tests/simulation/system/test_replication.py::test_replicated_service_scenario"
+        "[a_single_replica_is_renamed_and_gets_members_at_once]",
+        fails_with="one writer",
+    ),
+    Mutation(
+        name="a-scaled-away-member-stays-the-first",
+        file="manager/volumes/replicated.py",
+        old="if is_scaling or number > max(present, default=0):",
+        new="if True:",
+        loses="the writes since scaling down, when the service is deployed again",
+        test="tests/simulation/system/test_replication.py::test_scenario_with_lost_members"
+        "[a_removed_service_returns_with_the_member_that_has_remained]",
+        fails_with='== ["later rows of 3"]',
+    ),
 )

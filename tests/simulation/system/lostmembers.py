@@ -18,6 +18,7 @@ from tests.simulation.system.membersteps import (
     members,
     read_rows,
     remove_worker,
+    rows_path,
     shoal,
     start_with_a_member_on_the_worker,
     write_rows,
@@ -145,6 +146,8 @@ async def a_host_that_joins_again_keeps_only_the_last_copy_of_its_member(user):
     worker = world.hosts["w1"]
     await remove_host(user, worker)
     await join_again(world, worker)
+    await remove_host(user, worker)
+    await join_again(world, worker)
     assert read_rows(world) == {number: f"rows of {number}" for number in (1, 2, 3)}
 
     await remove_host(user, worker)
@@ -251,6 +254,100 @@ async def scaling_down_keeps_the_survivor_while_the_other_hosts_stay_down(user):
         await join_again(world, host)
     await shoal(world, "scale", f"{NAME}=3")
     assert sorted(read_rows(world).values()) == ["", "", "rows of 3"]
+
+
+@case
+async def scaling_down_keeps_a_survivor_that_was_a_replacement_and_does_not_serve(user):
+    world = user.world
+    await start_on_three_workers(user)
+    await remove_host(user, members(world)[1].host)
+    await world.add_host("w4")
+    await world.sleep(120)
+    write_rows(world, "later rows")
+    for slot in (2, 3):
+        user.power_off(members(world)[slot].host)
+    break_member(world, 1)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await world.docker("service", "scale", "--detach", f"{NAME}=1")
+    await world.sleep(10)
+    world.crashing_slots.clear()
+    await world.sleep(200)
+    assert read_rows(world) == {1: "later rows of 1"}
+
+
+async def keep_only_the_third_member(user):
+    """Returns the hosts of the others, which are down."""
+    world = user.world
+    await start_on_three_workers(user)
+    lost = [members(world)[slot].host for slot in (1, 2)]
+    for host in lost:
+        user.power_off(host)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await shoal(world, "scale", f"{NAME}=1")
+    await world.sleep(60)
+    write_rows(world, "later rows")
+    return lost
+
+
+async def start_hosts(user, hosts):
+    for host in hosts:
+        await user.end_fault(f"power {host.name}")
+    await user.world.sleep(90)
+
+
+@case
+async def a_renamed_service_continues_with_the_member_that_has_remained(user):
+    world, single = user.world, replace(MEMBERS, replicas=1)
+    lost = await keep_only_the_third_member(user)
+    await start_hosts(user, lost)
+    await deploy(user, WEB, single)
+    renamed = replace(single, name="store")
+    await deploy(user, WEB, renamed, options=["--prune"])
+    (container,) = world.containers(renamed.full_name)
+    assert rows_path(container).read_text() == "later rows of 3"
+    await shoal(world, "scale", f"{renamed.full_name}=3")
+    assert len({container.host.name for container in world.containers(renamed.full_name)}) == 3
+    assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
+
+
+@case
+async def a_rename_with_more_members_gives_the_remaining_volume_to_one_of_them(user):
+    world, renamed = user.world, replace(MEMBERS, name="store")
+    await start_hosts(user, await keep_only_the_third_member(user))
+    await deploy(user, WEB, renamed, options=["--prune"])
+    containers = world.containers(renamed.full_name)
+    assert len({container.host.name for container in containers}) == 3
+    assert [int(container.slot) for container in containers if rows_path(container).exists()] == [3]
+
+
+@case
+async def a_removed_service_returns_with_the_member_that_has_remained(user):
+    world = user.world
+    lost = await keep_only_the_third_member(user)
+    await shoal(world, "rm", "shop")
+    await start_hosts(user, lost)
+    await deploy(user, WEB, replace(MEMBERS, replicas=1))
+    assert list(read_rows(world).values()) == ["later rows of 3"]
+    await shoal(world, "scale", f"{NAME}=3")
+    assert sorted(read_rows(world).values()) == ["", "", "later rows of 3"]
+    assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
+
+
+@case
+async def members_that_were_passed_over_start_empty_and_others_return_with_their_data(user):
+    world = user.world
+    lost = await keep_only_the_third_member(user)
+    await shoal(world, "scale", f"{NAME}=0")
+    await world.docker("service", "scale", "--detach", f"{NAME}=3")
+    await start_hosts(user, lost)
+    assert read_rows(world) == {1: "", 2: "", 3: "later rows of 3"}
+    assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
+
+    write_rows(world, "last rows")
+    for count in (1, 0, 2, 3):
+        await shoal(world, "scale", f"{NAME}={count}")
+        await world.sleep(30)
+    assert read_rows(world) == {slot: f"last rows of {slot}" for slot in (1, 2, 3)}
 
 
 @case

@@ -59,8 +59,9 @@ class Observer(logging.Handler):
         logging.getLogger(__name__).info("started: %s %s", container, container.data_volume)
         if container.role != "job":
             self.changed_s = self._world.now_s
-        if container.role == "db":
+        if container.role == "db" or (container.role == "member" and container.data_volume):
             self._check_one_writer(container)
+        if container.role == "db":
             self._check_data_stays(container)
 
     def exited(self, container):
@@ -86,7 +87,8 @@ class Observer(logging.Handler):
     def _check_one_writer(self, container):
         """No Compose file of the workload lets a database share its volume."""
         for other in container.host.containers.running():
-            shares = other is not container and other.role == "db" and other.data_volume == container.data_volume
+            is_peer = other is not container and other.role == container.role
+            shares = is_peer and other.data_volume == container.data_volume
             text = f"{container} starts on volume {container.data_volume} while {other} still writes to it"
             self.require(not shares, "one writer", text)
         for other in self._world.containers(container.service):

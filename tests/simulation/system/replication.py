@@ -3,6 +3,7 @@ process of its own."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 import sys
@@ -222,6 +223,40 @@ async def a_renamed_service_keeps_the_data_of_all_members(user):
     assert rows == {slot: f"rows of {slot}" for slot in (1, 2, 3)}
 
 
+async def grow_from_one_volume(user, service):
+    """Deploys the service in place of a single replica. Only one member gets that volume, and starts first."""
+    world = user.world
+    first_started = []
+
+    async def watch():
+        while not first_started:
+            first_started.extend(int(container.slot) for container in world.containers(service.full_name))
+            await asyncio.sleep(0.1)
+
+    watcher = world.user.spawn(watch())
+    await deploy(user, WEB, service, options=["--prune"])
+    watcher.cancel()
+    containers = world.containers(service.full_name)
+    assert len({container.host.name for container in containers}) == 3
+    with_rows = [int(container.slot) for container in containers if rows_path(container).exists()]
+    assert with_rows == first_started == [1], (with_rows, first_started)
+
+
+@case
+async def a_single_replica_is_renamed_and_gets_members_at_once(user):
+    await start_with(user, WEB, replace(MEMBERS, replicas=1, replicated=False))
+    write_rows(user.world, "rows")
+    await grow_from_one_volume(user, replace(MEMBERS, name="store"))
+
+
+@case
+async def a_single_replica_is_removed_and_returns_with_members(user):
+    await start_with(user, WEB, replace(MEMBERS, replicas=1, replicated=False))
+    write_rows(user.world, "rows")
+    await shoal(user.world, "rm", "shop")
+    await grow_from_one_volume(user, MEMBERS)
+
+
 # --- backups ----------------------------------------------------------------------------------------------------------
 
 
@@ -271,6 +306,25 @@ async def a_restore_fills_one_member_and_sets_the_others_aside(user):
     paths = [host.volume_path(name) / "rows" for host in world.hosts.values() for name in host.volume_names()]
     kept = {path.read_text() for path in paths if path.exists()}
     assert kept >= {f"late rows of {slot}" for slot in (1, 2, 3)}, kept
+
+
+@case
+async def a_restore_also_sets_aside_the_members_from_before_a_removal(user):
+    world = user.world
+    await world.add_host("w2")
+    await start_with(user, WEB, replace(BACKED_UP, replicas=5))
+    await world.sleep(30)
+    await shoal(world, "rm", "shop")
+    await deploy(user, WEB, BACKED_UP)
+    write_rows(world, "rows")
+    await world.docker("service", "update", "--detach", "--label-add", "shoal.backup=@yearly", NAME)
+    await world.sleep(20)
+    await shoal(world, "volume", "backup", NAME, "--slot=1")
+    await shoal(world, "scale", f"{NAME}=0")
+    await shoal(world, "volume", "restore", NAME, "--replace", "--slot=1")
+    for count in (3, 5):
+        await shoal(world, "scale", f"{NAME}={count}")
+    assert read_rows(world) == {1: "rows of 1", 2: "", 3: "", 4: "", 5: ""}
 
 
 async def back_up_the_member_on_the_worker(user):
