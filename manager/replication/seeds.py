@@ -61,7 +61,10 @@ def explain_wait(view: View, service: Service, task: Task) -> str:
         may_replicate = len(holders) > 1 or specs_equal(other.spec, service.spec.task_template)
         if other.wanted and other.slot in holders and may_replicate and _has_program_started(other):
             return ""
-    return f"waiting for the start of replica {min(holders)}, which has the data"
+    reason = f"waiting for the start of replica {min(holders)}, which has the data"
+    if holders.isdisjoint(service.slots):  # the service was created again with fewer replicas
+        return f"{reason}. Run shoal scale {service.spec.name}={min(holders)}"
+    return reason
 
 
 def _find_slots_with_data(view: View, service: Service) -> set[int]:

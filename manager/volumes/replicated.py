@@ -91,8 +91,8 @@ def after_adoption(view: View, given_up: VolumeSet, now: int) -> Service:
 
 
 def plan_outdated_member(view: View, volume_set: VolumeSet, now: int) -> tuple[Service, VolumeSet] | None:
-    """For a member that was scaled away while one with a higher number serves. A renamed or newly deployed service
-    begins with the lowest numbers, and would take that outdated data for its own, so it is set aside.
+    """For a member that was scaled away, if the remaining ones do not have the lowest numbers. A renamed or newly
+    deployed service begins with those, and could not tell the outdated data from the current, so it is set aside.
 
     Returns:
         The service, and a remaining member's set, which keeps the record of the old copy. None for any other set.
@@ -105,7 +105,7 @@ def plan_outdated_member(view: View, volume_set: VolumeSet, now: int) -> tuple[S
         return None
     present = [other for other, slot in service.slots.items() if not slot.removed_at]
     is_scaling = len(present) != replicas_of(service.spec)
-    if is_scaling or number > max(present, default=0):
+    if is_scaling or max(present, default=0) == len(present):
         return None
     # Until the remaining members serve, this copy may be the best one.
     if not members.has_majority(service, view.tasks_of_service(service.id), view.by_id(Node), now):

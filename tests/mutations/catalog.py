@@ -400,18 +400,28 @@ MUTATIONS = (
         old="location.shared and not is_replicated(labels)",
         new="location.shared",
         loses="a database whose files several members write to",
-        test="tests/simulation/system/test_replication.py::test_replicated_service_scenario"
-        "[a_single_replica_is_renamed_and_gets_members_at_once]",
-        fails_with="one writer",
+        test="tests/unit/data/test_survivors.py::test_only_one_member_of_a_renamed_service_finds_the_only_volume"
+        "[4-expected1]",
+        fails_with="[1, 2, 3] == [1]",
+    ),
+    Mutation(
+        name="a-member-is-set-aside-while-no-other-serves",
+        file="manager/volumes/replicated.py",
+        old="if not members.has_majority(service, view.tasks_of_service(service.id), view.by_id(Node), now):",
+        new="if False:",
+        loses="the use of the only good copy of a replicated service",
+        test="tests/unit/data/test_survivors.py::test_a_scaled_away_member_is_set_aside_only_beside_a_serving_one"
+        "[3-serving1-False]",
+        fails_with="is not None) is False",
     ),
     Mutation(
         name="a-scaled-away-member-stays-the-first",
         file="manager/volumes/replicated.py",
-        old="if is_scaling or number > max(present, default=0):",
+        old="if is_scaling or max(present, default=0) == len(present):",
         new="if True:",
         loses="the writes since scaling down, when the service is deployed again",
         test="tests/simulation/system/test_replication.py::test_scenario_with_lost_members"
         "[a_removed_service_returns_with_the_member_that_has_remained]",
-        fails_with='== ["later rows of 3"]',
+        fails_with='== {1: "later rows of 3", 2: ""}',
     ),
 )
