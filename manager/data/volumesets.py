@@ -219,6 +219,25 @@ def find_surviving_members(view: View, service: Service) -> dict[int, VolumeSet]
     }
 
 
+def has_only_outdated_members(view: View, service: Service) -> bool:
+    """Whether only members that were scaled away before the others have data on a node that is up."""
+    last_members, is_outdated = _find_member_slots(service), []
+    for volume_set in view.all(VolumeSet):
+        node = view.get(Node, volume_set.node_id)
+        if node is None or node.status.state is NodeState.DOWN or describe_loss(view, volume_set, volume_set.volumes):
+            continue
+        for member in volume_set.members:
+            if member.service == service.spec.name and (slot := service.slots.get(member.slot)) is not None:
+                is_restored_since = volume_set.epoch > slot.removed_at
+                is_outdated.append(member.slot not in last_members and not is_restored_since)
+    return bool(is_outdated) and all(is_outdated)
+
+
+def count_last_members(service: Service) -> int:
+    """The present members, or at zero replicas those that were scaled away last."""
+    return len(_find_member_slots(service))
+
+
 def _find_member_slots(service: Service) -> set[int]:
     """At zero replicas, these are the slots that were scaled away last."""
     present = {number for number, slot in service.slots.items() if not slot.removed_at}

@@ -33,10 +33,11 @@ def case(function):
     return function
 
 
-async def deploy(user, *services, options=(), status=0):
+async def deploy(user, *services, options=(), status=0, allow_empty=True):
     world = user.world
     world.project, user.had_trouble = Project(services), True
-    command = await world.shoal("deploy", "--prune", "--allow-empty-volumes", *options, host=world.hosts["m1"])
+    consent = ["--allow-empty-volumes"] if allow_empty else []
+    command = await world.shoal("deploy", "--prune", *consent, *options, host=world.hosts["m1"])
     assert command.status == status, command.output
     return command.output
 

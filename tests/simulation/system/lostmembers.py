@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
+import functools
 import sys
 from dataclasses import replace
 
-from tests.simulation.system import lastingfaults
+from tests.simulation.system import degraded, lastingfaults
 from tests.simulation.system.cases import play_case
-from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, start_with
+from tests.simulation.system.degraded import SEED_WITH_A_WORKER, start_with
 from tests.simulation.system.membersteps import (
     MEMBERS,
     NAME,
@@ -25,6 +26,7 @@ from tests.simulation.system.membersteps import (
 )
 
 CASES = {}
+deploy = functools.partial(degraded.deploy, allow_empty=False)
 
 
 def case(function):
@@ -136,6 +138,29 @@ async def a_member_that_was_scaled_away_is_not_offered_as_a_survivor(user):
     await shoal(world, "scale", f"{NAME}=3")
     await world.sleep(180)
     assert read_rows(world) == {1: "", 2: "rows of 2", 3: "rows of 3"}
+
+
+@case
+async def a_deployment_does_not_bring_outdated_members_back_in_place_of_the_last_one(user):
+    world, single = user.world, replace(MEMBERS, replicas=1)
+    await start_on_three_workers(user)
+    await shoal(world, "scale", f"{NAME}=1")
+    await deploy(user, WEB, MEMBERS)
+    assert len(members(world)) == 3
+
+    await deploy(user, WEB, single)
+    last = members(world)[1].host
+    user.power_off(last)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await deploy(user, replace(WEB, setting=2), single)
+    for service in (MEMBERS, replace(MEMBERS, name="store")):
+        output = await deploy(user, WEB, service, status=1)
+        assert "outdated data" in output, output
+    await shoal(world, "node", "remove", last.name, "--force", "--yes")
+    del user.faults[f"power {last.name}"], world.hosts[last.name]
+    await shoal(world, "scale", f"{NAME}=0")
+    assert "outdated data" in await deploy(user, WEB, MEMBERS, status=1)
+    assert not members(world)
 
 
 @case
@@ -302,7 +327,7 @@ async def a_renamed_service_continues_with_the_member_that_has_remained(user):
     await start_hosts(user, lost)
     await deploy(user, WEB, single)
     renamed = replace(single, name="store")
-    await deploy(user, WEB, renamed, options=["--prune"])
+    await deploy(user, WEB, renamed)
     (container,) = world.containers(renamed.full_name)
     assert rows_path(container).read_text() == "later rows of 3"
     await shoal(world, "scale", f"{renamed.full_name}=3")
@@ -310,14 +335,52 @@ async def a_renamed_service_continues_with_the_member_that_has_remained(user):
     assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
 
 
-@case
-async def a_rename_with_more_members_gives_the_remaining_volume_to_one_of_them(user):
-    world, renamed = user.world, replace(MEMBERS, name="store")
+async def rename_with_members(user, count):
+    """Returns the slots that have rows afterwards."""
+    world, renamed = user.world, replace(MEMBERS, name="store", replicas=count)
     await start_hosts(user, await keep_only_the_third_member(user))
-    await deploy(user, WEB, renamed, options=["--prune"])
+    await deploy(user, WEB, renamed)
     containers = world.containers(renamed.full_name)
-    assert len({container.host.name for container in containers}) == 3
-    assert [int(container.slot) for container in containers if rows_path(container).exists()] == [3]
+    assert len({container.host.name for container in containers}) == count
+    return [int(container.slot) for container in containers if rows_path(container).exists()]
+
+
+@case
+async def a_rename_with_two_members_gives_the_remaining_volume_to_the_first(user):
+    assert await rename_with_members(user, 2) == [1]
+
+
+@case
+async def a_rename_with_three_members_gives_the_remaining_volume_to_the_third(user):
+    assert await rename_with_members(user, 3) == [3]
+
+
+@case
+async def a_removed_service_returns_with_the_second_member_if_only_that_has_remained(user):
+    world = user.world
+    await start_on_three_workers(user)
+    lost = members(world)[1].host
+    user.power_off(lost)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await shoal(world, "scale", f"{NAME}=1")
+    await start_hosts(user, [lost])
+    write_rows(world, "later rows")
+    await shoal(world, "rm", "shop")
+    await deploy(user, WEB, replace(MEMBERS, replicas=1))
+    assert read_rows(world) == {1: "later rows of 2"}
+
+
+@case
+async def a_member_that_was_set_aside_can_be_adopted(user):
+    world = user.world
+    lost = await keep_only_the_third_member(user)
+    await start_hosts(user, lost)
+    await remove_host(user, members(world)[3].host)
+    (copy,) = lost[0].volume_names()
+    await shoal(world, "scale", f"{NAME}=0")
+    await shoal(world, "volume", "adopt", NAME, lost[0].name, "--slot=3", f"--copy={copy}")
+    await shoal(world, "scale", f"{NAME}=2")
+    assert sorted(read_rows(world).values()) == ["", "rows of 1"]
 
 
 @case
@@ -326,8 +389,8 @@ async def a_removed_service_returns_with_the_member_that_has_remained(user):
     lost = await keep_only_the_third_member(user)
     await shoal(world, "rm", "shop")
     await start_hosts(user, lost)
-    await deploy(user, WEB, replace(MEMBERS, replicas=1))
-    assert list(read_rows(world).values()) == ["later rows of 3"]
+    await deploy(user, WEB, replace(MEMBERS, replicas=2))
+    assert read_rows(world) == {1: "later rows of 3", 2: ""}
     await shoal(world, "scale", f"{NAME}=3")
     assert sorted(read_rows(world).values()) == ["", "", "later rows of 3"]
     assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
