@@ -164,6 +164,22 @@ async def a_deployment_does_not_bring_outdated_members_back_in_place_of_the_last
 
 
 @case
+async def a_rollback_to_outdated_members_is_refused_until_the_user_scales_up(user):
+    world = user.world
+    await start_on_three_workers(user)
+    await deploy(user, WEB, replace(MEMBERS, replicas=1, setting=2))
+    await remove_host(user, members(world)[1].host)
+    refusal = " ".join((await shoal(world, "rollback", "shop", status=1)).split())
+    assert f"To use the outdated data, run shoal scale {NAME}=3" in refusal, refusal
+    assert not members(world)
+
+    await world.add_host("w4")
+    await shoal(world, "scale", f"{NAME}=3")
+    await shoal(world, "rollback", "shop")
+    assert read_rows(world) == {1: "", 2: "rows of 2", 3: "rows of 3"}
+
+
+@case
 async def a_host_that_joins_again_keeps_only_the_last_copy_of_its_member(user):
     world = user.world
     slot = await start_with_a_member_on_the_worker(user)
