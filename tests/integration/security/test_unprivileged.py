@@ -167,7 +167,8 @@ def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatc
         with running("--ui", f"127.0.0.1:{PAGE}") as api:
             api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
             assert "permission denied" in fetch_output("deploy", f"env_file: {marker}")
-            assert "is on this machine" in fetch_output("deploy", "volumes: ['./data:/data']")
+            # A bind of the web UI's temporary directory would lose its data.
+            assert "keep ./data in the volume" in fetch_output("plan", "volumes: ['./data:/data']")
             assert "create service shop_web" in fetch_output("plan", "volumes: ['data:/data']")
             assert "shop is deployed" in fetch_output("deploy", "volumes: ['data:/data']")
             assert api.ok("GET", "/services/shop_web")["Spec"]["Labels"]["shoal.volumes"] == "stay"
