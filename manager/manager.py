@@ -138,7 +138,7 @@ class Manager:
     @property
     def access(self) -> AccessApi:
         """Raises Unavailable until `run` has come so far."""
-        return AccessApi(self.store, self._running_parts().link, self._identity.node_id)
+        return AccessApi(self.store, self._running_parts().link)
 
     @property
     def alerts(self) -> AlertsApi:

@@ -13,24 +13,12 @@ import msgspec
 
 from api.types.base import Levels, fields_of
 
-LEVEL = 8
+LEVEL = 9
 """The level of this release. Releases without a reported level have level 0."""
-OLDEST_RELEASE, OLDEST_LEVEL = "0.6.0", 7
+OLDEST_RELEASE, OLDEST_LEVEL = "0.7.0", 8
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
-ASSETS_LEVEL = 8
-"""`shoal.assets`. An earlier manager would forget the previous image, and an earlier node would ignore it."""
-VALUES_LEVEL = 8
-"""A stack's stored values. An earlier manager would lose them, and accept a deployment without them."""
-EXEC_GRANT_LEVEL = 8
-"""The grant `exec`. An earlier manager would refuse its uses, and each change of that certificate's grants."""
-LOCAL_RESTARTS_LEVEL = 8
-"""Restarts on a node without a manager. An earlier manager would miss the crashes, and complete a bad update."""
-SPARE_IMAGES_LEVEL = 8
-"""Spare copies of pulled images. An earlier node would not fetch its copy."""
-ADOPT_SURVIVOR_LEVEL = 8
-"""`shoal volume adopt` of a surviving member. An earlier leader would stop that member, and replace no lost one."""
 
 
 class Need(NamedTuple):

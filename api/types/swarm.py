@@ -11,9 +11,8 @@ from typing import Annotated, ClassVar, Final
 
 import msgspec
 
-from api.types.base import Levels, Spec, Unserved
+from api.types.base import Spec, Unserved
 from api.types.genericresource import GenericResource
-from api.types.labels import CREATE_SUBPATH_LABEL
 from api.types.since import since
 from base.clock import NS
 
@@ -43,8 +42,6 @@ class VolumeOptions(Spec, frozen=True, kw_only=True):
     driver_config: Driver | None = None
     subpath: str = ""
     """A directory or file of the volume, in place of the whole volume."""
-
-    level: ClassVar[Levels] = {f"labels={CREATE_SUBPATH_LABEL}": 8}
 
 
 class BindOptions(Spec, frozen=True, kw_only=True):

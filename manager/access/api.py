@@ -2,39 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from api.types.access import ApiClient, ClientBody, ClientView, GrantsBody, IssuedCertificate
 from base.clock import NS, rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
-from manager.controlapi.featurelevel import check_level, needed_by_grants
 from manager.store.store import Store
 
 
 class AccessApi:
     """Satisfies `api.server.routers.access.AccessBackend`."""
 
-    def __init__(self, store: Store, leader: Leader, node_id: str) -> None:
+    def __init__(self, store: Store, leader: Leader) -> None:
         self._store = store
         self._leader = leader
-        self._node_id = node_id
 
     async def catch_up(self) -> None:
         """Until this manager knows every revocation so far. Raises Unavailable without a leader."""
         await self._leader.read_barrier()
 
     async def add(self, name: str, body: ClientBody) -> IssuedCertificate:
-        self._check_level(body.grants)
         issued: IssuedCertificate = await self._leader.execute(ops.AddClient(name=name, body=body))
         return issued
 
     async def change_grants(self, name: str, body: GrantsBody) -> None:
-        self._check_level(body.allow)
         await self._leader.execute(ops.ChangeGrants(name=name, body=body))
-
-    def _check_level(self, grants: Collection[str]) -> None:
-        check_level(self._store.view(), needed_by_grants(grants), self._node_id)
 
     async def resume(self, name: str) -> None:
         await self._leader.execute(ops.ResumeClient(name=name))

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from api.errors import NotSupported
-from api.rules.grants import EXEC
-from api.types.access import ApiClient
-from api.types.levels import EXEC_GRANT_LEVEL, Need, level_needed_by
+from api.types.levels import Need, level_needed_by
 from api.types.objects import Node, Service, SwarmNetwork
 from manager.labels.validate import required_level as needed_by_labels
 from manager.store.tables import TABLES
@@ -35,10 +31,6 @@ def check_joiner(view: View, level: int) -> None:
         )
 
 
-def needed_by_grants(grants: Collection[str]) -> Need:
-    return Need(EXEC_GRANT_LEVEL, f"the grant {EXEC}") if EXEC in grants else Need()
-
-
 def highest_need(view: View) -> Need:
     """The highest need in the whole store."""
     needs = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.is_empty(table)]
@@ -49,5 +41,4 @@ def highest_need(view: View) -> Need:
         max(level_needed_by(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)
     ]
     needs += [level_needed_by(network.spec) for network in view.all(SwarmNetwork)]
-    needs += [needed_by_grants(client.grants) for client in view.all(ApiClient)]
     return max(needs, default=Need(), key=lambda need: need.level)

@@ -20,7 +20,6 @@ from ca.autolock import new_unlock_key
 from ca.tokens import parse_token
 from manager import operations as ops
 from manager import revisions
-from manager.assets.levels import check_nodes_know_label
 from manager.autoscaler.decide import keep_replica_count
 from manager.controlapi import networks, ports, secrets, validate
 from manager.controlapi.defaults import with_defaults
@@ -92,7 +91,6 @@ class Mutations:
             ports.check_not_reserved(batch.view, resolved_spec, None)
             check_routes(batch.view, resolved_spec, "", batch.now)
             check_hosts(batch.view, resolved_spec, None)
-            check_nodes_know_label(batch.view.all(Node), resolved_spec, None)
             volumelabels.check_repository(batch.view, resolved_spec.labels)
             service = Service(id=swarm_id(), spec=resolved_spec, registry_auth=operation.auth)
             service = revisions.prepare_new_service(batch.view, service, batch.now)
@@ -130,7 +128,6 @@ class Mutations:
             ports.check_not_reserved(batch.view, spec, service.spec)
             check_routes(batch.view, spec, service.id, batch.now)
             check_hosts(batch.view, spec, service)
-            check_nodes_know_label(batch.view.all(Node), spec, service.spec)
             volumelabels.check_repository(batch.view, spec.labels)
             updated = revisions.apply_update(batch.view, service, spec, batch.now)
             updated = records.admit_service(batch.view, service, updated, operation.command)

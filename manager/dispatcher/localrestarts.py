@@ -4,18 +4,14 @@ from __future__ import annotations
 
 from api.rules.localrestarts import is_eligible
 from api.types.labels import STANDBY
-from api.types.levels import LOCAL_RESTARTS_LEVEL
-from api.types.objects import Node, Service, Task
+from api.types.objects import Service, Task
 from api.types.volumesets import VolumeSet
 from manager.data.membership import services_of
 from manager.store.view import View
 
 
-def find_excepted_services(view: View, node_id: str) -> list[str] | None:
+def find_excepted_services(view: View, node_id: str) -> list[str]:
     """Returns `HeartbeatResponse.restarts_except`."""
-    managers = (node for node in view.all(Node) if node.manager_status is not None)
-    if not all(manager.has_level(LOCAL_RESTARTS_LEVEL) for manager in managers):
-        return None
     tasks = view.tasks_on_node(node_id)
     excepted = {task.service_id for task in tasks if _is_excepted(view, task)}
     names = {task.service_name for task in tasks}

@@ -9,7 +9,6 @@ import hashlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from api.rules.constraints import meets_placement
-from api.types.levels import SPARE_IMAGES_LEVEL
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from manager.canary import specs_in_use
@@ -63,7 +62,7 @@ def _keepers(view: View, service: Service, template: TaskSpec, declining: Declin
     nodes = [
         node
         for node in _find_suitable_nodes(view, template, tasks)
-        if _runs_any(node, tasks) or (node.has_level(SPARE_IMAGES_LEVEL) and _accepts(declining, node.id, reference))
+        if _runs_any(node, tasks) or _accepts(declining, node.id, reference)
     ]
     had_image = {task.node_id for task in tasks}
     # The hash of the name sends all versions of an image to the same node, where they share their layers.

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from api.rules import httplabels, publishing, runoptions, secretenv, staticfiles
 from api.types.labels import AFTER, ASSETS, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
-from api.types.levels import ASSETS_LEVEL, Need
+from api.types.levels import Need
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from manager.autoscaler import decide as autoscaling
@@ -61,7 +61,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(secretenv.PREFIX, secretenv.check),
     ServiceLabel(httplabels.PREFIX, httplabels.check),
     ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels)),
-    ServiceLabel(ASSETS, lambda spec: staticfiles.parse_directories(spec.labels), ASSETS_LEVEL),
+    ServiceLabel(ASSETS, lambda spec: staticfiles.parse_directories(spec.labels)),
 )
 
 

@@ -11,7 +11,6 @@ from api.rules.httplabels import HOST
 from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
-from api.types.levels import VALUES_LEVEL
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
 from api.types.secret import Config, Secret
 from api.types.site import SiteBackup, SiteRestore
@@ -104,7 +103,7 @@ VOLUME_SETS: Final = Table("volumesets", VolumeSet)
 DATA_LOCATIONS: Final = Table("data_locations", DataLocation)
 STACK_LOCKS: Final = Table("stack_locks", StackLock)
 STACK_REVISIONS: Final = Table("stack_revisions", StackRevision)
-STACK_VALUES: Final = Table("stack_values", StackValues, level=VALUES_LEVEL)
+STACK_VALUES: Final = Table("stack_values", StackValues)
 ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver)
 ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings)
 WIREGUARD: Final = Table("wireguard", WireGuardConfig)

@@ -8,12 +8,10 @@ from msgspec.structs import replace
 
 from api.errors import Conflict
 from api.types.labelstate import SlotStatus
-from api.types.levels import ADOPT_SURVIVOR_LEVEL, Need
 from api.types.objects import Node, Service
 from api.types.volumeidentity import EmptyStart
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import OldCopy, OldCopyKind, TransferKind, VolumeSet
-from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import find_node
 from manager.data.homes import with_home
 from manager.data.membership import may_run, services_of, without_homes
@@ -42,7 +40,6 @@ def find_set_to_give_up(view: View, request: TransferRequest) -> VolumeSet | Non
 
     Raises:
         Conflict: an earlier replacement may not have its copy yet.
-        NotSupported: a manager of an earlier release would stop the survivor instead.
     """
     service = view.service_named(request.service)
     if service is None or not is_replicated(service.spec.labels) or not request.adopts or request.restored:
@@ -53,7 +50,6 @@ def find_set_to_give_up(view: View, request: TransferRequest) -> VolumeSet | Non
     lost = find_removed_members(view, service)
     if not lost:
         return None
-    check_level(view, Need(ADOPT_SURVIVOR_LEVEL, "a copy from a surviving member"), node_id="")
     if reason := describe_wait_for_members(view, service):
         raise Conflict(f"no further member of {service.spec.name} may start empty yet. {reason}")
     return lost[0]

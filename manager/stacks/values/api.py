@@ -6,11 +6,9 @@ from msgspec.structs import replace
 
 from api.errors import NotFound
 from api.rules.values import check_layout, check_path, check_value
-from api.types.levels import VALUES_LEVEL, Need
 from api.types.values import StackValues, ValuesBody, ValuesView
 from manager import operations as ops
 from manager.controlapi.control import Leader
-from manager.controlapi.featurelevel import check_level
 from manager.stacks import history
 from manager.stacks.values import uses
 from manager.store.store import Store
@@ -26,7 +24,6 @@ class ValuesApi:
         self._node_id = node_id
 
     async def write(self, stack: str, body: ValuesBody) -> None:
-        check_level(self._store.view(), Need(VALUES_LEVEL, "stored values"), self._node_id)
         for value in body.values:
             check_value(value)
         for path in body.env_files:

@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, NotSupported
+from api.errors import Conflict
 from api.types.labelstate import SlotStatus
-from api.types.levels import OLDEST_LEVEL
 from api.types.objects import Service
 from api.types.volumeidentity import Claim, EmptyStart
 from api.types.volumelocations import LOCATION_LABEL, DataLocation, location_id
@@ -18,7 +17,6 @@ from manager.data.volumesets import find_placement, find_set, recovery_commands
 from manager.replication.seeds import explain_wait, find_empty_start, with_seed
 from manager.volumes.replicated import find_set_to_give_up, plan_outdated_member
 from tests.unit.manager import make
-from tests.unit.manager.test_local_restarts import manager
 from tests.unit.manager.test_site import view_of
 
 ADOPT_3 = TransferRequest(kind=TransferKind.RESTORE, service="web", slot=3, node="n3", adopts=True)
@@ -49,13 +47,6 @@ def test_no_second_member_starts_empty_too_early(first):
 
 def test_the_next_member_starts_empty_once_the_others_serve():
     assert find_set_to_give_up(swarm({1: "n1", 2: "gone", 3: "n3"}, [1, 3]), ADOPT_3).id == "v2"
-
-
-def test_an_earlier_manager_prevents_only_the_replacement_of_a_lost_member():
-    old = manager("m1", OLDEST_LEVEL)
-    with pytest.raises(NotSupported, match="upgrade all managers first"):
-        find_set_to_give_up(swarm({1: "gone", 2: "gone", 3: "n3"}, [3], old), ADOPT_3)
-    assert find_set_to_give_up(swarm({1: "n1", 3: "n3"}, [3], old), ADOPT_3) is None
 
 
 def advice(view):

@@ -11,7 +11,7 @@ from api.rpc.swarm_methods import IMAGES_LOCATE
 from api.rules.hints import hint_for_task
 from api.types.imagetransfer import WantedImage
 from api.types.labels import DEPLOYED_BY
-from api.types.levels import LEVEL, OLDEST_LEVEL
+from api.types.levels import LEVEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.swarm import Placement
 from manager.images.spares import keepers_of
@@ -83,15 +83,13 @@ async def test_a_service_survives_its_host_and_its_registry(cluster: Cluster, re
     assert (await other.store.resolve(reference)).id == IMAGE.id
 
 
-@pytest.mark.parametrize("obstacle", ["constraint", "architecture", "release", "setting"])
+@pytest.mark.parametrize("obstacle", ["constraint", "architecture", "setting"])
 async def test_the_copy_goes_to_a_node_that_can_use_it(
     cluster: Cluster, registry: RegistryServer, obstacle: str
 ) -> None:
     await start(cluster, registry, "w1", "w2", constraint="node.id!=w2" if obstacle == "constraint" else "")
     if obstacle == "architecture":
         describe(cluster, "w2", architecture="s390x")
-    if obstacle == "release":
-        describe(cluster, "w2", level=OLDEST_LEVEL)
     cluster.members["w2"].source.pull_from_peers = obstacle != "setting"
     assert await sync(cluster) == ["w1"]
     await cluster.add("w3")

@@ -6,8 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.labels import STANDBY
-from api.types.levels import LEVEL, OLDEST_LEVEL
-from api.types.objects import LocalRestart, ManagerStatus, TaskState
+from api.types.objects import LocalRestart, TaskState
 from api.types.overview import FAULT
 from api.types.volumesets import Member, Standby, VolumeSet
 from base.clock import NS, SystemClock
@@ -23,16 +22,6 @@ def view_of(**tables):
         for item in items:
             store._memory.rows[table].put(item)
     return store.view()
-
-
-def manager(name, level):
-    node = make.node(name, role="manager")
-    return replace(node, manager_status=ManagerStatus(raft_id=1), description=replace(node.description, level=level))
-
-
-def test_no_node_restarts_containers_while_a_manager_would_miss_the_crashes():
-    assert find_excepted_services(view_of(nodes=[manager("m1", LEVEL)]), "m1") == []
-    assert find_excepted_services(view_of(nodes=[manager("m1", LEVEL), manager("m2", OLDEST_LEVEL)]), "m1") is None
 
 
 def test_each_crash_is_in_the_timeline():

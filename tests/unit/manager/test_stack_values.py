@@ -6,17 +6,10 @@ import pytest
 import pytest_asyncio
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotFound, NotSupported
+from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.labels import STACK_LABEL
-from api.types.levels import OLDEST_LEVEL
-from api.types.objects import ManagerStatus
 from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody
 from api.types.values import Field, Layout, Part, ServiceUses, Use, Value, ValuesBody
-from manager.controlapi.featurelevel import check_joiner
-from manager.stacks.values.api import ValuesApi
-from tests.support.controlapi import api
-from tests.support.feature_levels import at
-from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -138,12 +131,3 @@ async def test_the_uses_are_those_of_the_specs_that_run(swarm):
     await swarm.first.manager.stacks.unlock("shop", "t")
     await swarm.first.manager.stacks.clear("shop")
     assert await used_name(swarm) == "UNCHANGED"
-
-
-async def test_no_manager_of_the_last_release_shares_a_swarm_with_them(swarm):
-    with pytest.raises(NotSupported, match="stack_values"):
-        check_joiner(swarm.first.manager.store.view(), OLDEST_LEVEL)
-    old = at(OLDEST_LEVEL, make.node("m2", manager_status=ManagerStatus(raft_id=2)))
-    store, _, _ = await api(old)
-    with pytest.raises(NotSupported, match="stored values: manager host-m2"):
-        await ValuesApi(store, None, "m1").write("shop", ValuesBody(layout=LAYOUT))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from api.types.labels import CREATE_SUBPATH_LABEL
-from api.types.levels import level_needed_by
 from api.types.readiness import ComposeContainers
 from cli.swarm.deploy.model import Copy, PathState, ProjectPaths, Workstation, mounts_of
 from cli.swarm.deploy.translate.projectpaths import state_of
@@ -76,7 +75,6 @@ def test_a_directory_without_files_becomes_a_volume_that_starts_empty(state):
     assert first.lines == [f"keep ./data in the volume {DATA}, which starts empty"]
     assert mounts_of(first.specs["s_db"])[0].volume_options.no_copy
     assert first.specs["s_db"].labels["shoal.volumes"] == "stay"
-    assert level_needed_by(first.specs["s_db"]).level == 0
 
 
 @pytest.mark.parametrize("flags", [{}, {"is_manager": True}, {"copies_writable": True}])
@@ -99,7 +97,6 @@ def test_services_share_a_directory_and_those_within_it():
     first = Deployment(DB | {"web": "data/up:/up", "backup": "data:/all:ro"})
     assert [first.mounts("web"), first.mounts("backup")] == [{"/up": f"{DATA}/up"}, {"/all": f"{DATA}:ro"}]
     assert CREATE_SUBPATH_LABEL in mounts_of(first.specs["s_web"])[0].volume_options.labels
-    assert level_needed_by(first.specs["s_web"]).level == 8
 
 
 @pytest.mark.parametrize(("mount", "outer"), [("data:/all:ro", "tmpfs:ro"), ("data:/all", DATA)])

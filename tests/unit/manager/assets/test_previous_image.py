@@ -5,23 +5,21 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotSupported
+from api.errors import InvalidArgument
 from api.rules.staticfiles import directories_of
 from api.types.assets import AssetImage
 from api.types.imagetransfer import NeededImagesRequest, WantedImage
 from api.types.labels import STACK_LABEL
 from api.types.labelstate import CanaryStatus
-from api.types.levels import ASSETS_LEVEL
-from api.types.objects import NodeState, Service, Task
+from api.types.objects import Service, Task
 from api.types.stacks import StackLock, StackRevision
 from api.types.swarm import PinnedImage, UpdateConfig
 from base.clock import NS
-from manager import operations as ops
 from manager import revisions
 from manager.assets.images import IMAGES_MAX
 from manager.images import placement
-from manager.labels.validate import check_labels, required_level
-from tests.support.controlapi import api, spec
+from manager.labels.validate import check_labels
+from tests.support.controlapi import spec
 from tests.support.manager_store import new_store
 from tests.support.orchestrator import S, plan
 from tests.unit.manager import make
@@ -31,7 +29,6 @@ LABEL = {"shoal.assets": "/www/assets"}
 
 def test_the_label_takes_several_directories() -> None:
     assert directories_of({"shoal.assets": "/a/, /b/c d,/a"}) == ["/a", "/b/c d"]
-    assert required_level(LABEL).level == ASSETS_LEVEL
 
 
 @pytest.mark.parametrize(
@@ -41,31 +38,6 @@ def test_an_invalid_value_is_refused(value: str) -> None:
     with pytest.raises(InvalidArgument, match=r"invalid label shoal\.assets"):
         check_labels(replace(spec(), labels={"shoal.assets": value}))
     assert directories_of({"shoal.assets": value}) == []
-
-
-async def test_the_label_is_refused_while_a_ready_worker_runs_an_earlier_release() -> None:
-    worker = make.node("w1")
-    worker = replace(worker, description=replace(worker.description, level=ASSETS_LEVEL - 1))
-    store, writes, _ = await api(worker)
-    labelled = replace(spec(), labels=LABEL)
-
-    async def update(wanted) -> None:
-        version = store.view().service_named("web").meta.version
-        await writes.update_service(ops.UpdateService(ref="web", spec=wanted, version=version))
-
-    def set_state(state: NodeState) -> None:
-        store._memory.rows["nodes"].put(replace(worker, status=replace(worker.status, state=state)))
-
-    with pytest.raises(NotSupported, match="node host-w1 runs a release without it"):
-        await writes.create_service(ops.CreateService(spec=labelled))
-    await writes.create_service(ops.CreateService(spec=spec()))
-    with pytest.raises(NotSupported, match="upgrade all nodes"):
-        await update(labelled)
-    set_state(NodeState.DOWN)
-    await update(labelled)
-    set_state(NodeState.READY)
-    await update(replace(spec(image="fixed"), labels=LABEL))
-    assert store.view().service_named("web").spec.task_template.container_spec.image == "fixed"
 
 
 class Site:
