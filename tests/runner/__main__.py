@@ -17,6 +17,7 @@ from pathlib import Path
 
 from tests.runner import catalog, costs, execute, hints, record, report, rotation, tiers
 from tests.runner.catalog import ROOT
+from tests.runner.changes import AREAS_FILE, PASSED_FILE, Changes, read_areas, read_passed, write_passed
 from tests.runner.cpuclock import CpuClock
 from tests.runner.options import parse, select_plan
 from tests.runner.plan import Plan
@@ -39,6 +40,14 @@ def read_suite() -> Suite:
     return Suite(catalog.read(), listed, recorded, state)
 
 
+def read_changes(suite: Suite) -> Changes:
+    with _reading(AREAS_FILE):
+        areas = read_areas()
+    with _reading(PASSED_FILE):
+        passed = read_passed()
+    return Changes(suite.rotating, areas, passed)
+
+
 @contextlib.contextmanager
 def _reading(file: Path) -> Iterator[None]:
     """People edit and merge these files by hand."""
@@ -56,7 +65,11 @@ def main(words: Sequence[str]) -> int:
     for path in options.paths:
         if not any(catalog.matches(function, [path]) for function in suite.functions):
             raise UsageError(f"{path} has no tests")
-    plan = select_plan(suite, options)
+    changes = read_changes(suite)
+    if options.changed and not any(changes.list_due()):
+        print("no package has changed since its tests passed")
+        return 0
+    plan = select_plan(suite, changes, options)
     if not plan.jobs:
         raise UsageError("these options select no test")
     report.print_plan(plan.jobs, with_jobs=options.list)
@@ -65,10 +78,10 @@ def main(words: Sequence[str]) -> int:
         return 0
     if options.record and not CpuClock().is_counting:
         raise UsageError("--record needs root, and a kernel with performance counters (perf_event_open)")
-    return _test(suite, plan, options)
+    return _test(suite, changes, plan, options)
 
 
-def _test(suite: Suite, plan: Plan, options: argparse.Namespace) -> int:
+def _test(suite: Suite, changes: Changes, plan: Plan, options: argparse.Namespace) -> int:
     jobs = plan.jobs
     if platform.machine() != "x86_64" and any(job.stage == "kernel" for job in jobs):
         print("kernel: skipped, it needs an x86_64 machine")
@@ -76,7 +89,7 @@ def _test(suite: Suite, plan: Plan, options: argparse.Namespace) -> int:
     possible = [job for job in jobs if job.phase is Phase.WITHOUT_ROOT or os.geteuid() == 0]
     _prepare(possible)
     began_s = time.monotonic()
-    results = _run(suite, possible, options)
+    results = _run(suite, changes, possible, options)
     report.print_summary(results, time.monotonic() - began_s)
     report.print_hints([*hints.describe_budgets(suite, plan), *hints.describe_records(suite, results)])
     for stage in dict.fromkeys(job.stage for job in jobs if job not in possible):
@@ -100,7 +113,7 @@ def _prepare(jobs: Sequence[Job]) -> None:
         compileall.compile_dir(ROOT / "tests", quiet=1)  # in the emulator it takes minutes
 
 
-def _run(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> list[Result]:
+def _run(suite: Suite, changes: Changes, jobs: Sequence[Job], options: argparse.Namespace) -> list[Result]:
     results: list[Result] = []
     with contextlib.ExitStack() as stack:
         # A short path, because that of a socket has at most 108 bytes.
@@ -112,12 +125,19 @@ def _run(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> list
             stack.enter_context(_coverage(directory / "coverage"))
         if options.record:
             stack.callback(_record, suite, results)  # also what an interrupted run has measured
+        if options.mark_passed:
+            stack.callback(_mark_passed, changes, results)
         for result in stack.enter_context(contextlib.closing(execute.run(jobs, directory, options.arguments))):
             results.append(result)
             report.print_result(result, verbose=options.verbose or len(jobs) == 1)
             if options.fail_fast and not result.passed and not execute.gets_second_try(result):
                 break
     return results
+
+
+def _mark_passed(changes: Changes, results: Sequence[Result]) -> None:
+    """A job whose tests were all skipped, as in a shallow clone, has shown nothing."""
+    write_passed(changes.with_passed(result.job for result in results if result.passed and result.tests("passed")))
 
 
 def _record(suite: Suite, results: Sequence[Result]) -> None:

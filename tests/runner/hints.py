@@ -18,8 +18,9 @@ def describe_budgets(suite: Suite, selection: plan.Plan) -> Iterator[str]:
     seconds = estimate(suite.default, plan.CORES).seconds
     if seconds > plan.DEFAULT_S:
         yield f"the default run needs {seconds / 60:.1f} min by its records; move tests to the rotation in tiers.toml"
-    for job in selection.omitted:
-        yield f"no time for {job.name}; script/test --share {suite.rotation.share} runs it"
+    if selection.omitted:
+        commands = f"script/test --changed and script/test --share {suite.rotation.share}"
+        yield f"no time for {len(selection.omitted)} jobs; {commands} run them"
 
 
 def describe_records(suite: Suite, results: Sequence[Result]) -> Iterator[str]:

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from tests.runner import commands, plan
 from tests.runner.catalog import ROOT
+from tests.runner.changes import Changes
 from tests.runner.plan import Plan
 from tests.runner.rotation import DAY_S, SHARES
 from tests.runner.schedule import Job
@@ -26,12 +27,12 @@ EARLIER_STAGES = {"thorough": ("integration", "differential", "e2e", "timed"), "
 def parse(words: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="test", usage="see script/test --help", add_help=False, allow_abbrev=False)
     mode = parser.add_mutually_exclusive_group()
-    for flag in ("--quick", "--ci", "--all", "--conformance"):
+    for flag in ("--quick", "--ci", "--changed", "--all", "--conformance"):
         mode.add_argument(flag, action="store_true")
     mode.add_argument("--share", type=int, choices=SHARES)
     for flag in ("--only", "--skip"):
         parser.add_argument(flag, type=_stages, action="extend", default=[])
-    for flag in ("--list", "--record", "--coverage", "--fail-fast", "--verbose"):
+    for flag in ("--list", "--record", "--mark-passed", "--coverage", "--fail-fast", "--verbose"):
         parser.add_argument(flag, action="store_true")
     parser.add_argument("paths", nargs="*", type=_path)
     end = words.index("--") if "--" in words else len(words)
@@ -39,6 +40,8 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     options.arguments = words[end + 1 :]
     if options.record and (options.arguments or options.coverage):
         parser.error("--record measures whole jobs as CI runs them, so it takes no --coverage and no pytest arguments")
+    if options.mark_passed and options.arguments:
+        parser.error("--mark-passed is for whole jobs, so it takes no pytest arguments")
     return options
 
 
@@ -55,8 +58,8 @@ def _path(text: str) -> str:
     return os.path.relpath(ROOT / text, ROOT)
 
 
-def select_plan(suite: Suite, options: argparse.Namespace) -> Plan:
-    jobs, omitted = _for_ci(suite) if options.ci else Plan(_of_mode(suite, options), [])
+def select_plan(suite: Suite, changes: Changes, options: argparse.Namespace) -> Plan:
+    jobs, omitted = _for_ci(suite, changes) if options.ci else Plan(_of_mode(suite, changes, options), [])
     if options.only:
         jobs = [job for job in jobs if _is_in(job, options.only)]
     jobs = [job for job in jobs if not _is_in(job, options.skip)]
@@ -67,9 +70,11 @@ def select_plan(suite: Suite, options: argparse.Namespace) -> Plan:
     return Plan(jobs, omitted)
 
 
-def _of_mode(suite: Suite, options: argparse.Namespace) -> list[Job]:
+def _of_mode(suite: Suite, changes: Changes, options: argparse.Namespace) -> list[Job]:
     if options.quick:
         return [job for job in suite.default if job.stage in QUICK_STAGES]
+    if options.changed:
+        return plan.order_due(suite, changes.list_due())
     if options.share:
         return suite.share(options.share)
     others = [*suite.timed, *suite.seeds, *suite.rotating, *suite.virtual_machines]
@@ -79,10 +84,15 @@ def _of_mode(suite: Suite, options: argparse.Namespace) -> list[Job]:
     return [*suite.default, *(job for job in others if _is_in(job, requested))]
 
 
-def _for_ci(suite: Suite) -> Plan:
+def _for_ci(suite: Suite, changes: Changes) -> Plan:
     date = time.strftime("%Y-%m-%d", time.gmtime(suite.rotation.day * DAY_S))
     print(f"the date {date} selects the seeds and share {suite.rotation.share} of {len(SHARES)}")
-    return plan.for_ci(suite)
+    due = changes.list_due()
+    selection, changed = plan.for_ci(suite, due), set(plan.order_due(suite, due))
+    print(
+        f"{len(changed)} jobs have not passed since a change, and {len(changed - set(selection.omitted))} of them run"
+    )
+    return selection
 
 
 def _is_in(job: Job, stages: Sequence[str]) -> bool:

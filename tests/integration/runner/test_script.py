@@ -42,6 +42,8 @@ class Checkout:
         self.write(".gitignore", "__pycache__\nnotes\n")
         self.write("tests/tiers.toml", "")
         self.write("tests/costs.json", "{}")
+        self.write("tests/areas.toml", "")
+        self.write("tests/passed.json", "{}")
         self.set_shares({})
         # Most of the time of a small session goes to loading plugins.
         self.environment = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -104,6 +106,27 @@ def test_ci_runs_the_default_tests_the_share_of_the_commit_and_the_timed_tests(c
     checkout.commit("2026-12-30T12:00:00Z")
     checkout.run("--ci", *WITHOUT_COMMANDS)
     assert checkout.notes() == ["unit", "second", "timed"]
+
+
+def test_ci_runs_the_tests_of_a_changed_package_until_they_are_marked_as_passed(checkout):
+    checkout.write("tests/areas.toml", 'product = ["e2e/"]')
+    checkout.add("unit/test_unit.py", noting("unit"))
+    checkout.add("e2e/test_good.py", noting("good"))
+    checkout.add("e2e/test_bad.py", "def test_bad(): assert not note('bad')")
+    checkout.set_shares({"tests/e2e/test_good.py": 2, "tests/e2e/test_bad.py": 2})
+    checkout.run("--changed", "--mark-passed", status=1)
+    checkout.commit("2026-12-29T12:00:00Z")
+    checkout.run("--ci", *WITHOUT_COMMANDS, status=1)
+    assert checkout.notes() == ["unit", "bad"]
+
+    checkout.write("product/module.py", "")
+    checkout.commit("2026-12-29T13:00:00Z")
+    checkout.commit("2026-12-29T14:00:00Z")
+    shallow = checkout.root / "shallow"
+    subprocess.run(["git", "clone", "-q", "--depth=1", checkout.root.as_uri(), shallow], check=True)
+    checkout.root = shallow
+    checkout.run("--ci", *WITHOUT_COMMANDS, status=1)
+    assert sorted(checkout.notes()) == ["bad", "good", "unit"]
 
 
 def test_a_job_that_exceeds_a_limit_is_repeated_and_reported(checkout):

@@ -93,7 +93,7 @@ def test_ci_keeps_its_budget_with_many_unrecorded_tests_and_omits_others_at_each
         selection = plan.for_ci(suite)
         assert selection == plan.for_ci(suite)
         assert 0.8 * plan.CI_S < estimate(selection.jobs, plan.CORES).seconds <= plan.CI_S
-        assert f"no time for {selection.omitted[0].name};" in next(hints.describe_budgets(suite, selection))
+        assert f"no time for {len(selection.omitted)} jobs;" in next(hints.describe_budgets(suite, selection))
         never_run -= {job.name for job in selection.jobs}
     assert never_run == set()
 
