@@ -65,6 +65,8 @@ async def programs(node: Node) -> AsyncIterator[list[int]]:
             request.transport.close()
         if request.path in ("/", "/slow", "/once.js") or request.path.startswith(f"/v{VERSIONS[task]}."):
             return web.Response(text=str(task))
+        if "page" in request.query:
+            return web.Response(text="page", content_type="text/html", headers={"Cache-Control": "max-age=60"})
         return web.Response(status=404, text="not here" + " " * int(request.query.get("padding", 0)))
 
     async with contextlib.AsyncExitStack() as stack:
@@ -108,6 +110,32 @@ def test_a_static_file_comes_from_the_other_version(run: Run) -> None:
                 assert await node.status(f"{URL}/missing.js") == 404
                 assert len(asked) == 1
             assert node.pid == pid
+
+    run(test)
+
+
+def test_a_page_in_place_of_a_static_file_is_a_miss(run: Run) -> None:
+    async def test(node: Node) -> None:
+        async def get(path: str, *options: str) -> str:
+            return await node.curl(URL + path, "-w", " %{http_code} [%header{cache-control}]", *options)
+
+        async with programs(node) as asked:
+            await node.apply(shop(21, standby=(11,)))
+            assert await get("/v1.js?page") == "11 200 []"
+            assert await get("/gone.js?page") == "page 200 [no-store]"
+            assert await get("/gone.js") == "not here 404 [no-store]"
+            assert await logged_statuses(node) == [200, 200, 404]
+            asked.clear()
+            assert await get("/v1.js?page", "-HAccept: text/html,*/*") == "page 200 [no-store]"
+            assert await get("/about?page") == "page 200 [max-age=60]"
+            await node.apply(shop(21))
+            assert await get("/v1.js?page") == "page 200 [max-age=60]"
+            assert asked == [21] * 3
+            await node.apply(shop(21, standby=(11,), policy=HttpPolicy(headers=(("cache-control", "max-age=9"),))))
+            assert [await get("/v1.js?page"), await get("/gone.js?page")] == [
+                "11 200 [max-age=9]",
+                "page 200 [no-store]",
+            ]
 
     run(test)
 

@@ -1,16 +1,18 @@
-"""While a service runs two versions, a static file that gets a 404 is tried once on the other version. Pure.
+"""While a service runs two versions, a static file that one lacks is tried once on the other version. Pure.
+
+A miss is a 404, or a 200 with HTML: a single-page app sends its page for every unknown path, and no such file is HTML.
 
 HAProxy repeats a request only within one backend, and by the same rules as after a failed connection. So these requests
 take a detour, which leaves the balancing and the retries of their route's backend as they are:
 
     frontend web -> backend static -> frontend static, by the first socket -> the route's backend
-                          after a 404: frontend static, by the second socket -> the route's backend
+                         after a miss: frontend static, by the second socket -> the route's backend
 
 Both tries pass the rules of the route. The first one notes the task that lacked the file, and the route map names a
 task of another version for it. So only the route map changes during an update, and no new process is needed.
 
-Only the inner frontend knows whether a 404 may be repeated. It asks for the second try by changing the status to 425,
-"Too Early", which by its definition allows a repetition. No client sees that status in place of the 404.
+Only the inner frontend knows whether a miss may be repeated. It asks for the second try by changing the status to 425,
+"Too Early", which by its definition allows a repetition. No client sees that status in place of the task's.
 """
 
 from __future__ import annotations
@@ -39,15 +41,20 @@ DETOUR_RULE: Final = (
     f"  use_backend {NAME} if {{ var(txn.route) -m end {MARK} }} METH_GET {{ path -i -m end {' '.join(EXTENSIONS)} }}"
 )
 
+_IS_PAGE: Final = "{ status 200 } { res.fhdr(content-type) -i -m beg text/html }"
+
 # A retry goes to the only server with a weight. The header is set, so a client cannot choose it.
-# If HAProxy could not keep the request for a retry, the client gets the 404, which the inner frontend has not logged.
+# If HAProxy could not keep the request for a retry, the client gets the miss, which the inner frontend has not logged.
+# A CDN would keep a miss for minutes or hours, long after the update has ended.
 BACKEND: Final = f"""
 backend {NAME}
   http-request set-header X-Shoal-Request %[uuid]
   acl not_repeated res.hdr(x-shoal-missed) -m found
   http-response set-log-level silent unless not_repeated
   http-response set-status 404 if not_repeated
+  http-response set-status 200 if {{ res.hdr(x-shoal-missed) -m str 200 }}
   http-response del-header x-shoal-missed
+  http-response set-header Cache-Control no-store if {{ status 404 }} || {_IS_PAGE}
   option http-server-close
   http-reuse never
   retries 1
@@ -61,6 +68,7 @@ backend {NAME}
 # HAProxy cannot repeat a request whose body is still arriving. Here each body has one of the two headers of HTTP/1.
 # A second try would lose a cookie from forward authentication, and ask again with the one that it has replaced.
 # A refusal by that service passes no `http-response` rule, so it is never repeated.
+# A browser that opens a real page, such as `/packages/chart.js`, asks for HTML. The other version may lack that page.
 _FRONTEND: Final = """
 frontend {name}
   bind unix@{chroot}/{first}.sock name {first} uid {user} mode 600
@@ -76,12 +84,15 @@ frontend {name}
   acl has_body req.hdr_val(content-length) gt 0
   acl has_body req.hdr(transfer-encoding) -m found
   acl has_new_cookie var(txn.auth_cookie1) -m found
+  acl wants_page var(txn.wants_page) -m bool
   acl missed var(res.missed) -m bool
   http-request set-var(txn.may_repeat) bool(true) if first_try !has_body
+  http-request set-var(txn.wants_page) bool(true) if {{ req.fhdr(accept) -i -m beg text/html }}
   http-response set-var(res.missed) var(txn.may_repeat) if {{ status 404 }} !has_new_cookie
+  http-response set-var(res.missed) var(txn.may_repeat) if {is_page} !wants_page !has_new_cookie
   http-response set-map({misses}) %[var(txn.request)] %[srv_name] if missed
   http-response set-log-level silent if missed
-  http-response set-header X-Shoal-Missed 1 if missed
+  http-response set-header X-Shoal-Missed %[status] if missed
   http-response set-status 425 if missed
 {count_rule}
   http-request set-var-fmt(req.key) ~%[var(txn.missed_by)]/ if repeated
@@ -104,6 +115,7 @@ def render_frontend(*, chroot: str, user: int, routes: str, find_route: str, use
         user=user,
         routes=routes,
         misses=MISSES,
+        is_page=_IS_PAGE,
         count_rule=_COUNT_RULE,
         find_route=find_route,
         use_route=use_route,
