@@ -16,7 +16,7 @@ from api.types.datarecords import DataRecord
 from api.types.genericresource import GenericResource
 from api.types.labelstate import CanaryStatus, Relabeling, ScalingStep, ScheduleStatus, SlotStatus
 from api.types.levels import OLDEST_LEVEL
-from api.types.readiness import PortCheck, ServedVersion, StartChecks
+from api.types.readiness import ListenWait, PortCheck, ServedVersion, StartChecks
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import EmptyStart, VolumeIdentity
 from api.types.waits import WaitCause
@@ -371,6 +371,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     """What `err` says that a pending task waits for. Read it with `api.rules.waits`."""
     restarts: list[LocalRestart] = []
     """The first one and the latest ones (`api.rules.localrestarts`)."""
+    open_ports: list[int] = []
+    """Of a running task of `shoal deploy`: the `Task.tcp_targets` on which it listened when its node last looked."""
 
 
 class EvictionCause(enum.StrEnum):
@@ -451,6 +453,14 @@ class Task(Record, frozen=True, kw_only=True):
     """When the task's node last came back after it was down; 0: never."""
     previous_image: AssetImage | None = None
     """With the label `shoal.assets`: its container also gets the static files of this image."""
+    listen_wait: ListenWait | None = None
+
+    @property
+    def tcp_targets(self) -> set[int]:
+        """The container's side of its published TCP ports."""
+        if self.endpoint is None:
+            return set()
+        return {port.target_port for port in self.endpoint.ports if port.protocol == "tcp"}
 
     @property
     def unreachable(self) -> bool:

@@ -17,7 +17,7 @@ DATA_QUIET_S: Final = 60
 
 class PortCheck(enum.StrEnum):
     NONE = ""
-    """The task has no route, has not been checked yet, or has passed."""
+    """The task awaits no port, has not been checked yet, or has passed."""
     CLOSED = "closed"
     """A port has not accepted a connection yet. The program may still be starting."""
     FAILED = "failed"
@@ -43,6 +43,13 @@ class ServedVersion(Record, frozen=True, kw_only=True):
     spec_version: int = 0
     listens: bool | None = None
     """As `TaskStatus.listens`."""
+
+
+class ListenWait(Record, frozen=True, kw_only=True):
+    """What a new task must listen on before it gets traffic (`manager.startup.listening`)."""
+
+    ports: list[int] = []
+    """Targets of its published ports. If there is none, any port is enough."""
 
 
 class TaskIds(Record, frozen=True, kw_only=True):
@@ -92,3 +99,22 @@ class UrlResponse(Api, kw_only=True):
     """The other service that gets this URL's requests."""
     is_maintenance: bool = False
     """The proxy responds with the maintenance page."""
+    final_status: int = 0
+    """At the end of its redirects. 0 if there is none, or if a protection of the route may have given it."""
+    redirect_error: str = ""
+    """Why its redirects lead to no page."""
+    is_loop: bool = False
+
+
+class PortResponse(Api, kw_only=True):
+    """An item of `POST /services/{id}/port-responses`."""
+
+    port: int
+    status: int = 0
+    """0 if the program has given no HTTP response."""
+    is_timeout: bool = False
+
+
+class PortRequest(Api, kw_only=True):
+    ports: list[int] = []
+    """Published ports that are declared as HTTP."""

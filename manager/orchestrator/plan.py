@@ -136,6 +136,8 @@ def _plan_tasks(context: Context, tasks: Sequence[Task], steady: Collection[int]
     else:
         _plan_replicated(context, slots, steady, plan)
     _end_waits_for_ports(slots, plan)
+    if not steady:
+        _end_listen_waits(present, plan)
     return plan
 
 
@@ -149,6 +151,17 @@ def _end_waits_for_ports(slots: dict[str, Slot], plan: ServicePlan) -> None:
             continue
         if not any(map(is_serving, slot.tasks)):
             plan.groups.append([replace(task, awaited_ports=[])])
+
+
+def _end_listen_waits(tasks: Sequence[Task], plan: ServicePlan) -> None:
+    """Once no other task serves, the wait saves no request, and would only keep the task's other ports down."""
+    waiting = {task.id for task in tasks if task.listen_wait is not None and task.status.state < TaskState.RUNNING}
+    changed = {task.id: task for group in plan.groups for task in group}
+    if not waiting or any(is_serving(changed.get(task.id, task)) for task in tasks):
+        return
+    plan.groups += [[task] for task in tasks if task.id in waiting and task.id not in changed]
+    for group in plan.groups:
+        group[:] = [replace(task, listen_wait=None) if task.id in waiting else task for task in group]
 
 
 def _plan_run(context: Context, tasks: Sequence[Task], plan: ServicePlan) -> None:

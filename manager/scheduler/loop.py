@@ -22,6 +22,7 @@ from manager.scheduler.load import Load
 from manager.spec.reservations import occupies_resources
 from manager.startup import order
 from manager.startup.checks import choose_start_checks
+from manager.startup.listening import choose_listen_wait
 from manager.startup.serving import lacks_node
 from manager.startup.versions import record_start
 from manager.store.memory import Change
@@ -198,7 +199,11 @@ def _put_assigned(batch: Batch, task: Task) -> None:
     """Only now are the task's spec and labels final, so only now can the rules of its start be chosen."""
     service = batch.view.get(Service, task.service_id)
     if service is not None:
-        task = msgspec.structs.replace(task, start_checks=choose_start_checks(batch.view, service, task))
+        task = msgspec.structs.replace(
+            task,
+            start_checks=choose_start_checks(batch.view, service, task),
+            listen_wait=choose_listen_wait(batch.view, service, task, batch.now),
+        )
     batch.put(task)
     if service is not None and (recorded := record_start(service, task)) != service:
         batch.put_state(recorded)

@@ -43,7 +43,7 @@ from api.types.lease import STOP_GRACE_S
 from api.types.logs import LogPiece, LogsWanted
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Task
-from api.types.readiness import ClosedPort
+from api.types.readiness import ClosedPort, Listener
 from api.types.swarm import NetworkSpec, PortConfig
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from base import cpus
@@ -129,7 +129,7 @@ class NetworkApi(Protocol):
 
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None: ...
 
-    async def listens(self, container_id: str) -> bool: ...
+    async def tcp_listeners(self, container_id: str) -> list[Listener]: ...
 
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
 
@@ -222,8 +222,8 @@ class EngineAdapter:
     async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
         return await self._networks.closed_port(container_id, ports)
 
-    async def listens(self, container_id: str) -> bool:
-        return await self._networks.listens(container_id)
+    async def tcp_listeners(self, container_id: str) -> list[Listener]:
+        return await self._networks.tcp_listeners(container_id)
 
     async def is_changing_data(self, task_id: str) -> bool:
         if task_id not in self._ids:

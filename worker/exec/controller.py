@@ -22,11 +22,11 @@ from api.types.dataplane import OverlayChange
 from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.readiness import ClosedPort
+from api.types.readiness import ClosedPort, Listener
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from base import diskerrors
 from base.clock import NS, Clock
-from worker.exec import readiness
+from worker.exec import listening, readiness
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore
 from worker.exec.lease import Lease
@@ -88,8 +88,8 @@ class TaskEngine(Protocol):
         """The first one that refuses a connection from the HTTP proxy's side."""
         ...
 
-    async def listens(self, container_id: str) -> bool:
-        """Whether the container has a listening TCP socket."""
+    async def tcp_listeners(self, container_id: str) -> list[Listener]:
+        """The container's listening TCP sockets."""
         ...
 
     async def is_changing_data(self, task_id: str) -> bool:
@@ -253,7 +253,8 @@ class Controller:
             ]
             seen = replace(seen, closed=tuple(closed for closed in results if closed is not None))
         if needs_listeners(self.task, self.status, seen):
-            seen = replace(seen, listens=await self._engine.listens(seen.container_id))
+            listeners = await self._engine.tcp_listeners(seen.container_id)
+            seen = replace(seen, listens=bool(listeners), open_ports=listening.list_open_ports(self.task, listeners))
         if needs_data_changes(self.task, self.status, seen, self._clock.now_ns()):
             seen = replace(seen, changes_data=await self._engine.is_changing_data(self.task.id))
         return seen

@@ -19,7 +19,7 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, PortCheck, StartChecks
 from api.types.swarm import STOP_GRACE_NS, PortConfig
 from base.clock import NS
-from worker.exec import readiness, slowstart
+from worker.exec import listening, readiness, slowstart
 from worker.exec.slowstart import FailedChecks
 
 STARTING, HEALTHY, UNHEALTHY = "starting", "healthy", "unhealthy"
@@ -53,6 +53,8 @@ class Observation(msgspec.Struct, frozen=True):
     """Its image has `EXPOSE`."""
     listens: bool | None = None
     """Whether it has a listening TCP socket. Checked only if `needs_listeners`."""
+    open_ports: tuple[int, ...] = ()
+    """As in `TaskStatus`. Checked together with `listens`."""
     changes_data: bool = False
     """As `worker.exec.datachanges`. Checked only if `needs_data_changes`."""
     ports: tuple[PortConfig, ...] = ()
@@ -80,7 +82,7 @@ class Action(enum.Enum):
     WATCH = "watch"
     """As `WAIT`, but only until the next look at the program's ports."""
     PAUSE = "pause"
-    """Until the next check of the routes' ports."""
+    """Until the next check of the ports that the task awaits."""
     STOP = "stop"
     """By signal, then by force after the grace period."""
     REMOVE = "remove"
@@ -147,11 +149,15 @@ def needs_listeners(task: Task, status: TaskStatus, seen: Observation) -> bool:
     """Whether a rule asks if the program listens: for this start, for the verdict of its deployment, or for the start
     of the service's next version."""
     # Any stack may be the next one of `shoal deploy`, or one that an earlier release has deployed.
-    if seen.phase is not Phase.RUNNING or STACK_LABEL not in task.labels or status.listens:
+    if seen.phase is not Phase.RUNNING or STACK_LABEL not in task.labels:
         return False
     if status.state is TaskState.RUNNING:  # a check can pass before the port opens
-        return _is_deployed_server(task) or (seen.health == HEALTHY and status.listens is None)
+        return _may_open_more(task, status) or (seen.health == HEALTHY and status.listens is None)
     if status.state is not TaskState.STARTING:
+        return False
+    if task.listen_wait is not None:
+        return True
+    if status.listens:
         return False
     if seen.health:
         return seen.health == HEALTHY or _may_start_slowly(task, seen)
@@ -179,6 +185,10 @@ def watch_s(status: TaskStatus, now_ns: int) -> float:
 
 def _is_deployed_server(task: Task) -> bool:
     return DEPLOYED_BY in task.labels and task.job_iteration is None
+
+
+def _may_open_more(task: Task, status: TaskStatus) -> bool:
+    return _is_deployed_server(task) and listening.may_open_more(task, status)
 
 
 def _may_start_slowly(task: Task, seen: Observation) -> bool:
@@ -249,6 +259,8 @@ def _step_when_starting(task: Task, status: TaskStatus, seen: Observation, now_n
             return _step_when_not_healthy_yet(task, status, seen, now_ns)
         if (waiting := _step_when_port_closed(task, status, seen, now_ns)) is not None:
             return waiting
+        if (waiting := _step_until_listening(task, status, seen, now_ns)) is not None:
+            return waiting
         # That the program had no port earlier in its start says nothing about the version.
         started = replace(status, listens=status.listens or None, early_ns=seen.early_ns)
         return _step_to_state(TaskState.RUNNING, replace(started, closed_ports=_closed_ports(seen)), seen, now_ns)
@@ -283,9 +295,11 @@ def _step_when_running(task: Task, status: TaskStatus, seen: Observation, now_ns
         if seen.health == UNHEALTHY:
             return _step_when_unhealthy(status, seen, now_ns)
         observed = replace(status, listens=_is_listening(status, seen), closed_ports=_closed_ports(seen))
+        if seen.listens:
+            observed = replace(observed, open_ports=list(seen.open_ports))
         if observed != status:
             return Step(status=observed)
-        may_open_port = bool(status.closed_ports) or (_is_deployed_server(task) and not status.listens)
+        may_open_port = bool(status.closed_ports) or _may_open_more(task, status)
         return Step(action=Action.WATCH if may_open_port else Action.WAIT)
     return _step_when_exited(status, seen, now_ns)
 
@@ -332,6 +346,18 @@ def _step_when_port_closed(task: Task, status: TaskStatus, seen: Observation, no
     return Step(status=replace(waiting, container_id=seen.container_id, listens=status.listens or seen.listens))
 
 
+def _step_until_listening(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
+    reason = listening.describe_wait(
+        task, seen.open_ports, listens=bool(seen.listens), has_health_check=bool(seen.health)
+    )
+    waiting = listening.status_while_waiting(status, reason, now_ns)
+    if waiting is None:
+        return None
+    if waiting == status:
+        return Step(action=Action.PAUSE)
+    return Step(status=replace(waiting, container_id=seen.container_id))
+
+
 def _closed_ports(seen: Observation) -> list[int]:
     return [closed.port for closed in seen.closed]
 
@@ -339,6 +365,8 @@ def _closed_ports(seen: Observation) -> list[int]:
 def _is_listening(status: TaskStatus, seen: Observation) -> bool | None:
     """Without a health check, a task runs before its program has had the time to listen. So only a healthy one is known
     to do without a port."""
+    if status.listens:
+        return True
     is_known = seen.listens or (seen.listens is not None and seen.health == HEALTHY)
     return seen.listens if is_known else status.listens
 
@@ -363,6 +391,7 @@ def _step_to_state(state: TaskState, status: TaskStatus, seen: Observation, now_
             early_ns=status.early_ns,
             restarts=status.restarts,
             closed_ports=[] if state.terminal else status.closed_ports,
+            open_ports=list(seen.open_ports),
             ran_at=status.ran_at or (now_ns if state is TaskState.RUNNING else 0),
         )
     )

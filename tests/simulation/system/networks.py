@@ -110,8 +110,13 @@ class Networks:
         own = [Listener(protocol="tcp", address="127.0.0.1", port=80)] if is_local else []
         return ClosedPort(ports[0], own)
 
-    async def listens(self, container_id):
-        return self._host.containers.get(container_id).has_port
+    async def tcp_listeners(self, container_id):
+        from api.types.readiness import Listener
+
+        container = self._host.containers.get(container_id)
+        if not container.has_port:
+            return []
+        return [Listener(protocol="tcp", address="0.0.0.0" if container.accepts else "127.0.0.1", port=80)]
 
     def unreachable_nodes(self):
         """What the probes between nodes find."""

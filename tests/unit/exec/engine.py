@@ -14,7 +14,7 @@ from api.server.app import App
 from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
-from api.types.readiness import ClosedPort
+from api.types.readiness import ClosedPort, Listener
 from api.types.stream import LogOptions
 from api.types.usage import CounterSample, NetworkUsage
 from base.clock import NS, rfc3339nano
@@ -94,8 +94,8 @@ class FakeEngine:
     async def is_changing_data(self, task_id: str) -> bool:
         return False
 
-    async def listens(self, container_id: str) -> bool:
-        return False
+    async def tcp_listeners(self, container_id: str) -> list[Listener]:
+        return []
 
     def unreachable_nodes(self) -> list[str]:
         return []

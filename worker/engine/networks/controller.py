@@ -253,13 +253,13 @@ class NetworkController:
             pass
         raise Unavailable(f"container {container_id} has no network")
 
-    async def listens(self, container_id: str) -> bool:
-        """See `httpport.tcp_listeners`. False if the container has just ended."""
+    async def tcp_listeners(self, container_id: str) -> list[Listener]:
+        """See `httpport.tcp_listeners`. Empty if the container has just ended."""
         record = self._sandbox_store.get(container_id)
         try:
-            return record is not None and bool(await asyncio.to_thread(httpport.tcp_listeners, record))
+            return [] if record is None else await asyncio.to_thread(httpport.tcp_listeners, record)
         except OSError:  # its namespace is gone
-            return False
+            return []
 
     async def host_listeners(self) -> list[Listener]:
         """Those of other programs on the host."""
