@@ -230,6 +230,7 @@ class Daemon:
                 listeners.list_all,
                 partial(responses.probe_urls, self._swarm),
                 partial(responses.closed_ports, self._swarm),
+                partial(responses.probe_ports, self._swarm),
                 data_changes.list_changing_tasks,
                 lambda project: composecontainers.find_nodes(self._engine, swarm_wide.require_nodes(), project),
             ),

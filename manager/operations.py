@@ -202,6 +202,8 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     data: DataRequest | None = None
     allow_closed_ports: bool = False
     worked: dict[str, str] = {}
+    statuses: dict[str, int] = {}
+    http_ports: dict[str, list[int]] = {}
     ignore_majority: bool = False
     origin: Origin = Origin()
     uses: dict[str, ServiceUses] = {}

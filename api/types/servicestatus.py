@@ -162,6 +162,8 @@ class PlannedResult(Api, kw_only=True):
     """What an update of a service would do to its tasks; empty: nothing."""
     is_canary: bool = False
     """After that update, a canary would wait for its promotion."""
+    listens: bool = False
+    """A task that serves now has a TCP port open."""
     labels_change: bool = False
     """For an update of a secret or config."""
     no_node: str = ""

@@ -136,6 +136,10 @@ class StackRevision(Record, frozen=True, kw_only=True):
     worked: dict[str, str] = {}
     """The addresses that worked before it, each with its service; once it has a result, only those that it has
     broken. A deployment that completes or repeats it compares with them."""
+    statuses: dict[str, int] = {}
+    """Of those addresses: the final status of each working page, and the status of each working HTTP port."""
+    http_ports: dict[str, list[int]] = {}
+    """By service, the target ports with `app_protocol: http`, for the later changes that read no file."""
     failure: Failure | None = None
     origin: Origin = Origin()
     uses: dict[str, ServiceUses] | None = None
@@ -167,7 +171,9 @@ class RevisionBody(Api, kw_only=True):
     """As sent for the plan. Clients before 0.5.0 send none."""
     allow_closed_ports: bool = False
     worked: dict[str, str] = {}
-    """As in `StackRevision`."""
+    """This and the next two are as in `StackRevision`."""
+    statuses: dict[str, int] = {}
+    http_ports: dict[str, list[int]] = {}
     ignore_majority: bool = False
     origin: Origin = Origin()
     uses: dict[str, ServiceUses] = {}
@@ -218,6 +224,8 @@ class RevisionView(Api, kw_only=True):
     planned: list[str] = []
     """This and the following are as in `StackRevision`."""
     worked: dict[str, str] = {}
+    statuses: dict[str, int] = {}
+    http_ports: dict[str, list[int]] = {}
     addresses: dict[str, str] = {}
     failure: Failure | None = None
     origin: Origin = Origin()

@@ -42,6 +42,7 @@ from manager.labels import names as label_names
 from manager.labels.misspellings import find_misspellings
 from manager.labels.validate import find_warnings, required_level
 from manager.spec import runnable
+from manager.startup.serving import is_serving
 from manager.store.store import Store
 from manager.store.view import View
 from manager.wireguard.plans import status_of as wireguard_status_of
@@ -265,6 +266,9 @@ class Control:
     def describe_update_effect(self, before: Service, after: Service) -> str:
         """As `manager.revisions.describe_update_effect`."""
         return revisions.describe_update_effect(self._store.view(), before, after)
+
+    def has_listening_task(self, service: Service) -> bool:
+        return any(is_serving(task) and task.status.listens for task in self._store.view().tasks_of_service(service.id))
 
     def why_no_node(self, spec: ServiceSpec) -> str:
         """As `manager.spec.runnable.why_no_node`."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from api.rules import httplabels
 from api.rules.httplabels import HttpLabels
 from api.types.objects import Service
@@ -22,6 +24,17 @@ def find_receiver(view: View, host: str, path: str) -> tuple[Service, HttpLabels
         (service, route) for service, route in routed_services(view) if host in route.hosts and path in route.paths
     ]
     return min(claims, key=precedence, default=None)
+
+
+def find_receiver_of_path(view: View, host: str, path: str) -> tuple[Service, HttpLabels] | None:
+    """As `find_receiver`, for any path. The proxy ignores `//` and `/./`, and tries a wildcard only after the name."""
+    tidy = re.sub(r"/(\.?/)+", "/", path) + "/"
+    routes = [route for _, route in routed_services(view)]
+    for name in (host, f"*.{host.partition('.')[2]}"):
+        prefixes = [prefix for route in routes if name in route.hosts for prefix in route.paths]
+        if matching := [prefix for prefix in prefixes if tidy.startswith(prefix)]:
+            return find_receiver(view, name, max(matching, key=len))
+    return None
 
 
 def is_port_closed(view: View, service: Service, route: HttpLabels) -> bool:

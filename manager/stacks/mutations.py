@@ -96,6 +96,7 @@ def _begin_revision(operation: ops.BeginRevision, batch: Batch) -> int:
     touched = {*(spec.name for spec in operation.services), *operation.removed}
     revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
     revision = replace(revision, worked=operation.worked, origin=operation.origin)
+    revision = replace(revision, statuses=operation.statuses, http_ports=operation.http_ports)
     revision = replace(revision, builds=sources.list_builds(revision, revisions, operation))
     revision = replace(revision, other_commits=sources.list_other_commits(revision, revisions, operation))
     if values is not None:
@@ -191,6 +192,7 @@ def _finish_revision(operation: ops.FinishRevision, batch: Batch) -> int:
     revision = replace(revision, result=operation.result, pending=None, judged_by_leader=lock.is_leaders)
     broken = {} if operation.result.is_good else operation.addresses
     revision = replace(revision, worked={name: owner for name, owner in revision.worked.items() if name in broken})
+    revision = replace(revision, statuses={name: code for name, code in revision.statuses.items() if name in broken})
     for service in history.services_of(batch.view, operation.stack):
         # At once, because the next deployment may begin before the volumes' loop looks.
         has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting
@@ -229,6 +231,8 @@ def _without_result(revision: StackRevision, operation: ops.FinishRevision, lock
 
 def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRevision:
     """Returns the kept revision with what a deployment that has changed nothing has learned about the file."""
+    if repeated.http_ports:
+        kept = replace(kept, http_ports=repeated.http_ports)
     if repeated.warnings is not None:
         kept = replace(kept, warnings=repeated.warnings)
     if repeated.variables is not None:

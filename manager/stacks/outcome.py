@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.publishing import TRIED_PORTS_MAX
 from api.types.stacks import Failure, Origin, SetVariable
 from manager.store.tables import encode
 
@@ -40,6 +41,16 @@ def limit_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
         _truncate_to_bytes(address, NAME_BYTES_MAX): _truncate_to_bytes(state, NAME_BYTES_MAX)
         for address, state in entries
     }
+
+
+def limit_statuses(statuses: Mapping[str, int]) -> dict[str, int]:
+    entries = islice(statuses.items(), ADDRESSES_MAX)
+    return {_truncate_to_bytes(address, NAME_BYTES_MAX): status for address, status in entries}
+
+
+def limit_ports(ports: Mapping[str, list[int]]) -> dict[str, list[int]]:
+    entries = islice(ports.items(), ADDRESSES_MAX)
+    return {_truncate_to_bytes(service, NAME_BYTES_MAX): numbers[:TRIED_PORTS_MAX] for service, numbers in entries}
 
 
 def limit_variables(variables: Sequence[SetVariable]) -> list[SetVariable]:

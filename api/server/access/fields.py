@@ -236,7 +236,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.Origin": Fields("Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues"),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "
-        "JudgedByLeader AwaitsLeader",
+        "JudgedByLeader AwaitsLeader Statuses HttpPorts",
         Addresses=mask_options,
         Worked=mask_options,
     ),

@@ -133,6 +133,7 @@ ADMINS: Final = frozenset(
         "POST /services/{id}/closed-ports",
         "POST /services/{id}/data-changes",
         "POST /services/{id}/progress",
+        "POST /services/{id}/port-responses",
         "POST /services/{id}/responses",
         "POST /session",
         "GET /swarm/volumes/locations",

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from api.server.backends import ClusterBackend
-from api.server.http import Route, reply
+from api.server.http import Route, read_json, reply
 from api.types.objects import Service
-from api.types.readiness import ComposeContainers, NodeListeners, UrlResponse
+from api.types.readiness import ComposeContainers, NodeListeners, PortRequest, PortResponse, UrlResponse
 
 
 def routes(
@@ -17,6 +17,7 @@ def routes(
     listeners: Callable[[], Awaitable[list[NodeListeners]]],
     responses: Callable[[Service], Awaitable[list[UrlResponse]]],
     closed_ports: Callable[[Service], Awaitable[list[int]]],
+    port_responses: Callable[[Service, list[int]], Awaitable[list[PortResponse]]],
     changing_tasks: Callable[[Service], Awaitable[list[str]]],
     compose_containers: Callable[[str], Awaitable[ComposeContainers]],
 ) -> list[Route]:
@@ -32,6 +33,11 @@ def routes(
     async def try_ports(request: web.Request) -> web.StreamResponse:
         return reply(request, await closed_ports(await backend.control().get_service(request.match_info["id"])))
 
+    async def request_ports(request: web.Request) -> web.StreamResponse:
+        service = await backend.control().get_service(request.match_info["id"])
+        body = await read_json(request, PortRequest)
+        return reply(request, await port_responses(service, body.ports))
+
     async def find_data_changes(request: web.Request) -> web.StreamResponse:
         return reply(request, await changing_tasks(await backend.control().get_service(request.match_info["id"])))
 
@@ -44,5 +50,6 @@ def routes(
         Route("GET", "/swarm/listeners", list_listeners),
         Route("POST", "/services/{id}/responses", request_urls),
         Route("POST", "/services/{id}/closed-ports", try_ports),
+        Route("POST", "/services/{id}/port-responses", request_ports),
         Route("POST", "/services/{id}/data-changes", find_data_changes),
     ]

@@ -93,6 +93,7 @@ class _Planner:
                 after.spec,
                 sandbox.describe_update_effect(before, after),
             )
+            result.listens = sandbox.has_listening_task(before)
             result.is_canary = after.canary is not None and after.canary.promoted_spec is not None
         result.no_node = sandbox.why_no_node(spec)
         result.misspelled_labels = sandbox.misspelled_labels(spec)

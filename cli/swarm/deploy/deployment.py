@@ -14,7 +14,7 @@ from api.rules import confirmedplan
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.takeover import VerdictOptions
 from cli import output, prompt
-from cli.swarm.deploy.apply import addresses, leaderverdict, leftstate
+from cli.swarm.deploy.apply import addresses, leaderverdict, leftstate, verdict
 from cli.swarm.deploy.apply.executor import Executor
 from cli.swarm.deploy.apply.interruptions import find_unsettled
 from cli.swarm.deploy.apply.recovery import Recovery
@@ -67,12 +67,14 @@ class Deployment:
         )
         # The user has asked for the removal, so a broken address is no failure. But the last line must name it.
         only_removes = bool(changes.removed_names) and not site.has_verdict and not self._args.detach
+        revision.http_ports = verdict.list_http_ports(before, changes.stack)
         if has_verdict or asks or only_removes:
-            site.try_before()
+            site.try_before(revision.http_ports)
         if asks:
             self._confirm_withdrawals(changes, site)
         if has_verdict:
             revision.worked = {name: address.service for name, address in site.working.items()}
+            revision.statuses = site.statuses
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         revision.rollback_to, revision.data = self.planner.rollback_to, self.planner.data_request
         revision.allow_closed_ports = self._args.allow_broken_addresses

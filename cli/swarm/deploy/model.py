@@ -132,6 +132,8 @@ class StackService(msgspec.Struct, kw_only=True):
     restarts_by_default: bool = False
     """The file has no restart policy for it, so Compose would leave it stopped."""
     container_name: str = ""
+    http_ports: list[int] = []
+    """The target ports with `app_protocol: http`."""
     has_order: bool = False
     """The file sets the order of updates."""
     has_volume_policy: bool = False

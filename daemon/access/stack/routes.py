@@ -283,6 +283,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /services/{id}/closed-ports": _own_service,
     "POST /services/{id}/data-changes": _own_service,
     "POST /services/{id}/progress": _own_service,
+    "POST /services/{id}/port-responses": _own_service,
     "POST /services/{id}/responses": _own_service,
     "POST /services/{id}/update": _own_service,  # its handler uses the service's login before the leader is asked
     "GET /swarm/logs": _own_logs,

@@ -3,27 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import re
-import ssl
-from typing import TYPE_CHECKING, Final
-from urllib.parse import urlsplit
+from collections.abc import Collection
+from typing import TYPE_CHECKING
 
 from api.rules import httplabels, publishing
 from api.types.objects import Node, NodeState, Service
-from api.types.readiness import UrlResponse
+from api.types.readiness import PortResponse, UrlResponse
+from base.hostport import join_host_port
+from daemon.features.deploychecks import connections
 
 if TYPE_CHECKING:
     from daemon.swarm.swarm import Swarm
-
-RESPONSE_S: Final = 5.0
-CONNECT_S: Final = 1.5
-USER_AGENT: Final = "shoal-deploy"
-_STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})")
 
 
 async def probe_urls(swarm: Swarm, service: Service) -> list[UrlResponse]:
     """One for each host name of each route, with its first path. The names need not resolve yet."""
     # A host without a swarm does not load the manager.
+    from daemon.features.deploychecks.pages import PageCheck
     from manager.httpproxy.routes import config_of, listeners_of
     from manager.overview import destinations
 
@@ -44,66 +40,38 @@ async def probe_urls(swarm: Swarm, service: Service) -> list[UrlResponse]:
             if destinations.is_port_closed(view, receiver, receiving_route):
                 response.error = f"port {receiving_route.backend.port} is closed"
             responses.append(response)
-    await asyncio.gather(*(_probe_address(address, response) for response in responses if not response.error))
+    checks = [PageCheck(view, service, address, response) for response in responses if not response.error]
+    await asyncio.gather(*(check.run() for check in checks))
     return responses
 
 
 async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
     """The published ports that accept no connection, among those that can be tried."""
+    addresses = _find_port_addresses(swarm, service)
+    accepted = await asyncio.gather(*map(connections.accepts_connections, addresses.values(), addresses))
+    return [port for port, accepts in zip(addresses, accepted, strict=True) if not accepts]
+
+
+async def probe_ports(swarm: Swarm, service: Service, ports: Collection[int]) -> list[PortResponse]:
+    """Requests `/` at those of these ports that the service publishes, and that can be tried."""
+    addresses = _find_port_addresses(swarm, service)
+    return await asyncio.gather(*(_probe_port(address, port) for port, address in addresses.items() if port in ports))
+
+
+def _find_port_addresses(swarm: Swarm, service: Service) -> dict[int, str]:
     if service.endpoint is None:
-        return []
-    address = swarm.info().node_addr
-    ports = publishing.choose_ports_to_try(service.spec.labels, service.endpoint.ports)
-    addresses = [
-        publishing.LOCALHOST if publishing.is_on_localhost(service.spec.labels, port) else address for port in ports
-    ]
-    accepted = await asyncio.gather(*map(_accepts_connections, addresses, ports))
-    return [port for port, accepts in zip(ports, accepted, strict=True) if not accepts]
+        return {}
+    labels, address = service.spec.labels, swarm.info().node_addr
+    ports = publishing.choose_ports_to_try(labels, service.endpoint.ports)
+    return {port: publishing.LOCALHOST if publishing.is_on_localhost(labels, port) else address for port in ports}
 
 
-async def _accepts_connections(address: str, port: int) -> bool:
+async def _probe_port(address: str, port: int) -> PortResponse:
     try:
-        async with asyncio.timeout(CONNECT_S):
-            _, writer = await asyncio.open_connection(address, port)
-    except OSError:  # also a timeout
-        return False
-    writer.close()
-    return True
-
-
-async def _probe_address(address: str, response: UrlResponse) -> None:
-    """Fills in the status or the error."""
-    if not address:
-        response.error = "no node that is up runs the HTTP proxy"
-    elif response.host.startswith("*"):
-        response.error = "a wildcard is not requested"
-    else:
-        try:
-            async with asyncio.timeout(RESPONSE_S):
-                response.status = await _fetch_status(address, response.url)
-        except TimeoutError:
-            response.error = f"no response within {RESPONSE_S:g} s"
-        except (OSError, ValueError) as error:
-            response.error = f"no response from the proxy at {address}: {error}"
-
-
-async def _fetch_status(address: str, url: str) -> int:
-    """The labels' checks allow no character in a host name or a path that could end a line."""
-    parts, context = urlsplit(url), None
-    if parts.scheme == "https":
-        # The request has no secret, and the managers report the certificate's state.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    port = parts.port or (443 if context else 80)
-    reader, writer = await asyncio.open_connection(
-        address, port, ssl=context, server_hostname=parts.hostname if context else None
-    )
-    try:
-        headers = f"Host: {parts.netloc}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\nConnection: close\r\n"
-        writer.write(f"GET {parts.path}/ HTTP/1.1\r\n{headers}\r\n".encode())
-        match = _STATUS_LINE.match(await reader.readline())
-    finally:
-        writer.transport.abort()
-    if match is None:
-        raise ValueError("it has closed the connection")
-    return int(match[1])
+        async with asyncio.timeout(connections.RESPONSE_S):
+            head = await connections.fetch_head(address, f"http://{join_host_port(address, port)}/")
+    except TimeoutError:
+        return PortResponse(port=port, is_timeout=True)
+    except (OSError, ValueError):
+        return PortResponse(port=port)
+    return PortResponse(port=port, status=head.status)

@@ -69,6 +69,16 @@ async def the_leader_rolls_back_a_site_that_gives_500(user):
 
 
 @case
+async def the_leader_rolls_back_a_missing_page_and_a_500_behind_a_port(user):
+    api = replace(API, port=8080)
+    await start_with(user, WEB, api)
+    await abandon(user, replace(BROKEN, fails=visitors.WITH_404), replace(api, fails=visitors.WITH_500), updates=2)
+    revision = await await_leader(user.world)
+    assert revision["Addresses"] == {URL: "404 Not Found", "port 8080/tcp": "500 Internal Server Error"}, revision
+    assert request(user.world) == visitors.request_port(user.world, user.world.hosts["m1"], 8080) == 200
+
+
+@case
 async def the_leader_rolls_back_a_site_that_was_scaled_meanwhile(user):
     world = user.world
     await start_with(user, WEB, WORKER)

@@ -41,13 +41,14 @@ def request(world, path=""):
 
 
 @contextlib.asynccontextmanager
-async def record_failures(world, path=""):
+async def record_failures(world, path="", port=0):
     """Yields a list with the status of each failed request. Visitors send four a second."""
     statuses = []
 
     async def visit():
         while True:
-            if (status := request(world, path)) != 200:
+            status = visitors.request_port(world, world.hosts["m1"], port) if port else request(world, path)
+            if status != 200:
                 statuses.append(status)
             await asyncio.sleep(0.25)
 
@@ -185,6 +186,42 @@ async def a_published_port_that_refuses_is_rolled_back(user):
     assert serving_settings(user.world, WEB) == {"1"}
     await deploy(user, replace(PUBLISHED, setting=2, listens="loopback"), options=[ALLOW])
     await deploy(user, replace(PUBLISHED, setting=3, listens="loopback"))  # it was closed before
+
+
+@case
+async def a_page_that_becomes_an_error_is_rolled_back_and_a_login_is_not(user):
+    web = replace(WEB, check_interval="1s")
+    await start_with(user, web)
+    for fails, text in ((visitors.WITH_404, "404 Not Found"), (visitors.WITH_LOOP, "more than 5 redirects")):
+        output = await deploy(user, replace(web, setting=2, fails=fails), status=1)
+        assert text in output, output
+        assert request(user.world) == 200
+    await deploy(user, replace(web, setting=2, fails=visitors.WITH_401))
+
+
+@case
+async def a_rollback_may_return_to_a_version_without_the_page(user):
+    web = replace(WEB, check_interval="1s")
+    await start_with(user, replace(web, fails=visitors.WITH_404))
+    await deploy(user, replace(web, setting=2, fails=visitors.WITH_404))
+    await deploy(user, replace(web, setting=3))
+    result = await user.world.shoal("rollback", STACK)
+    assert (result.status, request(user.world)) == (0, 404), result.output
+
+
+@case
+async def a_published_port_gets_no_early_connection_and_no_500_while_a_host_stays_down(user):
+    world, web = user.world, replace(PUBLISHED, node="m2", check_interval="", has_check=False)
+    cache = replace(lastingfaults.CACHE, node="w1")
+    await start_with(user, web, cache)
+    lastingfaults.lose_host_of_cache(user)
+    await world.sleep(lastingfaults.NOTICED_S)
+    async with record_failures(world, port=web.port) as failures:
+        await deploy(user, replace(web, setting=2, listens="late"), cache)
+    assert failures == []
+    output = await deploy(user, replace(web, setting=3, fails=visitors.WITH_500), cache, status=1)
+    assert "port 8080/tcp worked before it" in output, output
+    assert serving_settings(world, WEB) == {"2"}
 
 
 @case

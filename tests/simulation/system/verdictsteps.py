@@ -12,6 +12,7 @@ from tests.simulation.system.user import CALM_S
 
 SINCE = 17000
 TAKEOVERS_SINCE = 23000
+PAGES_SINCE = 24000
 TAKEOVER_S = 400
 """For the lock to expire, and for the three phases of a deployment."""
 GUARANTEE = "success is true"
@@ -34,10 +35,19 @@ async def _deploy_with(user, web, *options, host=None, accident=None, **changes)
 
 @step(2, since=SINCE)
 async def version_that_fails_late(user, rng):
+    await _deploy_broken(user, rng, [visitors.WITH_500, visitors.AFTER_12_S])
+
+
+@step(1, since=PAGES_SINCE)
+async def version_without_its_page(user, rng):
+    await _deploy_broken(user, rng, [visitors.WITH_404, visitors.WITH_LOOP])
+
+
+async def _deploy_broken(user, rng, failures):
     if (web := await _find_site(user)) is None:
         return
     user.had_trouble = True
-    fails = rng.choice([visitors.WITH_500, visitors.AFTER_12_S])
+    fails = rng.choice(failures)
     command = await _deploy_with(user, web, *rng.choice([[], ["--atomic"]]), fails=fails, check_interval="30s")
     if user.is_calm():
         user.require(command.status != 0, GUARANTEE, f"a version that fails {fails} was deployed")

@@ -1,6 +1,6 @@
 """The HTTP proxy and the routing mesh, for the requests with which a deployment tries its addresses.
 
-The variable FAILS makes a program respond `with 500` or crash `after 12 s`. CLOSED names a port that it never opens.
+The variable FAILS makes a program respond with an error or crash `after 12 s`. CLOSED names a port that it never opens.
 A program responds with 502 while the service that CALLS names has no serving task. With SESSIONS, each request
 changes its data.
 """
@@ -13,6 +13,10 @@ from functools import partial
 from urllib.parse import urlsplit
 
 WITH_500 = "with 500"
+WITH_404 = "with 404"
+WITH_401 = "with 401"
+WITH_LOOP = "with a loop"
+_STATUSES = {WITH_500: 500, WITH_404: 404, WITH_401: 401, WITH_LOOP: 302}
 AFTER_12_S = "after 12 s"
 CRASH_S = 12.0
 
@@ -24,21 +28,18 @@ def routes(world, cluster, changing_tasks):
     try:
         from api.server.routers import deploychecks
         from api.types.readiness import ComposeContainers
-        from daemon.features.deploychecks import responses
+        from daemon.features.deploychecks import connections, responses
     except ImportError:
         return []
 
-    async def status(address, url):
-        return request(world, world.network.node_at(address), url)
+    async def fetch_head(address, url, cookies=""):
+        if (port := urlsplit(url).port) is not None:
+            return connections.ResponseHead(request_port(world, world.network.node_at(address), port))
+        return connections.ResponseHead(request(world, world.network.node_at(address), url), location=url)
 
     async def accepts(address, port):
-        services = world.network.node_at(address).networks.services.values()
         return any(
-            accepts_at(container, published.target)
-            for service in services
-            for published in service.ports
-            if published.published == port
-            for container in _find_backends(world, service)
+            accepts_at(container, 80) for container in _find_published(world, world.network.node_at(address), port)
         )
 
     async def no_listeners():
@@ -47,14 +48,15 @@ def routes(world, cluster, changing_tasks):
     async def no_compose_containers(project):
         return ComposeContainers()
 
-    responses._fetch_status = status
-    responses._accepts_connections = accepts
+    connections.fetch_head = fetch_head
+    connections.accepts_connections = accepts
     of_service = partial(responses.probe_urls, cluster)
     return deploychecks.routes(
         cluster,
         no_listeners,
         of_service,
         partial(responses.closed_ports, cluster),
+        partial(responses.probe_ports, cluster),
         changing_tasks,
         no_compose_containers,
     )
@@ -84,7 +86,22 @@ def request(world, host, url):
     backends = [found for found in _find_backends(world, service) if accepts_at(found, route.backend.port)]
     if not backends:
         return 503
-    container = backends[next(_turns) % len(backends)]
+    return _respond(world, backends[next(_turns) % len(backends)])
+
+
+def request_port(world, host, port):
+    """Returns the status, or 0 for a refused connection. Unlike the proxy, the routing mesh tries no second task."""
+    backends = _find_published(world, host, port)
+    container = backends[next(_turns) % len(backends)] if backends else None
+    return _respond(world, container) if container is not None and accepts_at(container, 80) else 0
+
+
+def _find_published(world, host, port):
+    services = [found for found in host.networks.services.values() if any(one.published == port for one in found.ports)]
+    return [container for service in services for container in _find_backends(world, service)]
+
+
+def _respond(world, container):
     if container.env.get("SESSIONS"):
         session = container.host.volume_path(container.data_volume) / "session"
         session.touch()
@@ -92,7 +109,7 @@ def request(world, host, url):
     called = container.env.get("CALLS")
     if called and not any(other.serving and other.env.get("FAILS") != WITH_500 for other in world.containers(called)):
         return 502
-    return 500 if container.env.get("FAILS") == WITH_500 else 200
+    return _STATUSES.get(container.env.get("FAILS"), 200)
 
 
 def _precedence(claim):

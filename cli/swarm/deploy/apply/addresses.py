@@ -16,11 +16,14 @@ from api.types.labels import PORT_CHECK
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
+from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
 from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
+from cli.swarm.deploy.apply import stops
+from cli.swarm.deploy.apply.verdict import describe_result
 from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.swarm import replicas_of
 
@@ -47,6 +50,7 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
     urls: list[tuple[str, str]] = []
     ports: list[tuple[str, str]] = []
     data: list[tuple[str, str]] = []
+    killed: list[tuple[str, str]] = []
     poll = Poll(WAIT_S)
     for service in stack.services:
         spec = service.spec
@@ -65,11 +69,13 @@ def report(client: Client, stack: Stack, changed: Collection[str], *, allows_ref
                 ]
                 if route is not None and route.refuses and _has_no_working_route(responses, route):
                     refusal = route.unavailable
+            if spec.name in changed and stops.takes_requests(spec):
+                killed += _killed_tasks(client, spec)
         # One broken site must not fail, and so undo, the changes of other services.
         is_concerned = spec.name in changed or not changed
         if refusal and is_concerned and not allows_refusals and spec.labels.get(PORT_CHECK) != "false":
             raise InvalidArgument(f"the deployment of {stack.name} failed\n{spec.name}: {refusal}")
-    return [*data, *urls, *ports]
+    return [*data, *urls, *ports, *killed]
 
 
 def by_subject(rows: Sequence[tuple[str, str]]) -> dict[str, str]:
@@ -106,6 +112,11 @@ def _data_nodes(client: Client, service: str) -> Iterator[tuple[str, str]]:
         yield service, f"has its data on {', '.join(names)}"
 
 
+def _killed_tasks(client: Client, spec: ServiceSpec) -> Iterator[tuple[str, str]]:
+    if text := stops.describe_killed(spec, tasks_of(client, client.get(service_path(spec.name), ServiceView).id)):
+        yield spec.name, text
+
+
 def _fetch_responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
     """Waits for a certificate that is being ordered, and for the managers to learn why a request has failed."""
     while True:
@@ -125,19 +136,12 @@ def describe_response(response: UrlResponse, route: RouteReport) -> str:
     certificate = next(certificates, None) if response.url.startswith("https:") else None
     if certificate is not None and certificate.state == "missing" and not response.status:
         return _describe_certificate(certificate)  # the proxy refuses the handshake
-    text = response.error or describe_status(response.status)
+    text = describe_result(response)
     if response.served_by:
         text += f" (from {response.served_by}, which has the same route)"
     elif response.status == HTTPStatus.SERVICE_UNAVAILABLE and route.unavailable:
         text += f" ({route.unavailable})"
     return text if certificate is None else f"{text}, {_describe_certificate(certificate)}"
-
-
-def describe_status(code: int) -> str:
-    try:
-        return f"{code} {HTTPStatus(code).phrase}"
-    except ValueError:
-        return str(code)
 
 
 def _describe_certificate(certificate: CertificateReport) -> str:

@@ -12,10 +12,10 @@ from typing import Final
 import msgspec
 
 from api.client.client import Client
-from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
 from api.rules import httplabels, publishing
 from api.types.mountsharing import has_writable_data
-from api.types.readiness import DATA_QUIET_S, UrlResponse
+from api.types.readiness import DATA_QUIET_S, PortRequest, PortResponse, UrlResponse
 from api.types.servicestatus import ServiceReport
 from api.types.stacks import Result, RevisionView
 from api.types.swarm import PortConfig
@@ -27,7 +27,6 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.apply import verdict
-from cli.swarm.deploy.apply.addresses import describe_status
 from cli.swarm.deploy.apply.explain import read_log
 from cli.swarm.deploy.apply.progress import is_changing_data
 from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN, Address
@@ -76,25 +75,35 @@ class SiteCheck:
         self._has_stopped_writing: set[str] = set()
         self.working: dict[str, Address] = {}
         """By name, the addresses that worked before the rollout."""
+        self.statuses: dict[str, int] = {}
+        """As in `StackRevision`."""
 
     @property
     def has_verdict(self) -> bool:
         """Whether the deployment changes anything that can break an address."""
         return bool(self._suspects and self._changes.current)
 
-    def try_before(self) -> None:
-        addresses = self._try_services(self._changes.current.values())
+    def try_before(self, http_ports: Mapping[str, Sequence[int]]) -> None:
+        """`http_ports`: as in `StackRevision`."""
+        # A rollback must be able to return to a version that lacks a page.
+        compares_statuses = not self._changes.stack.is_rollback
+        current = self._changes.current
+        targets = {name: [verdict.HTTP_PORT, *http_ports.get(name, ())] for name in current}
+        addresses = self._try_services(current.values(), targets if compares_statuses else None)
         self.working = {name: address for name, address in addresses.items() if address.works}
+        if compares_statuses:
+            self.statuses = {name: address.good_status for name, address in addresses.items() if address.good_status}
         for revision in self._unsettled:
-            self.expect(revision.worked, ())
+            self.expect(revision, ())
         if self.working:
             existing = self._suspects.keys() & self._changes.current.keys()
             self._has_listened = {name for name in existing if is_listening(self._client, name)}
 
-    def expect(self, worked: Mapping[str, str], listened: Collection[str]) -> None:
+    def expect(self, revision: RevisionView, listened: Collection[str]) -> None:
         """Adds what a revision has recorded: addresses with their services, and the services that had opened a port."""
-        for name, service in worked.items():
+        for name, service in revision.worked.items():
             self.working.setdefault(name, Address(name=name, service=service, works=True))
+        self.statuses |= revision.statuses
         self._has_listened.update(listened)
 
     def await_verdict(self, timeout_s: float) -> None:
@@ -196,7 +205,12 @@ class SiteCheck:
         lines = [f"the deployment of {changes.stack.name} failed"]
         for address in broken:
             lines.append(f"{address.name} worked before it, and {waited_s:.0f} s after it: {address.state}")
-        for name in sorted({address.service for address in broken}):
+        owners = {name for address in broken for name in (address.service, self.working[address.name].service)}
+        returning = verdict.choose_returning(
+            owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names
+        )
+        # Behind nginx, the cause is in the log of the changed service, which has no address of its own.
+        for name in sorted({address.service for address in broken} | returning):
             if log := self._read_log(name):
                 lines += [f"{name}: its last output", *(f"  {line}" for line in log)]
         lines.append(f"If that is intended, pass {ALLOW_BROKEN}")
@@ -204,32 +218,33 @@ class SiteCheck:
             if has_writable_data(mounts_of(self._suspects[name])) and name in changes.current:
                 changes.left_starting.add(name)
                 lines.append(f"{name}: is left running, because it may be changing its data")
-        owners = {name for address in broken for name in (address.service, self.working[address.name].service)}
-        returning = verdict.choose_returning(
-            owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names
-        )
         states = {address.name: address.state for address in broken}
         return SiteBroken("\n".join(map(output.make_printable, lines)), returning - changes.left_starting, states)
 
     def _read_log(self, name: str) -> list[str]:
         service = call_with_retries(partial(services_of, self._client, self._changes.stack.name)).get(name)
         tasks = call_with_retries(partial(tasks_of, self._client, service.id)) if service is not None else []
-        running = [task for task in tasks if task.status.state == "running"]
+        # An old task may still be stopping.
+        running = [task for task in tasks if task.status.state == task.desired_state == "running"]
         return read_log(self._client, running[-1]) if running else []
 
-    def _try_services(self, services: Collection[Deployed]) -> dict[str, Address]:
+    def _try_services(
+        self, services: Collection[Deployed], http_targets: Mapping[str, Sequence[int]] | None = None
+    ) -> dict[str, Address]:
+        """A port gets a request if its target is in `http_targets`, or if it has responded to one before."""
         addresses = {}
         for service in services:
+            targets = http_targets[service.spec.name] if http_targets is not None else ()
             with contextlib.suppress(NotFound, NotSupported):  # another command has removed it, or an old manager
-                for address in call_with_retries(partial(self._try_service, service)):
+                for address in call_with_retries(partial(self._try_service, service, targets)):
                     addresses[address.name] = address
         return addresses
 
-    def _try_service(self, service: Deployed) -> list[Address]:
+    def _try_service(self, service: Deployed, http_targets: Sequence[int]) -> list[Address]:
         spec = service.spec
         if spec.mode.is_job:
             return []
-        addresses = [*self._try_urls(service), *self._try_ports(service)]
+        addresses = [*self._try_urls(service), *self._try_ports(service, http_targets)]
         if all(address.works for address in addresses):
             return addresses
         canary = _read_report(self._client, spec.name).canary
@@ -246,28 +261,40 @@ class SiteCheck:
         in_maintenance = {host for route in routes if route.policy.maintenance for host in route.hosts}
         for response in responses:
             is_unavailable = response.status == HTTPStatus.SERVICE_UNAVAILABLE
-            yield Address(
-                name=response.url,
-                service=response.served_by or service.spec.name,
-                works=0 < response.status < HTTPStatus.INTERNAL_SERVER_ERROR,
-                state=response.error or describe_status(response.status),
-                host=response.host,
-                status=response.status,
-                is_off_on_purpose=response.is_maintenance or (is_unavailable and response.host in in_maintenance),
-            )
+            is_off = response.is_maintenance or (is_unavailable and response.host in in_maintenance)
+            address = verdict.judge_url(response, service.spec.name, was_page=response.url in self.statuses)
+            yield msgspec.structs.replace(address, is_off_on_purpose=is_off)
 
-    def _try_ports(self, service: Deployed) -> Iterator[Address]:
+    def _try_ports(self, service: Deployed, http_targets: Sequence[int]) -> Iterator[Address]:
         if not service.spec.on_mesh:
             return
         # The endpoint has the numbers that the swarm has chosen.
         view = self._client.get(service_path(service.id), ServiceView)
         ports = decoding.convert(view.endpoint.ports or [], list[PortConfig])
         closed = self._client.post(f"{service_path(service.id)}/closed-ports", list[int], None)
-        for port in publishing.choose_ports_to_try(service.spec.labels, ports):
-            state = "refuses connections" if port in closed else "accepts connections"
-            yield Address(
-                name=verdict.name_port(port), service=service.spec.name, works=port not in closed, state=state
-            )
+        tried = publishing.choose_ports_to_try(service.spec.labels, ports)
+        declared = {
+            port.published_port for port in ports if port.protocol == "tcp" and port.target_port in http_targets
+        }
+        http_ports = [port for port in tried if port in declared or verdict.name_port(port) in self.statuses]
+        responses = self._request_ports(service, [port for port in http_ports if port not in closed])
+        for port in tried:
+            name = verdict.name_port(port)
+            if port in closed:
+                yield Address(name=name, service=service.spec.name, works=False, state="refuses connections")
+            else:
+                response = responses.get(port, PortResponse(port=port))
+                yield verdict.judge_port(response, service.spec.name, was_http=name in self.statuses)
+
+    def _request_ports(self, service: Deployed, ports: list[int]) -> dict[int, PortResponse]:
+        if not ports:
+            return {}
+        path = f"{service_path(service.id)}/port-responses"
+        try:
+            responses = self._client.post(path, list[PortResponse], PortRequest(ports=ports))
+        except (NotFound, NotSupported, Forbidden):  # a manager of release 0.7.0 lacks this endpoint
+            return {}
+        return {response.port: response for response in responses}
 
 
 def is_listening(client: Client, name: str) -> bool:

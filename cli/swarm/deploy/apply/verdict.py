@@ -14,6 +14,8 @@ import msgspec
 
 from api.rules import httplabels
 from api.types.mountsharing import has_writable_data
+from api.types.readiness import PortResponse, UrlResponse
+from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
@@ -25,6 +27,9 @@ ERROR_S: Final = 20.0
 """How long a program may respond with an error of its own, as it may until it has reconnected to its database."""
 NO_CONNECTION_S: Final = 60.0
 """How long an address may give no connection. A program may open its ports one after another."""
+HTTP_PORT: Final = 80
+_TURNED_AWAY: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.TOO_MANY_REQUESTS)
+"""A new login or rate limit turns the check away, but not the site's users."""
 _FROM_A_PROXY: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 
 
@@ -36,17 +41,82 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     service: str
     """The one that gets its requests."""
     works: bool
-    """It accepts connections, and a URL gives no status of 500 or above. A login page or a 404 works."""
+    """As `judge_url` and `judge_port`."""
     state: str = ""
     host: str = ""
     """Empty for a port."""
     status: int = 0
+    """The one that has decided."""
+    good_status: int = 0
+    """For `StackRevision.statuses`. 0 unless it is a working page or HTTP port."""
     is_off_on_purpose: bool = False
     """The maintenance page is on, the service has no replicas, or only a canary has the new version."""
 
     @property
     def is_program_error(self) -> bool:
-        return self.status >= HTTPStatus.INTERNAL_SERVER_ERROR and self.status not in _FROM_A_PROXY
+        return not self.works and bool(self.status) and self.status not in _FROM_A_PROXY
+
+
+def judge_url(response: UrlResponse, service: str, *, was_page: bool) -> Address:
+    """Any URL must respond without a 5xx. One that led to a page before the deployment must still lead to one. An API
+    whose first path has always given a 404 need not."""
+    works, status = 0 < response.status < HTTPStatus.INTERNAL_SERVER_ERROR, response.status
+    is_error = response.final_status >= HTTPStatus.BAD_REQUEST
+    if works and was_page and (response.redirect_error or (is_error and response.final_status not in _TURNED_AWAY)):
+        works, status = False, response.status if response.is_loop else response.final_status
+    return Address(
+        name=response.url,
+        service=response.served_by or service,
+        works=works,
+        state=describe_result(response),
+        host=response.host,
+        status=status,
+        good_status=0 if is_error else response.final_status,
+    )
+
+
+def judge_port(response: PortResponse, service: str, *, was_http: bool) -> Address:
+    """For a port that accepts connections. A 4xx says nothing, because the request lacks the site's host name."""
+    is_error = response.is_timeout or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    state = "gives no response" if response.is_timeout else "accepts connections"
+    return Address(
+        name=name_port(response.port),
+        service=service,
+        works=not (was_http and is_error),
+        state=describe_status(response.status) if response.status else state,
+        status=response.status,
+        good_status=0 if is_error else response.status,
+    )
+
+
+def describe_result(response: UrlResponse) -> str:
+    """Names the end of the redirects only if that is an error."""
+    text = response.error or describe_status(response.status)
+    if response.redirect_error:
+        return f"{text}, and then {response.redirect_error}"
+    if response.status < HTTPStatus.BAD_REQUEST <= response.final_status:
+        return f"{text}, and then {describe_status(response.final_status)}"
+    return text
+
+
+def describe_status(code: int) -> str:
+    try:
+        return f"{code} {HTTPStatus(code).phrase}"
+    except ValueError:
+        return str(code)
+
+
+def list_http_ports(history: StackHistory, stack: Stack) -> dict[str, list[int]]:
+    """Returns `StackRevision.http_ports`. A service keeps those of the last file that had it."""
+    present = {spec.name for spec in history.present}
+    declared = {}
+    for revision in history.revisions:
+        declared.update({name: ports for name, ports in revision.http_ports.items() if name in present})
+    if stack.is_from_file:
+        for service in stack.services:
+            if service.http_ports or service.spec.name in declared:
+                declared[service.spec.name] = service.http_ports
+    return declared
 
 
 def name_port(number: int, protocol: str = "tcp") -> str:

@@ -190,6 +190,7 @@ class Changes:
             lines += changed
             if change.kind == "services" and change.verb != "remove":
                 lines += self._format_details(result, show_values=show_values)
+                lines += plantext.describe_opened_ports(before, self._get_service(result.name).spec)
         if self.stack.is_from_file:
             self.notes += unchanged_jobs(self.stack, self.changed | self._find_failed_jobs())
             self.notes += notes_on_placement(self.stack, self.current)
@@ -213,7 +214,9 @@ class Changes:
         if not result.effect:
             return []
         nodes = self._get_nodes() if service.spec.mode.on_each_node else []
-        outage = plantext.describe_outage(result.before, service, nodes, advises=self.stack.is_from_file)
+        outage = plantext.describe_outage(
+            result.before, service, nodes, advises=self.stack.is_from_file, listens=result.listens
+        )
         return [outage] if outage else []
 
     def _get_service(self, name: str) -> StackService:

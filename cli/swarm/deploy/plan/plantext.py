@@ -9,7 +9,7 @@ from typing import Final
 
 from api.rules import httplabels, publishing
 from api.types.datarecords import SLOT
-from api.types.labels import CANARY, SCHEDULE, VOLUMES
+from api.types.labels import CANARY, MESH, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data
 from api.types.swarm import Mount, PortConfig, ServiceSpec, UpdateConfig
@@ -51,9 +51,12 @@ def describe_new_service(
             yield f"    Env.{name}: {value}"
 
 
-def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[NodeView], *, advises: bool) -> str:
+def describe_outage(
+    before: ServiceSpec, service: StackService, nodes: Sequence[NodeView], *, advises: bool, listens: bool = False
+) -> str:
     """For an update that replaces the tasks: an indented line that names the addresses which no task serves meanwhile.
-    Empty if there are none. `advises`: the line also says which key of the file avoids that."""
+    Empty if there are none. `advises`: the line also says which key of the file avoids that.
+    `listens`: the present tasks have a port open, so other services may call them by name."""
     after = service.spec
     config = after.update_config or UpdateConfig()
     if after.mode.is_job or SCHEDULE in after.labels:
@@ -67,6 +70,8 @@ def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[
     if config.order == "start-first" or not 0 < tasks <= at_once:
         return ""
     addresses = [address for address in _addresses_of(after) if address in _addresses_of(before)]
+    if not addresses and listens:
+        addresses = [after.name]
     if not addresses:
         return ""
     subject = f"{_format_names(addresses)} {'is' if len(addresses) == 1 else 'are'}"
@@ -77,6 +82,34 @@ def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[
         line = f"    {subject} down meanwhile, because the old task stops first"
         advice = _advice_for_one_task(after)
     return f"{line}. {advice}" if advises else line
+
+
+def describe_opened_ports(before: ServiceSpec | None, after: ServiceSpec) -> Iterator[str]:
+    """An indented line for the ports that other machines can reach from now on. As with Docker, their packets do not
+    pass the host's rules for incoming connections, and files from development often publish a database."""
+    known = set(_list_open_ports(before)) if before is not None else set()
+    by_place: dict[str, list[str]] = {}
+    for name, place in _list_open_ports(after):
+        if (name, place) not in known:
+            by_place.setdefault(place, []).append(name)
+    for place, names in by_place.items():
+        yield f"    port {_format_names(names)} will be open on {place}, whatever ufw or firewalld says"
+
+
+def _list_open_ports(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
+    addresses = publishing.values_by_port(spec.labels)
+    for port in _ports_of(spec):
+        address = addresses.get(port.published_port, "")
+        if address and publishing.is_loopback(address):
+            continue
+        mesh = "" if port.on_host else spec.labels.get(MESH, "")
+        if mesh == "proxy" and port.protocol in ("", "tcp"):
+            continue  # a process of the host accepts these connections, so its firewall applies
+        place = "the nodes of its tasks" if port.on_host or mesh == "local" else "every node"
+        if address and not publishing.is_everywhere(address):
+            place = f"{address} of {place}"
+        number = port.published_port or f"auto:{port.target_port}"
+        yield f"{number}{_protocol_suffix(port)}", place
 
 
 def merge_node_lines(lines: Iterable[str]) -> list[str]:

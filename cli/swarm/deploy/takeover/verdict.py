@@ -108,7 +108,7 @@ class _Verdict:
 
     def _check_site(self, state: AbandonedDeployment, changes: Changes) -> SiteCheck:
         site = SiteCheck(self._client, changes, [])
-        site.expect(state.revision.worked, self._pending.listening)
+        site.expect(state.revision, self._pending.listening)
         return site
 
     def _record_working(self, state: AbandonedDeployment, changes: Changes) -> None:

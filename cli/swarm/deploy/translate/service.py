@@ -153,6 +153,7 @@ def translate(
         build=service.get("build") is not None,
         builds_afresh=any(service.get("build", {}).get(key) for key in ("no_cache", "pull")),
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
+        http_ports=_list_http_ports(service),
         has_order="order" in deploy.get_section("update_config"),
         project_paths=sorted(set(mounts.project_paths)),
         directories=mounts.directories,
@@ -310,7 +311,6 @@ def _translate_endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]
     ports: list[PortConfig] = []
     addresses: dict[int, list[str]] = {}
     for entry in service.get_sections("ports"):
-        entry.get("app_protocol")  # documentation only
         first, _, last = entry.text("published", "0").partition("-")
         if not (first or "0").isdecimal():
             raise entry.invalid_key_error("published", "it must be a port number")
@@ -337,6 +337,11 @@ def _translate_endpoint(service: Section) -> tuple[EndpointSpec, dict[str, str]]
         elif any(wanted):
             raise service.invalid_key_error("ports", f"port {number} is published both with and without an address")
     return EndpointSpec(mode=service.get_section("deploy").text("endpoint_mode", "vip"), ports=ports), labels
+
+
+def _list_http_ports(service: Section) -> list[int]:
+    entries = service.get_sections("ports")
+    return sorted({entry.get_integer("target") for entry in entries if entry.text("app_protocol").lower() == "http"})
 
 
 def _with_update_configs(spec: ServiceSpec, deploy: Section) -> ServiceSpec:

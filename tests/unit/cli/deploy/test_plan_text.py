@@ -212,3 +212,29 @@ def test_the_volume_of_one_replica_is_shown_with_its_name():
     volume = {"type": "volume", "source": "v", "target": "/v"}
     stack, _ = stack_of({"a": {"volumes": [volume]}}, volumes={"v": {"name": "v-{{.Task.Slot}}"}})
     assert "    volumes: v-1:/v" in plantext.describe_new_service(stack.services[0], NODES)
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_down"), [({}, True), (updated_with(2), False), (updated_with(order="start-first"), False)]
+)
+def test_a_single_replica_that_listens_is_down_without_any_address(keys, is_down):
+    service = service_with(keys)
+    line = plantext.describe_outage(service.spec, service, NODES, advises=True, listens=True)
+    assert (f"{service.spec.name} is down meanwhile" in line and line.endswith("order: start-first")) == is_down
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "place"),
+    [
+        (None, PORT, "every node"),
+        (None, PORT | {"host_ip": "10.0.0.5"}, "10.0.0.5 of every node"),
+        (None, PORT | {"mode": "host"}, "the nodes of its tasks"),
+        (None, PORT | {"host_ip": "127.0.0.1"}, ""),
+        (PORT | {"host_ip": "127.0.0.1"}, PORT, "every node"),
+        (PORT, PORT | {"host_ip": "0.0.0.0"}, ""),
+    ],
+)
+def test_a_newly_published_port_is_named_as_open(before, after, place):
+    old = service_with({"ports": [before]}).spec if before else None
+    lines = list(plantext.describe_opened_ports(old, service_with({"ports": [after]}).spec))
+    assert lines == ([f"    port 8080 will be open on {place}, whatever ufw or firewalld says"] if place else [])
