@@ -53,6 +53,7 @@ nav:
           - reference/guarantees.md
           - reference/differences.md
           - reference/earlier-releases.md
+          - KNOWN-ISSUES.md
           - SECURITY.md
           - PERFORMANCE.md
       - Deployments:
