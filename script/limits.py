@@ -71,7 +71,7 @@ SECTIONS: dict[str, list[Limit]] = {
             nanoseconds,
         ),
         Limit(
-            "how long a URL that worked may give a program's 5xx error after the rollout",
+            "how long a URL that worked may give a program's error after the rollout",
             "cli.swarm.deploy.apply.verdict.ERROR_S",
             seconds,
         ),
@@ -79,6 +79,12 @@ SECTIONS: dict[str, list[Limit]] = {
             "how long it may give no connection, or a 502, 503 or 504",
             "cli.swarm.deploy.apply.verdict.NO_CONNECTION_S",
             seconds,
+        ),
+        Limit(
+            "redirects that the check of a page follows", "daemon.features.deploychecks.redirects.REDIRECTS_MAX", count
+        ),
+        Limit(
+            "how long a task without a route may wait until it listens", "worker.exec.listening.LIMIT_NS", nanoseconds
         ),
         Limit("how long a stack stays locked after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("the further time until the leader takes over", "daemon.takeover.loop.GRACE_S", seconds),
