@@ -53,7 +53,9 @@ def status_while_waiting(status: TaskStatus, reason: str, now_ns: int) -> TaskSt
         return None
     if waited_ns < readiness.QUIET_NS:
         return status
-    return replace(status, err=reason, port_check=PortCheck.CLOSED)
+    return replace(
+        status, err=f"{reason}. It gets traffic anyway after {LIMIT_NS // NS} s", port_check=PortCheck.CLOSED
+    )
 
 
 def _list_watched_ports(task: Task) -> list[int]:

@@ -94,3 +94,26 @@ def test_a_port_on_localhost_is_tried_too(api, tmp_path):
     )
     output = project.deploy("local")
     assert ("port 8095/tcp refuses" in output, "port 8096/tcp refuses" in output) == (False, True)
+
+
+WITH_A_DECLARED_PORT = """
+services:
+  web:
+    image: busybox
+    init: true
+    command: [nc, -ll, -p, "8000", -e, sh, -c, 'read request; echo "HTTP/1.0 $$STATUS X"; echo; sleep 0.1']
+    environment: {STATUS: "${STATUS}"}
+    ports: [{published: 8097, target: 8000, app_protocol: http}]
+    deploy: {update_config: {monitor: 300ms}, rollback_config: {monitor: 300ms}}
+"""
+
+
+def test_a_change_without_the_compose_file_still_knows_the_http_ports(api, tmp_path):
+    project = Project(api, tmp_path)
+    project.write({"compose.yaml": WITH_A_DECLARED_PORT, ".env": "STATUS=200\n"})
+    assert "port 8097 will be open on every node" in project.deploy("declared")
+    project.command("env", "import", "--stack=declared")
+    (project.directory / "compose.yaml").unlink()
+    output = project.command("env", "set", "--stack=declared", "STATUS=500", status=1)
+    assert "port 8097/tcp worked before it" in output
+    assert "declared_web: rolled back" in output

@@ -1,0 +1,152 @@
+"""Each row is a stack, a change to it, and what its owner and its visitors must see."""
+
+from dataclasses import dataclass, field
+
+from tests.site.usual.services import (
+    ASSETS,
+    BUILD,
+    CHECK,
+    COLLECT,
+    DECLARED_PORT,
+    KEEP_ALIVE,
+    POOL,
+    PORT_80,
+    PORT_8000,
+    PROXY,
+    ROUTE,
+    SHARED_FILES,
+    SINGLE_PAGE,
+    START_FIRST,
+    TWO,
+    behind_nginx,
+    django,
+    env,
+    label,
+    nginx,
+    node,
+    program,
+)
+
+ALLOW = "--allow-broken-addresses"
+OUTAGE = "_app is down meanwhile, because the old task stops first"
+PASSWORD = label("http.basic-auth", "secret:users")
+LOOPBACK = {"app": env(BIND="127.0.0.1")}
+
+
+@dataclass(frozen=True)
+class Row:
+    services: dict
+    change: dict = field(default_factory=dict)
+    """Merged into the services for the update."""
+    prints: tuple = ()
+    flags: tuple = ()
+    has_scripts: bool = False
+    """The visitor also loads the script of each page's version."""
+    posts: bool = True
+    path: str = "/"
+
+
+def app(*parts, **options):
+    return {"app": django(*parts, **options)}
+
+
+def pooled(server):
+    """nginx does not repeat a POST if the old task closes an idle connection just then."""
+    return Row(behind_nginx(server, ROUTE, locations=KEEP_ALIVE, upstream=POOL), posts=False)
+
+
+def single_page(locations, *parts):
+    return Row({"web": nginx(locations, ROUTE, TWO, *parts, before=BUILD)}, has_scripts=True, posts=False)
+
+
+def collected(*parts, prints=()):
+    server = django(SHARED_FILES, *parts, before=COLLECT)
+    services = behind_nginx(server, ROUTE, {"volumes": ["www:/www:ro"]}, locations=PROXY + ASSETS)
+    return Row(services, has_scripts=True, prints=prints)
+
+
+def files(before):
+    return {"web": nginx("", ROUTE, before=before)}
+
+
+SMOOTH = {
+    "nginx, two replicas": Row(behind_nginx(django(TWO), ROUTE)),
+    "nginx, start-first": Row(behind_nginx(django(START_FIRST), ROUTE)),
+    "nginx with a port, start-first": Row(behind_nginx(django(START_FIRST), PORT_80)),
+    "nginx, a check and two replicas": Row(behind_nginx(django(CHECK, TWO), ROUTE)),
+    "nginx, a check and start-first": Row(behind_nginx(django(CHECK, START_FIRST), ROUTE)),
+    "keepalive to gunicorn": pooled(django(CHECK, START_FIRST)),
+    "keepalive to Node": pooled(node(CHECK, START_FIRST, env(GRACEFUL=1))),
+    "keepalive to Node without a handler": pooled(node(CHECK, START_FIRST)),
+    "a port": Row(app(PORT_8000)),
+    "a port, a start of 10 s": Row(app(PORT_8000, before="sleep 10")),
+    "a port and a check": Row(app(PORT_8000, CHECK)),
+    "a port and a check, Node": Row({"app": node(PORT_8000, CHECK)}),
+    "a port, two Node replicas": Row({"app": node(PORT_8000, TWO)}),
+    "a port, and a second one that stays closed": Row(app({"ports": ["$PORT:8000", "9229"]})),
+    "a route": Row(app(ROUTE)),
+    "a route, Node without a handler": Row({"app": node(ROUTE)}),
+    "a single-page app": single_page(SINGLE_PAGE),
+    "a single-page app with shoal.assets": single_page(SINGLE_PAGE, label("assets", "/www/assets")),
+    "a single-page app with a 404 for assets": single_page(SINGLE_PAGE + ASSETS),
+    "collectstatic, two replicas": collected(CHECK, TWO),
+    "collectstatic, start-first": collected(CHECK, START_FIRST),
+}
+"""No request fails."""
+
+ANNOUNCED = {
+    "nginx, one replica": Row(behind_nginx(django(), ROUTE), prints=(OUTAGE, "order: start-first")),
+    "nginx with a port, one replica": Row(behind_nginx(django(), PORT_80), prints=(OUTAGE,)),
+    "nginx, one replica with a check": Row(behind_nginx(django(CHECK), ROUTE), prints=(OUTAGE,)),
+    "collectstatic, one replica": collected(prints=(OUTAGE,)),
+    "a program that outlasts its stop period": Row(
+        {"app": node(ROUTE, {"stop_grace_period": "2s", "deploy": {"update_config": {"order": "stop-first"}}})},
+        prints=("was killed 2 s after the stop signal", "stop_grace_period"),
+    ),
+}
+"""Requests fail, and the command says why."""
+
+BROKEN = {
+    "wrong ALLOWED_HOSTS": Row(app(ROUTE), {"app": env(ALLOWED_HOSTS="other.test")}, ("400 Bad Request",)),
+    "an empty document root": Row(files(BUILD), files("mkdir /www"), ("403 Forbidden",)),
+    "a missing document root": Row(files(BUILD), files("true"), ("404 Not Found",), ("--atomic",)),
+    "a redirect loop": Row(
+        app(ROUTE, label("http.tls", "internal")), {"app": env(SECURE_SSL_REDIRECT=1)}, ("more than 5 redirects",)
+    ),
+    "a redirect to a missing page": Row(app(ROUTE), {"app": env(REDIRECT="/login", STATUS=404)}, ("and then 404",)),
+    "500 behind a port": Row(app(DECLARED_PORT), {"app": env(STATUS=500)}, ("500 Internal",)),
+    "502 through nginx with a port": Row(behind_nginx(django(CHECK), PORT_80), LOOPBACK, ("502 Bad Gateway",)),
+    "500 on a route": Row(app(ROUTE), {"app": env(STATUS=500)}, ("500 Internal",)),
+    "502 through a routed nginx": Row(
+        behind_nginx(django(CHECK), ROUTE), LOOPBACK, ("502 Bad Gateway", "the app has loaded version 2")
+    ),
+}
+"""The deployment fails, and the earlier version serves again."""
+
+UNNOTICED = {
+    "502 only below a path": Row(
+        behind_nginx(django(), ROUTE, locations=PROXY.replace("/ {", "/api/ {"), before=BUILD), LOOPBACK, path="/api/"
+    ),
+    "500 behind a password": Row(app(ROUTE, PASSWORD), {"app": env(STATUS=500)}),
+    "500 behind a port that is not declared as HTTP": Row(app(PORT_8000), {"app": env(STATUS=500)}),
+}
+"""These are in docs/KNOWN-ISSUES.md."""
+
+_NO_HTTP = program("exec nc -ll -p 80 -e echo version $VERSION", 80, PORT_80, {"init": True})
+_LOCKING = "exec 9>/www/lock; python3 -c 'import fcntl; fcntl.flock(9, fcntl.LOCK_EX)'"
+HARMLESS = {
+    "a new login": Row(app(ROUTE), {"app": env(STATUS=401)}, ("401",)),
+    "a rate limit": Row(app(ROUTE), {"app": env(STATUS=429)}, ("429",)),
+    "a URL that gave 404 before": Row(app(ROUTE, env(STATUS=404)), prints=("404",)),
+    "a redirect to another host": Row(app(ROUTE), {"app": env(REDIRECT="http://other.test/a", STATUS=404)}, ("302",)),
+    "a redirect to the HTTPS of a CDN": Row(app(ROUTE), {"app": env(SECURE_SSL_REDIRECT=1)}, ("301",)),
+    "a redirect that sets a session": Row(app(ROUTE), {"app": env(NEEDS_SESSION=1)}, ("302",)),
+    "a new password": Row(app(ROUTE), {"app": PASSWORD}, ("401",)),
+    "a new allow list": Row(app(ROUTE), {"app": label("http.allow", "192.0.2.0/24")}, ("403",)),
+    "a new redirect of the proxy": Row(app(ROUTE), {"app": label("http.redirect", "other.test")}, ("308",)),
+    "an error on purpose": Row(app(ROUTE), {"app": env(STATUS=410)}, ("410",), (ALLOW,)),
+    "a 400 behind a port": Row(app(DECLARED_PORT), {"app": env(ALLOWED_HOSTS="shop.test")}),
+    "a port 80 without HTTP": Row({"app": _NO_HTTP}),
+    "a lock that the old task holds": Row(app(PORT_8000, SHARED_FILES, START_FIRST, before=_LOCKING)),
+}
+"""The deployment succeeds."""

@@ -1,0 +1,78 @@
+"""Services of Compose files. `$VERSION` is 1 at the first deployment, and 2 at the update."""
+
+from pathlib import Path
+
+IMAGE = "usual"
+START_S = 3
+"""How long the application servers need to listen."""
+NODE = """
+const server = require("http").createServer((request, response) => {
+  request.resume().on("end", () => response.end(`version ${process.env.VERSION}`));
+}).listen(8000);
+if (process.env.GRACEFUL) process.on("SIGTERM", () => server.close(() => process.exit()));
+"""
+FILES = {"djangoapp.py": Path(__file__).with_name("djangoapp.py").read_text(), "server.js": NODE}
+
+ROUTE = {"labels": {"shoal.http.host": "$HOST", "shoal.http.tls": "off"}}
+PORT_80 = {"ports": ["$PORT:80"]}
+PORT_8000 = {"ports": ["$PORT:8000"]}
+DECLARED_PORT = {"ports": [{"published": "$PORT", "target": 8000, "app_protocol": "http"}]}
+CHECK = {"healthcheck": {"test": "wget -qO- 127.0.0.1:8000", "interval": "2s", "start_period": "2m"}}
+TWO = {"deploy": {"replicas": 2}}
+START_FIRST = {"deploy": {"update_config": {"order": "start-first"}}}
+SHARED_FILES = {"volumes": ["www:/www"]}
+
+PROXY = "location / { proxy_pass http://app:8000; proxy_set_header Host $$host; }"
+KEEP_ALIVE = 'location / { proxy_pass http://pool; proxy_http_version 1.1; proxy_set_header Connection ""; }'
+POOL = "upstream pool { server app:8000; keepalive 4; }"
+SINGLE_PAGE = "location / { try_files $$uri /index.html; }"
+ASSETS = "location /assets/ { }"
+BUILD = "mkdir -p /www/assets; echo version $VERSION >/www/index.html; echo >/www/assets/$VERSION.js"
+COLLECT = "mkdir /tmp/assets; echo >/tmp/assets/$VERSION.js; python3 djangoapp.py collectstatic --noinput"
+
+
+def merge(*parts):
+    merged = {}
+    for part in parts:
+        for key, value in part.items():
+            merged[key] = merge(merged.get(key, {}), value) if isinstance(value, dict) else value
+    return merged
+
+
+def env(**values):
+    return {"environment": {name: str(value) for name, value in values.items()}}
+
+
+def label(name, value):
+    return {"labels": {f"shoal.{name}": value}}
+
+
+def program(script, port, *parts):
+    service = merge({"image": f"site/{IMAGE}", "restart": "always", "command": ["sh", "-c", script]}, *parts)
+    if "shoal.http.host" in service.get("labels", {}):
+        return merge(service, label("http.port", str(port)))
+    return service
+
+
+def django(*parts, before=f"sleep {START_S}"):
+    script = f"{before}; exec gunicorn --preload --threads 4 --bind $${{BIND:-0.0.0.0}}:8000 djangoapp"
+    return program(script, 8000, env(VERSION="$VERSION"), {"configs": ["djangoapp.py"]}, *parts)
+
+
+def node(*parts):
+    return program(
+        f"sleep {START_S}; exec node server.js", 8000, env(VERSION="$VERSION"), {"configs": ["server.js"]}, *parts
+    )
+
+
+def nginx(locations, *parts, upstream="", before="true"):
+    config = (
+        "user site; daemon off; pid /tmp/pid; error_log stderr; events {} http { access_log off; "
+        f"include /etc/nginx/mime.types; {upstream} server {{ listen 80; root /www; {locations} }} }}"
+    )
+    script = f"{before}; echo '{config}' >/tmp/nginx.conf; exec nginx -c /tmp/nginx.conf"
+    return program(script, 80, {"stop_signal": "SIGQUIT"}, *parts)
+
+
+def behind_nginx(app, *parts, locations=PROXY, **options):
+    return {"web": nginx(locations, {"depends_on": ["app"]}, *parts, **options), "app": app}
