@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import zoneinfo
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 from typing import Final
@@ -67,9 +67,7 @@ class CronSchedule(msgspec.Struct, frozen=True):
         """The last time that is not after this one, ns."""
         if self.interval:
             return until - until % self.interval
-        time = next(
-            t for t in map(_to_ns, CronSim(self.times, self._to_datetime(until + NS), reverse=True)) if t <= until
-        )
+        time = next(t for t in _iter_times(self.times, self.zone, until // NS + 1, reverse=True) if t <= until)
         while (following := self.next(time)) <= until:  # going back skips fixed times around a change of clocks
             time = following
         return time
@@ -78,20 +76,26 @@ class CronSchedule(msgspec.Struct, frozen=True):
         """When to look for a due run again, ns."""
         return self.next(now - self.delay) + self.delay
 
-    def _to_datetime(self, time_ns: int) -> datetime:
-        return datetime.fromtimestamp(time_ns // NS, self.zone)
-
 
 @lru_cache(maxsize=4096)
 def _find_next_time(times: str, zone: tzinfo, after_s: int) -> int:
     """Cached, because each search parses the expression, and the rules for problems repeat the same few."""
-    following = map(_to_ns, CronSim(times, datetime.fromtimestamp(after_s, zone)))
+    following = _iter_times(times, zone, after_s)
     # In an hour that repeats, a fixed time of its first pass can follow a local time of its second.
     return next(time for time in following if time > after_s * NS)
 
 
-def _to_ns(moment: datetime) -> int:
-    return int(moment.timestamp()) * NS
+def _iter_times(times: str, zone: tzinfo, start_s: int, *, reverse: bool = False) -> Iterator[int]:
+    """Yields the times from about `start_s` on, ns.
+
+    cronsim lets a fixed time occur exactly once on the day of a clock change, but only for five fields. So it gets
+    those, and the seconds are added to each of its minutes.
+    """
+    seconds = sorted(CronSim(times, datetime.fromtimestamp(start_s, UTC)).seconds, reverse=reverse)
+    first_minute_s = start_s if reverse else start_s - seconds[-1]
+    for minute in CronSim(" ".join(times.split()[-5:]), datetime.fromtimestamp(first_minute_s, zone), reverse=reverse):
+        for second in seconds:
+            yield (int(minute.timestamp()) + second) * NS
 
 
 def cron_schedule(labels: Mapping[str, str]) -> CronSchedule | None:

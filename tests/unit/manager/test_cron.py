@@ -72,6 +72,28 @@ def test_times_are_those_of_the_zone_also_when_clocks_change() -> None:
     assert table.next(table.next(night)) == at("2026-10-26T02:30", berlin)
 
 
+@pytest.mark.parametrize(
+    ("times", "day", "expected"),
+    [
+        ("15 30 2 * * *", "2026-03-29", ["01:00:15"]),
+        ("15 30 2 * * *", "2026-10-25", ["00:30:15"]),
+        ("0,45 30 2 * * *", "2026-10-25", ["00:30:00", "00:30:45"]),
+        ("15 30 2 * * *", "2026-07-01", ["00:30:15"]),
+        ("15 30 * * * *", "2026-10-25", ["00:30:15", "01:30:15", "02:30:15"]),
+    ],
+)
+def test_six_fields_follow_the_same_rule_when_clocks_change(times: str, day: str, expected: list[str]) -> None:
+    table = cron_schedule({SCHEDULE: times, ZONE: "Europe/Berlin"})
+    assert table is not None
+    time, end = at(f"{day}T00:00"), at(f"{day}T03:00")
+    for text in expected:
+        earlier, time = table.latest(time), table.next(time)
+        assert time == at(f"{day}T{text}") == table.latest(time) == table.next(time - NS)
+        assert table.latest(time - NS) == earlier
+    assert table.latest(end) == time
+    assert table.next(time) > end
+
+
 def test_labels_of_swarm_cronjob_are_understood() -> None:
     labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "*/5 * * * *"}
     late = CronSchedule("*/5 * * * *", overlap="replace", replicas=1, delay=10 * NS)
