@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
 from api.rules.logins import LOGIN
 from base.text import decode_text_file, parse_whole_number
 
+NEWEST_KEPT: Final = 5
 RETENTION_UNITS: Final = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 KNOWN_HOSTS: Final = "SSH_KNOWN_HOSTS"
 CA_CERTIFICATE: Final = "CERTIFICATE"
@@ -86,6 +88,15 @@ def parse_retention(text: str) -> dict[str, int]:
                 )
             keep[unit] = count
     return keep
+
+
+def format_retention_flags(keep: Mapping[str, int]) -> list[str]:
+    """For `restic forget`. A period keeps only its last snapshot, so a backup after an accident would remove the last
+    good one. `last` alone means what it says."""
+    counts = {unit: count for unit, count in keep.items() if unit in RETENTION_UNITS}
+    if counts.keys() - {"last"}:
+        counts["last"] = max(counts.get("last", 0), NEWEST_KEPT)
+    return [f"--keep-{unit}={count}" for unit, count in counts.items()]
 
 
 def parse_credentials(content: bytes) -> Credentials:

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from api.rules.backups import RETENTION_UNITS
+from api.rules.backups import format_retention_flags
 from base.clock import parse_time
 from base.text import parse_whole_number
 from manager.site.snapshots import SiteSnapshot
@@ -50,7 +50,7 @@ class SiteRepository(Restic):
 
     async def forget_site(self, owner: str, keep: Mapping[str, int]) -> None:
         """Only this swarm's own snapshots: those of a swarm from which it was restored stay."""
-        rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in RETENTION_UNITS]
+        rules = format_retention_flags(keep)
         if rules:
             await self._run_command(
                 ["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules]

@@ -97,7 +97,7 @@ services:
         shoal.volumes.standby: 5m # refresh a copy on a second node this often
         shoal.backup: "0 3 * * *" # every night, in UTC
         shoal.backup.check: "@weekly"
-        shoal.backup.keep: last=5,daily=7,weekly=4 # without `last`, a manual backup removes that of the night
+        shoal.backup.keep: daily=7,weekly=4
 
 secrets:
   admin_password: {file: admin_password.txt}

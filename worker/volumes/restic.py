@@ -263,7 +263,7 @@ class Restic:
         """Only snapshots of the same owner and the same volumes: those of empty volumes must not displace the ones with
         data. Raises Locked, and does not wait."""
         if keep:
-            rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in backups.RETENTION_UNITS]
+            rules = backups.format_retention_flags(keep)
             selection = ["--group-by=host", f"--host={name}", f"--tag={_format_tags(owner, data)}"]
             await self._run_command(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
 

@@ -111,6 +111,15 @@ async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(no
     plain_restic(location, "check")
 
 
+async def test_a_backup_after_an_accident_keeps_the_good_snapshot_of_the_same_day(node, location):
+    file, made = (await volume(node)) / "file", []
+    for text in ("good", "damaged"):
+        file.write_text(text)
+        made.append((await node.backups.run(order(location, keep={"daily": 7, "weekly": 4}))).snapshot)
+    await restore(node, location, made[0])
+    assert (node.local.store.data("data") / "file").read_text() == "good"
+
+
 async def test_retention_spares_the_snapshots_of_earlier_volumes_and_of_release_0_2_0(node, location, tmp_path):
     (tmp_path / "data").mkdir()
     (tmp_path / "data/file").write_text("of 0.2.0")
