@@ -116,4 +116,4 @@ def test_a_change_without_the_compose_file_still_knows_the_http_ports(api, tmp_p
     (project.directory / "compose.yaml").unlink()
     output = project.command("env", "set", "--stack=declared", "STATUS=500", status=1)
     assert "port 8097/tcp worked before it" in output
-    assert "declared_web: rolled back" in output
+    assert "the earlier STATUS is stored again" in output

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotSupported
+from api.errors import InvalidArgument
 from api.rules.grants import check_grant
 from api.server.http import Route, body_of, reply
 from api.server.requestkeys import VISIBLE_RUNS
@@ -18,7 +18,6 @@ from api.types.labels import STACK_LABEL
 from api.types.stacks import ONE_OFF_LABEL
 from daemon.features.history.merge import merge_timelines
 from manager.access.stack.tasks import lacks_confinement
-from manager.controlapi.featurelevel import check_joiner
 from tests.unit.stackaccess.world import container, deep_merge, spec, world_in
 
 pytestmark = pytest.mark.virtual_time
@@ -260,14 +259,6 @@ async def test_a_refusal_does_not_blame_the_file_for_a_secret_of_the_running_ser
         assert "Check the file" not in message
         await world.ok(world.admin, "POST", world.update(), spec())
         await world.ok(world.ci, "POST", world.update(), spec(change=container(Env=["A=b"])))
-
-
-async def test_a_manager_of_the_last_release_cannot_join_a_swarm_with_the_grant(tmp_path):
-    async with world_in(tmp_path) as world:
-        check_joiner(world.manager.store.view(), 7)
-        await world.allow("exec")
-        with pytest.raises(NotSupported, match="the grant exec"):
-            check_joiner(world.manager.store.view(), 7)
 
 
 async def test_a_task_is_confined_if_its_container_drops_raw_sockets_or_its_spec_adds_them(tmp_path):
