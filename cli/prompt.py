@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 from cli import output
@@ -10,6 +11,22 @@ from cli import output
 def is_interactive() -> bool:
     """Whether someone can see a question and answer it. A CI job has neither."""
     return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
+
+
+def is_typed_by_person() -> bool:
+    """Whether a person has typed this command. A question that earlier releases did not ask is put only then, because
+    it would stop a script that runs in a terminal.
+
+    An interactive shell makes each command the leader of the terminal's foreground process group. A script or `make`
+    leads that group itself. Under `ssh -t` or `docker run -t`, the command also leads the session.
+    """
+    if not is_interactive():
+        return False
+    try:
+        foreground_group = os.tcgetpgrp(sys.stdin.fileno())
+    except OSError:  # it is not this process's controlling terminal
+        return False
+    return foreground_group == os.getpid() and os.getsid(0) != os.getpid()
 
 
 def confirm(statement: str = "") -> bool:
