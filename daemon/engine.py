@@ -90,7 +90,9 @@ class Engine:
         self.networks = NetworkController(self.records, run, data, self.events, network_config(config), clock)
         self.plugins = Plugins(data, run, reaching, self.events, clock, config.runtime)
         self.finder = Finder(managed=self.plugins)
-        self.volumes = VolumeStore(self.records, data, self.events, clock, self.finder, self.remap.ids.root)
+        self.volumes = VolumeStore(
+            self.records, data, self.events, clock, self.finder, self.remap.ids.root, self.remap.ids.to_host_ids
+        )
         self.runtime = Runtimes(
             run,
             config.runtime,

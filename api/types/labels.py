@@ -21,11 +21,14 @@ ANONYMOUS_LABEL: Final = "com.docker.stack.anonymous"
 CREATE_SUBPATH_LABEL: Final = "com.docker.stack.create-subpath"
 """On the mount of a volume: a missing subpath is created, as the source of a bind mount is. It is a label, because the
 docker CLI drops the fields that it does not know when it updates a service."""
+OWNER_LABEL: Final = "com.docker.stack.owner"
+"""On a local volume: the `UID:GID` that its directory gets when it is created."""
 COMPOSE_PROJECT_LABEL: Final = "com.docker.compose.project"
 
 SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 """On a task's container."""
 
+MAINTENANCE: Final = "shoal.http.maintenance"
 AFTER: Final = "shoal.after"
 """On a service: names of services, with commas. Its tasks start once a task of each runs, and is healthy if it has
 a health check. In a stack, the short names of the compose file will do."""

@@ -76,14 +76,14 @@ class LocalDirectories:
                     log.info("volume put back that was about to be removed volume=%s", name)
                     return
 
-    def make(self, name: str) -> None:
-        """Idempotent."""
+    def make(self, name: str, owner: tuple[int, int] | None = None) -> None:
+        """Idempotent. `owner`: in the host's ids, if it is not the root user of containers."""
         data = self.data(name)
         for directory in (self._root, data.parent):
             directory.mkdir(mode=0o711, parents=True, exist_ok=True)
         data.mkdir(mode=0o755, exist_ok=True)
         data.chmod(0o755)
-        os.chown(data, *self._owner)
+        os.chown(data, *(owner or self._owner))
 
     def replace_data(self, name: str, directory: Path) -> None:
         """Put a directory of the same disk in the place of the volume's empty one. Atomic, durable and idempotent."""

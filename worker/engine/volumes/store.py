@@ -21,6 +21,8 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, ShoalError, Unavailable
 from api.rules.volumenames import old_copy_name
+from api.rules.volumeowner import parse_owner
+from api.types.labels import OWNER_LABEL
 from api.types.volume import Volume, VolumeCreate, VolumeList, VolumePruneReport, VolumeUsage
 from api.types.volumeidentity import OLD_COPY_LABEL, Claim, EmptyStart, VolumeIdentity, describe_mismatch
 from base import faultpoint
@@ -60,8 +62,10 @@ class VolumeStore:
         clock: Clock | None = None,
         plugins: Finder | None = None,
         owner: tuple[int, int] = (0, 0),
+        to_host_ids: Callable[[int, int], tuple[int, int]] = lambda uid, gid: (uid, gid),
     ) -> None:
-        """`owner`: of new volumes."""
+        """`owner`: of new volumes. `to_host_ids`: for the owner that a label names instead."""
+        self._to_host_ids = to_host_ids
         self._records = records
         self.root, self.owner = data_root / "volumes", owner
         self._local = LocalDirectories(self.root, owner)
@@ -145,7 +149,8 @@ class VolumeStore:
 
     async def _create_local(self, record: VolumeRecord) -> VolumeRecord:
         name = record.name
-        await self._pool.run(self._local.make, name)
+        owner = parse_owner(record.labels.get(OWNER_LABEL, ""))
+        await self._pool.run(self._local.make, name, None if owner is None else self._to_host_ids(*owner))
         try:
             await self._records.write(Put(TABLE, name, record))
         except BaseException:
