@@ -18,6 +18,7 @@ from api.types.httpproxy import (
     ProxyReport,
     RouteReport,
 )
+from api.types.labels import MAINTENANCE
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
@@ -95,7 +96,7 @@ def _why_unavailable(
     view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]
 ) -> str:
     if routes[0].policy.maintenance:
-        return f"the label {httplabels.PREFIX}maintenance is set"
+        return f"the label {MAINTENANCE} is set"
     if not _has_running_task(view, service):
         return "no task is running and healthy"
     refused = _describe_refused_connections(view, service, routes, usages)
