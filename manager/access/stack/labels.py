@@ -1,13 +1,12 @@
-"""The class of each label. A `shoal.*` label without one needs a grant with its value. Pure."""
+"""The grants that labels need. A `shoal.*` label without a class in `labelgrants` needs one with its value. Pure."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
-from typing import Final
 
 from api.rules import httplabels, secretenv
 from api.rules.grants import Need, ungrantable_need
+from api.rules.labelgrants import FREE, NAMING, OTHER_PROXIES, RESERVED, is_plain, key_of
 from api.rules.references import VERSION_OF, Reference, find_in_labels
 from api.types.labels import COMPOSE_PROJECT_LABEL, STACK_LABEL
 from api.types.swarm import ServiceSpec
@@ -15,31 +14,6 @@ from manager.access.stack import references, sizes
 from manager.access.stack.ownership import Ownership, stack_of
 from manager.labels import dependson
 from manager.labels.names import NAMESPACE, is_service_label
-
-FREE: Final = frozenset(
-    "assets backup backup.check backup.command backup.keep backup.timezone backup.zone canary disposable dns "  # noqa: SIM905
-    "drain-timeout exclusive mesh min-available port-check promote publish. rebalance scale schedule schedule.missed "
-    "schedule.overlap schedule.timezone schedule.zone share-volumes stop-delay volumes volumes.keep-old "
-    "volumes.max-freeze volumes.standby run.shm-size run.memory-swap run.group-add "
-    "http.allow http.body-limit http.compress http.forward-auth-headers http.header. http.log http.maintenance "
-    "http.path http.port http.preflight http.priority http.protocol http.rate-limit http.redirect http.sticky "
-    "http.strip-prefix".split()
-)
-"""Without `shoal.`. They affect only their own service, or a host name that is granted with all its routes. A rename
-needs the priority to keep its site up."""
-NAMING: Final = frozenset(
-    "after backup.secret env. http.basic-auth http.forward-auth http.host http.maintenance-page http.tls".split()  # noqa: SIM905
-)
-"""Their values name objects or hosts, which `needs_of_service` checks."""
-_FAMILIES: Final = ("env.", "http.header.", "publish.")
-_OTHER_PROXIES: Final = ("traefik", "caddy")
-"""They route any host name to the service that has their labels."""
-
-
-def key_of(name: str) -> str:
-    """As in the tables. The options of a further route are those of the main route."""
-    key = re.sub(r"^http\.route\.[^.]+\.", "http.", name.removeprefix(NAMESPACE))
-    return next((family for family in _FAMILIES if key.startswith(family)), key)
 
 
 def needs_of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
@@ -95,12 +69,14 @@ def needs_of_container(owner: Ownership, labels: Mapping[str, str]) -> Iterator[
 
 def needs_of_object(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     for name, value in labels.items():
+        if is_plain(name):  # clients rely on that rule, so no grant may bypass it
+            continue
         if name in (STACK_LABEL, COMPOSE_PROJECT_LABEL) and not owner.scope.covers(value):
             yield ungrantable_need(f"the label of the stack {value}")
         elif name == VERSION_OF:
             yield from references.new_name(owner, value)
-        elif name.startswith((NAMESPACE, "io.shoal.", "k3d.", "com.docker.swarm.")):
+        elif name.startswith(RESERVED):
             yield Need(f"label:{name}={value}")
-        for proxy in _OTHER_PROXIES:
+        for proxy in OTHER_PROXIES:
             if name.lower().startswith(proxy):
                 yield Need(f"label:{proxy}")

@@ -163,9 +163,7 @@ def test_every_label_is_free_or_has_a_violation():
     known = {*names.NAMES, names.FOLLOW, *names.FAMILIES, *(runoptions.PREFIX + name for name in runoptions._OPTIONS)}
     known -= {runoptions.PREFIX, httplabels.ROUTE}
     restricted = set(map(labels.key_of, LABELS))
-    assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), (
-        "see manager/access/stack/labels.py"
-    )
+    assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), "see api/rules/labelgrants.py"
     assert restricted >= labels.NAMING
 
 
