@@ -19,6 +19,8 @@ OLDEST_RELEASE, OLDEST_LEVEL = "0.7.0", 8
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
+STORED_FILES_LEVEL = 9
+"""A stack's stored files can be renamed and removed, and can override a file of the checkout."""
 
 
 class Need(NamedTuple):

@@ -233,7 +233,9 @@ FIELDS: Final[dict[str, Fields]] = {
     # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
     "stacks.Failure": Fields("NotDeployed", Reason=mask_error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
-    "stacks.Origin": Fields("Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues"),
+    "stacks.Origin": Fields(
+        "Subject Files EnvFiles HasStoredValues ImagesFrom ChangedValues CommitTime WritableCopies"
+    ),
     "stacks.RevisionView": Fields(
         "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure Origin OtherCommits "
         "JudgedByLeader AwaitsLeader",

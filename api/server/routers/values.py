@@ -35,7 +35,9 @@ def routes(backend: Callable[[], ValuesBackend]) -> list[Route]:
         return empty_response()
 
     async def list_names(request: web.Request) -> web.StreamResponse:
-        return reply(request, await backend().list_names(request.match_info["name"]))
+        view = await backend().list_names(request.match_info["name"])
+        view.certificate = stack_client(request)
+        return reply(request, view)
 
     async def read(request: web.Request) -> web.StreamResponse:
         revision = parse_whole_number(query_text(request, "revision") or "0")
