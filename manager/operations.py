@@ -22,7 +22,7 @@ from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.takeover import Restoration, VerdictOptions
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
-from api.types.values import Layout, ServiceUses, Value
+from api.types.values import Layout, Move, ServiceUses, Value
 from api.types.volumelocations import Locations
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import VolumeSet
@@ -235,6 +235,8 @@ class WriteValues(Operation, frozen=True, kw_only=True):
     uses: dict[str, ServiceUses] | None = None
     certificate: str = ""
     """As in `BeginRevision`."""
+    move: Move | None = None
+    removed_files: list[str] = []
 
 
 class ClearValues(Operation, frozen=True, kw_only=True):

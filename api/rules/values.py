@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from api.errors import InvalidArgument
-from api.types.values import Layout, Value
+from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
+from api.types.values import Layout, Move, StackValues, Value, ValuesView
 
 VARIABLE_BYTES_MAX: Final = 100_000
 """The kernel starts no program with a variable of 128 KiB."""
@@ -55,6 +55,25 @@ def check_layout(layout: Layout) -> None:
     for profile in layout.profiles:
         if not _PROFILE.fullmatch(profile):
             raise InvalidArgument(f"invalid profile {profile[:NAME_MAX]!r}")
+
+
+def check_move(record: StackValues | ValuesView, move: Move, certificate: str) -> None:
+    """`certificate`: that of the client. Raises InvalidArgument, NotFound, Conflict or Forbidden."""
+    check_path(move.old)
+    check_path(move.new)
+    layout = record.layout
+    stored = {*record.env_files, *(value.file for value in latest(record.values).values() if value.data is not None)}
+    if move.old not in (*stored, *layout.files):
+        raise NotFound(f"no file {move.old} is stored: shoal env ls lists the files")
+    if move.new in (*stored, *layout.files):
+        raise Conflict(f"nothing was changed: {move.new} is already stored")
+    authors = {value.certificate for value in record.values if value.file == move.old}
+    # A file without values has no author of its own.
+    if not authors or move.old in (*layout.files, *layout.variable_files):
+        authors.add(layout.certificate)
+    # Other clients trust an administrator's values wherever they are, and each certificate trusts its own.
+    if certificate and authors != {certificate}:
+        raise Forbidden(f"access denied: another client has stored {move.old}, so an administrator must move it")
 
 
 def latest(values: Iterable[Value]) -> dict[tuple[str, str], Value]:

@@ -103,6 +103,10 @@ class Origin(Spec, frozen=True, kw_only=True):
     """The stack whose images it has taken."""
     changed_values: list[str] = []
     """For `shoal env set` and `unset`: the names."""
+    commit_time: int = 0
+    """In seconds since 1970. With it, a clone without the history can tell which of two commits is newer."""
+    writable_copies: list[str] = []
+    """The project's paths that the services have as copies, although the Compose file mounts them without `:ro`."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):

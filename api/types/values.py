@@ -32,6 +32,8 @@ class Value(Spec, frozen=True, kw_only=True):
     time: int = 0
     revision: int = 0
     """The revision that has rolled it out, if it was written by one."""
+    overrides: bool = False
+    """The file was imported by its name, and stands in for a tracked one, or for one in a copied path."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -106,14 +108,59 @@ class EnvFileUse(Spec, frozen=True, kw_only=True):
     certificate: str = ""
 
 
+class CopyUse(Spec, frozen=True, kw_only=True):
+    """A file or directory of the project that a service has as a copy."""
+
+    target: str
+    name: str
+    """Of the secret or config."""
+    version: bytes = b""
+    """A digest of a directory."""
+    portable_version: bytes = b""
+    """The same, without the owners and modes that git does not keep."""
+    untracked: dict[str, str] = {}
+    """The files that git did not track: by the path in the copy, the path in the project, if they have one."""
+    certificate: str = ""
+
+
 class ServiceUses(Spec, frozen=True, kw_only=True):
     fields: list[Use] = []
     env_files: list[EnvFileUse] = []
     deferred: list[str] = []
     """The variables and files whose change reaches the service only with a deployment."""
+    copies: list[CopyUse] = []
+    unstored: list[str] = []
+    """The private env files and secret files that the service names, and that the swarm does not store."""
+
+    @property
+    def read_files(self) -> set[str]:
+        """The stored files that it has as env files or secrets."""
+        in_fields = {part.file for use in self.fields for part in use.parts if part.file}
+        return in_fields | {env_file.file for env_file in self.env_files}
 
 
 UNKNOWN_USES: Final = ServiceUses(deferred=[ALL_NAMES])
+
+
+class Move(Spec, frozen=True, kw_only=True):
+    """Of a stored file, or of a recorded Compose file."""
+
+    old: str
+    new: str
+
+    def apply(self, file: str) -> str:
+        return self.new if file == self.old else file
+
+
+class Rename(Record, frozen=True, kw_only=True):
+    """A move that applies to the uses of the revisions before it."""
+
+    move: Move
+    token: str = ""
+    """Of the lock under which it was made, so that its request can be repeated."""
+    until: int = 0
+    time: int = 0
+    """The number and the time of the last revision before it."""
 
 
 class StackValues(Record, frozen=True, kw_only=True):
@@ -128,6 +175,8 @@ class StackValues(Record, frozen=True, kw_only=True):
     uses: dict[str, ServiceUses] = {}
     """By service. They stand in for those of the revisions up to `uses_until`, and of any that has none."""
     uses_until: int = 0
+    renames: list[Rename] = []
+    """The oldest first."""
 
 
 class ValuesBody(Api, kw_only=True):
@@ -138,6 +187,14 @@ class ValuesBody(Api, kw_only=True):
     layout: Layout | None = None
     uses: dict[str, ServiceUses] | None = None
     """This and the layout come with an import."""
+    move: Move | None = None
+    removed_files: list[str] = []
+    """Env files whose variables are all unset after this request."""
+
+    @property
+    def changes_files(self) -> bool:
+        """Whether managers of release 0.7.0 would ignore a part of it."""
+        return self.move is not None or bool(self.removed_files) or any(value.overrides for value in self.values)
 
 
 class ValuesView(Api, kw_only=True):

@@ -231,6 +231,7 @@ def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRe
     """Returns the kept revision with what a deployment that has changed nothing has learned about the file."""
     if repeated.warnings is not None:
         kept = replace(kept, warnings=repeated.warnings)
+        kept = replace(kept, origin=replace(kept.origin, writable_copies=repeated.origin.writable_copies))
     if repeated.variables is not None:
         kept = replace(kept, variables=repeated.variables)
     return replace(kept, uses=repeated.uses, builds=repeated.builds)

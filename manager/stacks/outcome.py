@@ -21,6 +21,7 @@ NAMES_MAX: Final = 200
 NAME_BYTES_MAX: Final = 200
 VARIABLES_BYTES_MAX: Final = 50_000
 FILES_MAX: Final = 20
+COMMIT_TIME_MAX: Final = 1 << 40
 BUILDS_BYTES_MAX: Final = 20_000
 _VARIABLE_OVERHEAD_BYTES: Final = 24
 
@@ -64,6 +65,8 @@ def limit_origin(origin: Origin) -> Origin:
         env_files=limit_names(origin.env_files),
         images_from=_truncate_to_bytes(origin.images_from, NAME_BYTES_MAX),
         changed_values=limit_names(origin.changed_values),
+        commit_time=min(max(origin.commit_time, 0), COMMIT_TIME_MAX),
+        writable_copies=[name for name in origin.writable_copies[:NAMES_MAX] if len(name.encode()) <= NAME_BYTES_MAX],
     )
 
 

@@ -6,9 +6,11 @@ from msgspec.structs import replace
 
 from api.errors import NotFound
 from api.rules.values import check_layout, check_path, check_value
+from api.types.levels import STORED_FILES_LEVEL, Need
 from api.types.values import StackValues, ValuesBody, ValuesView
 from manager import operations as ops
 from manager.controlapi.control import Leader
+from manager.controlapi.featurelevel import check_level
 from manager.stacks import history
 from manager.stacks.values import uses
 from manager.store.store import Store
@@ -30,6 +32,8 @@ class ValuesApi:
             check_path(path)
         if body.layout is not None:
             check_layout(body.layout)
+        if body.changes_files:
+            check_level(self._store.view(), Need(STORED_FILES_LEVEL, "this change of a stored file"), self._node_id)
         await self._leader.execute(
             ops.WriteValues(
                 stack=stack,
@@ -38,6 +42,8 @@ class ValuesApi:
                 env_files=body.env_files,
                 layout=body.layout,
                 uses=body.uses,
+                move=body.move,
+                removed_files=body.removed_files,
             )
         )
 

@@ -13,7 +13,7 @@ from api.types.stacks import StackLock
 from api.types.values import ALL_NAMES, StackValues
 from manager import operations as ops
 from manager.stacks import history, locks
-from manager.stacks.values import uses, versions
+from manager.stacks.values import files, uses, versions
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 
@@ -35,7 +35,13 @@ def _write_values(operation: ops.WriteValues, batch: Batch) -> None:
         record = versions.with_layout(record, operation.layout, operation.certificate)
     if operation.uses is not None:
         record = _with_imported_uses(record, operation, batch)
+    if operation.move is not None:
+        revisions = history.revisions_of_stack(batch.view, operation.stack)
+        record = files.with_moved_file(
+            record, operation.move, revisions, token=operation.token, certificate=operation.certificate
+        )
     record = _with_written_values(record, operation, lock, batch.now)
+    record = files.without_env_files(record, operation.removed_files)
     versions.check_size(record)
     if record != stored:
         batch.put(record)

@@ -43,12 +43,14 @@ def uses_of_new(
 def without_revision(record: StackValues, revision: StackRevision) -> StackValues:
     """For a revision that has changed nothing. The one before it gets its uses, and the next one its number."""
     values = [replace(value, revision=0) if value.revision == revision.number else value for value in record.values]
-    return replace(record, values=values, uses_until=min(record.uses_until, max(revision.number - 2, 0)))
+    untouched = max(revision.number - 2, 0)
+    renames = [replace(rename, until=min(rename.until, untouched)) for rename in record.renames]
+    return replace(record, values=values, uses_until=min(record.uses_until, untouched), renames=renames)
 
 
 def without_history(
     record: StackValues, revisions: Sequence[StackRevision], present: Sequence[ServiceSpec]
 ) -> StackValues:
     """The record takes over the uses, so that a value can still be changed without the project."""
-    record = replace(record, uses=uses.of_present(record, revisions, present), uses_until=0)
+    record = replace(record, uses=uses.of_present(record, revisions, present), uses_until=0, renames=[])
     return versions.without_displaced(record)

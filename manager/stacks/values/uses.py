@@ -13,19 +13,47 @@ from msgspec.structs import replace
 
 from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
-from api.types.values import UNKNOWN_USES, EnvFileUse, ServiceUses, StackValues, Use
+from api.types.values import UNKNOWN_USES, CopyUse, EnvFileUse, Move, Rename, ServiceUses, StackValues, Use
 from manager.store.tables import encode
 
 USES_BYTES_MAX: Final = 100_000
 """Of one revision. Two of them fit into a transaction beside their specs."""
 
-U = TypeVar("U", Use, EnvFileUse)
+U = TypeVar("U", Use, EnvFileUse, CopyUse)
 
 
 def of_revision(record: StackValues, revision: StackRevision) -> dict[str, ServiceUses]:
     if revision.uses is None or revision.number <= record.uses_until:
         return record.uses
-    return revision.uses
+    found = revision.uses
+    for rename in record.renames:
+        if precedes(revision, rename):
+            found = after_move(found, rename.move)
+    return found
+
+
+def precedes(revision: StackRevision, rename: Rename) -> bool:
+    """The time counts too, because the numbers begin at 1 again once the history of a removed stack has expired."""
+    return revision.number <= rename.until and revision.time <= rename.time
+
+
+def after_move(uses: Mapping[str, ServiceUses], move: Move) -> dict[str, ServiceUses]:
+    def move_field(use: Use) -> Use:
+        return replace(use, parts=[replace(part, file=move.apply(part.file)) for part in use.parts])
+
+    def move_copy(copy: CopyUse) -> CopyUse:
+        return replace(copy, untracked={inner: move.apply(file) for inner, file in copy.untracked.items()})
+
+    return {
+        name: replace(
+            found,
+            fields=list(map(move_field, found.fields)),
+            env_files=[replace(env_file, file=move.apply(env_file.file)) for env_file in found.env_files],
+            deferred=list(map(move.apply, found.deferred)),
+            copies=list(map(move_copy, found.copies)),
+        )
+        for name, found in uses.items()
+    }
 
 
 def of_present(
@@ -76,6 +104,7 @@ def merge(
             uses,
             fields=_attribute(uses.fields, before.fields, certificate),
             env_files=_attribute(uses.env_files, before.env_files, certificate),
+            copies=_attribute(uses.copies, before.copies, certificate),
         )
     return _within_limit(merged)
 
@@ -91,6 +120,8 @@ def _attribute(reported: Sequence[U], known: Sequence[U], certificate: str) -> l
 
 def _within_limit(uses: dict[str, ServiceUses]) -> dict[str, ServiceUses]:
     """A deployment must be recorded in any case. The largest services then get values only by deployments."""
+    if len(encode(uses)) > USES_BYTES_MAX:  # a value that reaches its service matters more than a copy's record
+        uses = {name: replace(service_uses, copies=[]) for name, service_uses in uses.items()}
     sizes = {name: len(encode(service_uses)) for name, service_uses in uses.items()}
     total = sum(sizes.values())
     limited = dict(uses)

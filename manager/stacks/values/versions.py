@@ -24,9 +24,11 @@ def with_values(record: StackValues, values: Iterable[Value]) -> StackValues:
         stored = current.get(value.key)
         if stored is None and value.data is None:
             continue
-        if stored is None or stored.data != value.data:
-            versions.append(value)
-            current[value.key] = value
+        # A new content does not change what the file stands in for.
+        overrides = value.overrides or (stored is not None and stored.overrides)
+        if stored is None or (stored.data, stored.overrides) != (value.data, overrides):
+            current[value.key] = replace(value, overrides=overrides)
+            versions.append(current[value.key])
         elif stored.certificate and not value.certificate:
             # An administrator confirms what a stack's certificate has written.
             confirmed = replace(stored, certificate="")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.labels import STACK_LABEL
 from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody
-from api.types.values import Field, Layout, Part, ServiceUses, Use, Value, ValuesBody
+from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, Use, Value, ValuesBody
 from tests.unit.manager.swarm import Swarm, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -131,3 +131,36 @@ async def test_the_uses_are_those_of_the_specs_that_run(swarm):
     await swarm.first.manager.stacks.unlock("shop", "t")
     await swarm.first.manager.stacks.clear("shop")
     assert await used_name(swarm) == "UNCHANGED"
+
+
+async def test_a_moved_file_keeps_its_versions_and_older_revisions_follow(swarm):
+    async def files(*numbers):
+        views = [await swarm.first.manager.values.read("shop", number) for number in numbers]
+        return [view.uses["shop_web"].env_files[0].file for view in views]
+
+    uses = {"shop_web": ServiceUses(env_files=[EnvFileUse(file=".env")])}
+    await write(swarm, variable("KEY", b"two"))
+    await deploy(swarm, 1, uses)
+    await deploy(swarm, 2, uses)
+    before = await swarm.first.manager.values.read("shop", 0)
+    for old, new in (".env", "a.env"), (".env", "a.env"), ("a.env", "b.env"):
+        await write(swarm, move=Move(old=old, new=new))
+    after = await swarm.first.manager.values.read("shop", 0)
+    assert after.values == [replace(value, file="b.env") for value in before.values]
+    assert after.env_files == after.layout.variable_files == ["b.env"]
+    assert await files(0, 1, 2) == ["b.env"] * 3
+    await deploy(swarm, 2, uses)
+    assert await files(1, 2) == ["b.env", ".env"], "a later deployment may use the old name for another file"
+
+
+async def test_a_move_replaces_nothing_and_a_file_goes_only_without_values(swarm):
+    await write(swarm, Value(file="a.env", name="KEY", data=b"other"), removed_files=["a.env"])
+    refused = {"a.env": Conflict, "compose.yaml": Conflict, "../x": InvalidArgument}
+    for new, error in refused.items():
+        with pytest.raises(error):
+            await write(swarm, move=Move(old=".env", new=new))
+    await write(swarm, Value(file="a.env", name="KEY"), removed_files=["a.env"])
+    with pytest.raises(NotFound):
+        await write(swarm, move=Move(old="a.env", new="b.env"))
+    await write(swarm, move=Move(old=".env", new="a.env"))
+    assert await versions(swarm) == [("KEY", b"other"), ("KEY", None), ("KEY", b"one")]

@@ -56,3 +56,15 @@ async def test_a_certificate_cannot_pass_as_an_administrator_who_can_confirm_its
         restored = [{"File": ".env", "Name": "KEY", "Data": "eg==", "Certificate": "ci"}]
         await world.ok(world.admin, "POST", PATH, body("t", Values=restored))
         assert (await authors())[0] == "ci", "to restore a version does not confirm it"
+
+
+async def test_a_certificate_moves_only_its_own_files(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.ok(world.admin, "POST", PATH, body("t", Values=[{"File": "key", "Data": "eA=="}]))
+        await world.ok(world.ci, "POST", PATH, body("t", Values=[{"File": "own", "Data": "eA=="}]))
+        for old in ("key", "compose.yaml"):
+            await world.refuses("POST", PATH, {"Token": "t", "Move": {"Old": old, "New": "new"}})
+        await world.ok(world.ci, "POST", PATH, {"Token": "t", "Move": {"Old": "own", "New": "new"}})
+        await world.ok(world.admin, "POST", PATH, {"Token": "t", "Move": {"Old": "new", "New": "last"}})
+        moved = (await world.ok(world.admin, "GET", PATH))["Values"][-1]
+        assert (moved["File"], moved["Certificate"]) == ("last", "ci"), "a move confirms nothing"
