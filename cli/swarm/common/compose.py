@@ -33,6 +33,8 @@ _MESSAGE: Final = re.compile(r'level=warning msg="(.*)"')
 _UNSET: Final = re.compile(r'The "(\w+)" variable is not set')
 _OBSOLETE_VERSION: Final = re.compile(r"`version` is obsolete")
 """That key has no effect, so the warning would only hide others."""
+_UTF_16_LINE: Final = re.compile(r"unexpected character .*\\x00.*")
+"""Compose quotes the first line of such an env file, which may have a password."""
 READ_BYTES_MAX: Final = 1000 * 1024
 
 
@@ -212,6 +214,10 @@ class Project:
         """Returns what stands in for a file that a service mounts; None if the local one counts."""
         return None
 
+    def stored_files_in(self, directory: str) -> dict[str, bytes]:
+        """Returns the stored files that belong into a mounted directory, by their paths in it."""
+        return {}
+
     def _run_compose_config(self) -> dict[str, Any]:
         done = self._run_compose("config", "--format=json")
         if done.returncode and self._run_compose("version", options=False).returncode:
@@ -312,7 +318,9 @@ class Project:
         """`options`: with those of the project. `files`: these include its Compose files."""
         command = self._command if options else self._command[:2]
         command = [word for word in command if files or not word.startswith("--file=")]
-        return self._execute([*command, *arguments], directory, variables, text)
+        done = self._execute([*command, *arguments], directory, variables, text)
+        done.stderr = _UTF_16_LINE.sub("the file seems to be UTF-16. Save it as UTF-8", done.stderr)
+        return done
 
     def _execute(
         self,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from collections.abc import Collection
@@ -22,27 +23,45 @@ def subject(directory: Path) -> str:
     return (_run(directory, "log", "-1", "--no-show-signature", "--format=%s") or "").strip()
 
 
+def commit_time(directory: Path) -> int:
+    """Returns when the checkout's commit was made, in seconds since 1970; 0 without one."""
+    text = (_run(directory, "log", "-1", "--no-show-signature", "--format=%ct") or "").strip()
+    return int(text) if text.isdecimal() else 0
+
+
+def find_top(directory: Path) -> Path | None:
+    """Returns the top of the repository, also if git is missing or refuses it."""
+    return next((path for path in (directory, *directory.parents) if os.path.exists(path / ".git")), None)
+
+
+def describe_refusal(directory: Path) -> str:
+    """Returns a warning if there is a repository that git does not read, such as one of another user."""
+    done = _execute(directory, "rev-parse", "--git-dir") if find_top(directory) is not None else None
+    if done is None or not done.returncode:
+        return ""
+    reason = " ".join(done.stderr.split())
+    return f"git cannot read this repository, so its commit and its tracked files are unknown: {reason}"
+
+
+def list_tracked(directory: Path) -> set[str]:
+    """Returns all files below the directory that git tracks, relative to it."""
+    return set((_run(directory, "ls-files", "-z", "--recurse-submodules") or "").split("\0")) - {""}
+
+
 def find_tracked(directory: Path, paths: Collection[str]) -> set[str] | None:
-    """Returns those of the paths, relative to `directory`, that git tracks; None without a repository."""
-    listed = _run(directory, "--literal-pathspecs", "ls-files", "-z", "--recurse-submodules", "--", *paths)
-    return None if listed is None else set(listed.split("\0")) & set(paths)
+    """Returns those of the paths, relative to `directory`, that git tracks. None if it tracks nothing there, as without
+    a repository, or in an archive that was unpacked inside another one."""
+    tracked = list_tracked(directory)
+    return tracked & set(paths) if tracked else None
 
 
-def find_modified(directory: Path, paths: Collection[str]) -> list[str]:
-    """Returns those of these tracked paths that differ from the last commit."""
-    if not paths:
-        return []
-    words = (
-        "--literal-pathspecs",
-        "diff",
-        "--no-ext-diff",
-        "--name-only",
-        "--diff-filter=M",
-        "--relative",
-        "-z",
-        "HEAD",
-    )
-    return sorted(set((_run(directory, *words, "--", *paths) or "").split("\0")) & set(paths))
+def differs_from_commit(path: Path) -> bool:
+    """Whether a fresh clone would get other bytes, apart from line ends. `git diff` cannot tell, because it obeys
+    filters and `--skip-worktree`. Raises OSError."""
+    real = path.resolve()  # a link's target may be untracked, or in a submodule
+    # Both are read as text, which makes all line ends equal, and in an encoding that keeps every other byte.
+    done = _execute(real.parent, "cat-file", "blob", f"HEAD:./{real.name}", encoding="latin-1")
+    return done is None or bool(done.returncode) or done.stdout != real.read_text(encoding="latin-1")
 
 
 def list_missing(directory: Path, live: str, deployed: str) -> list[str]:
@@ -54,23 +73,28 @@ def list_missing(directory: Path, live: str, deployed: str) -> list[str]:
     # In a shallow clone, a commit can be an ancestor without git knowing it.
     if (_run(directory, "rev-parse", "--is-shallow-repository") or "").strip() != "false":
         return []
-    commits = f"{deployed_match[1]}..{live_match[1]}"
+    # A commit that was rebased or picked is still deployed, under another ID.
+    commits = ("--cherry-pick", "--right-only", "--no-merges", f"{deployed_match[1]}...{live_match[1]}")
     return (
-        _run(directory, "log", "--no-show-signature", "--abbrev=12", "--format=%h %s", commits, "--") or ""
+        _run(directory, "log", "--no-show-signature", "--abbrev=12", "--format=%h %s", *commits, "--") or ""
     ).splitlines()
 
 
 def _run(directory: Path, *arguments: str) -> str | None:
+    done = _execute(directory, *arguments)
+    return None if done is None or done.returncode else done.stdout
+
+
+def _execute(directory: Path, *arguments: str, encoding: str = "utf-8") -> subprocess.CompletedProcess[str] | None:
     try:
-        done = subprocess.run(
+        return subprocess.run(
             ["git", *arguments],
             cwd=directory,
             capture_output=True,
-            encoding="utf-8",
+            encoding=encoding,
             errors="replace",
             timeout=TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return None
-    return None if done.returncode else done.stdout

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import re
 from collections.abc import Sequence
 
 from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument
+from api.errors import Cancelled, InvalidArgument, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import ServiceView
 from cli import output
 from cli.parser import STACK, Parser
+from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.common.connection import connect
 from cli.swarm.common.project import stores_values
@@ -93,6 +95,7 @@ def main(words: Sequence[str]) -> str:
 def _deploy(client: Client, args: argparse.Namespace) -> str:
     info = manager_info(client, args)
     project = Project(args.name, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile)
+    output.warn(git.describe_refusal(project.directory))
     name, config = _load_local(client, project, args)
     if name == args.images_from:
         raise InvalidArgument(f"{promotion.FLAG} names the stack itself: name the one whose images {name} should get")
@@ -103,14 +106,16 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
         history = call_with_retries(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
         reader = None
         if history.has_values:
-            reader = Reader(name, client.environment, requests.read(client, name), args)
+            reader = Reader(name, client.environment, requests.read(client, name), history, args)
             project, config = reader.project, reader.config
         elif config is None:
             config = project.load_config(args.services)
+        if not history.has_values:
+            _mention_stacks_of_commit(client, project, name)
         project.show_warnings()
         deployment = Deployment(client, name, lock, args)
         phases = FilePhases(client, info, project, config, deployment.planner, args, reader)
-        stack = phases.read(name)
+        stack = phases.read(name, history)
         deployment.variables = phases.check(stack, history)
         with phases.build(stack) as builds:
             changes = phases.plan(stack, history, builds)
@@ -126,9 +131,25 @@ def _load_local(client: Client, project: Project, args: argparse.Namespace) -> t
     except InvalidArgument:
         name = args.name or project.declared_name()
         if not name or not stores_values(client, name):
+            _mention_stacks_of_commit(client, project, name)
             raise
         return name, None
     return args.name or config["name"], config
+
+
+def _mention_stacks_of_commit(client: Client, project: Project, name: str) -> None:
+    """A clone in a directory of another name would deploy a second stack, without the stored values."""
+    if not name or services_of(client, name) or not (commit := git.describe(project.directory).rstrip("+")):
+        return
+    services = client.get("/services", list[ServiceView], filters={"label": [STACK_LABEL]})
+    for other in sorted({view.spec["Labels"][STACK_LABEL] for view in services}):
+        with contextlib.suppress(ShoalError):  # such as for a stack that this client may not read
+            history = client.get(f"{stack_path(other)}/revisions", StackHistory)
+            if history.has_values and any(revision.commit.rstrip("+") == commit for revision in history.revisions):
+                output.warn(
+                    f"{name} is a new stack, but {other} has run this commit, and stores its values. If you mean that "
+                    f"stack, run {output.program} deploy {other}"
+                )
 
 
 def _refuse_second_copy(client: Client, args: argparse.Namespace, config: Json) -> None:

@@ -23,6 +23,7 @@ from cli.swarm.deploy.apply.sitecheck import SiteBroken, SiteCheck
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.plan.changes import Changes, remove_old_versions
 from cli.swarm.deploy.plan.planner import Planner
+from cli.swarm.deploy.values.copies import format_names
 from cli.swarm.deploy.values.restore import restore_interrupted
 
 
@@ -55,6 +56,7 @@ class Deployment:
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(plan)}"
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
+        self._confirm_lost_files()
         self._executor.wait_for_jobs(changes)
         before = history_of(self._client, self._name)
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, changes.changed_specs())
@@ -95,6 +97,14 @@ class Deployment:
         if only_removes and (broken := ", ".join(address.name for address in site.find_broken())):
             return f"{last_line}, but {broken} no longer works. To go back, run {output.program} rollback {self._name}"
         return last_line
+
+    def _confirm_lost_files(self) -> None:
+        """A program that reads `conf.d/*` starts without such a file, and passes the verdict."""
+        lost = sorted(set(self.planner.lost_files))
+        if not lost or self._args.yes or not prompt.is_typed_by_person():
+            return
+        if not prompt.confirm(f"This takes away {format_names(lost)}, which this clone lacks."):
+            raise Cancelled("nothing was deployed")
 
     def _confirm_withdrawals(self, changes: Changes, site: SiteCheck) -> None:
         """Two projects in directories of the same name are one stack, and a mistyped label removes a route. A service

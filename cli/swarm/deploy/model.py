@@ -43,6 +43,10 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     gid: int = 0
     version: bytes = b""
     """Stands for the data, if different data can have the same meaning."""
+    portable_version: bytes = b""
+    """The same, without the owners and modes that git does not keep."""
+    files: tuple[str, ...] = (".",)
+    """Relative to the copied path."""
     is_private: bool = False
     """It is a stored value, and so a secret whatever its mode."""
 
@@ -101,6 +105,8 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """The paths of this machine that the stack's present services mount. They are not replaced by copies."""
     copies_writable: bool = False
     """Whether a project's path is copied, and so read-only, also without `:ro`."""
+    writable_copies: Collection[str] = ()
+    """The names of the paths that an earlier deployment has copied in that way."""
     drops_unsupported: bool = False
     """Whether a read-only mount that a swarm cannot apply is left out, so that the service sees its image's files."""
     versioning: Versioning = Versioning()

@@ -62,6 +62,29 @@ def list_lost_commits(directory: Path, history: StackHistory, commit: str, servi
     return list(dict.fromkeys(line for other in running for line in git.list_missing(directory, other, commit)))
 
 
+def find_commit_time(history: StackHistory, commit: str) -> int:
+    """Returns 0 if no revision has recorded it."""
+    return max((revision.origin.commit_time for revision in history.revisions if revision.commit == commit), default=0)
+
+
+def describe_newer_commits(history: StackHistory, time: int, services: Collection[str]) -> list[str]:
+    """Returns lines of the plan for a commit of that time. They need neither `git fetch` nor the commits' history."""
+    live = find_live(history)
+    if live is None or not time:
+        return []
+    running = sorted({live.commit_of(service) for service in services})
+    newer = [commit for commit in running if find_commit_time(history, commit) > time]
+    return [f"the live commit {commit} is newer than this one" for commit in newer]
+
+
+def find_writable_copies(history: StackHistory) -> list[str]:
+    """Returns the live `Origin.writable_copies`. Other commands than deployments do not change them."""
+    for revision in reversed(history.revisions):
+        if revision.result.is_good and (revision.origin.files or revision.origin.writable_copies):
+            return revision.origin.writable_copies
+    return []
+
+
 def describe_lost_commits(commits: Sequence[str]) -> list[str]:
     """Returns lines of the plan."""
     lines = [f"commit {commit} will no longer be deployed" for commit in commits[:COMMITS_MAX]]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import socket
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache, partial
 
@@ -44,7 +44,6 @@ from cli.swarm.deploy.translate import earlierdefaults, images, references
 from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
-from cli.swarm.deploy.translate.mounts import NOT_ON_NODES
 from cli.swarm.deploy.translate.projectpaths import describe_paths
 from cli.swarm.deploy.translate.promotion import Promotion, digest_arguments
 from cli.swarm.deploy.translate.stack import translate
@@ -52,10 +51,6 @@ from cli.swarm.deploy.translate.versions import versioning_of
 from cli.swarm.deploy.values import hint
 from cli.swarm.deploy.values.reader import Reader
 
-PROJECT_PATHS = (
-    "For the project's paths, deploy on the manager, or use named volumes or absolute paths of the nodes. "
-    "Configuration below 500 KiB is copied if it has :ro, or with --copy-project-mounts"
-)
 NOT_BUILT = (
     "keeps its image, because --no-build builds nothing. To deploy changed sources, or what a dry run has shown, "
     "leave out --no-build"
@@ -88,13 +83,14 @@ class FilePhases:
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
 
-    def read(self, name: str) -> Stack:
+    def read(self, name: str, history: StackHistory) -> Stack:
         """Translates the selected services of the file into specs."""
-        workstation = describe_workstation(self._client, self._project, self._info, name, self._args)
+        workstation = describe_workstation(self._client, self._project, self._info, name, history, self._args)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
         if self._reader is not None:
             self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
             self._planner.notes += self._reader.notes
+            self._planner.lost_files = self._reader.lost_files
         return stack
 
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
@@ -128,7 +124,7 @@ class FilePhases:
         """Compares the specs with the swarm, and prints the plan."""
         current = services_of(self._client, stack.name)  # again, because a build may take minutes
         self._complete_specs(stack, current, builds)
-        self._record_origin(stack)
+        self._record_origin(stack, self._list_writable_copies(stack, history, current))
         absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
         orphans = _find_orphans(self._project, stack.name, absent)
         self._planner.standing_notes += [
@@ -146,12 +142,27 @@ class FilePhases:
         self._planner.lost_commits = origin.list_lost_commits(
             self._project.directory, history, self.revision.commit, updated
         )
+        self._planner.newer_commits = origin.describe_newer_commits(history, self.revision.origin.commit_time, updated)
         changes = self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
         if self._reader is None:
             self._mention_stored_values(history)
         return changes
 
-    def _record_origin(self, stack: Stack) -> None:
+    def _list_writable_copies(self, stack: Stack, history: StackHistory, current: Collection[str]) -> list[str]:
+        services = {service.spec.name: service for service in stack.services}
+        mounted, copied = set(), set()
+        for key, entry in self._selected_entries(stack).items():
+            for mount in entry.get("volumes") or ():
+                if mount.get("type") == "bind" and not mount.get("read_only"):
+                    name = self._project.relative_name(mount["source"])
+                    mounted.add(name)
+                    if mount["target"] in services[service_name(stack.name, key)].copied_files:
+                        copied.add(name)
+        if set(current) - services.keys():  # the services that are left out keep theirs
+            copied |= set(origin.find_writable_copies(history)) - mounted
+        return sorted(copied - {""})
+
+    def _record_origin(self, stack: Stack, writable_copies: list[str]) -> None:
         """Also prints it."""
         project, revision = self._project, self.revision
         root = project.directory if self._reader is None else self._reader.checkout.root
@@ -162,6 +173,8 @@ class FilePhases:
             files=origin.name_files(project.compose_files(), root),
             env_files=origin.name_files(env_files, root),
             has_stored_values=self._reader is not None,
+            commit_time=git.commit_time(project.directory) if revision.commit else 0,
+            writable_copies=writable_copies,
         )
         if self._promotion is not None:
             self._record_promotion(self._promotion)
@@ -182,7 +195,12 @@ class FilePhases:
         own = self.revision.commit
         commit, subject = promotion.find_commit()
         self.revision.commit = commit
-        self.revision.origin = replace(self.revision.origin, subject=subject, images_from=promotion.source)
+        self.revision.origin = replace(
+            self.revision.origin,
+            subject=subject,
+            images_from=promotion.source,
+            commit_time=origin.find_commit_time(promotion.history, commit),
+        )
         self._planner.notes += promotion.notes
         if commit and own and commit != own:
             self._planner.notes.append(
@@ -315,7 +333,7 @@ def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
 
 
 def describe_workstation(
-    client: Client, project: Project, info: SystemInfo, stack: str, args: argparse.Namespace
+    client: Client, project: Project, info: SystemInfo, stack: str, history: StackHistory, args: argparse.Namespace
 ) -> Workstation:
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not args.no_project_mounts
@@ -325,9 +343,10 @@ def describe_workstation(
         read=project.read,
         variable=project.get_variable,
         is_project_path=project.is_project_path,
-        copy_of=partial(_copy_from_project, project),
+        copy_of=cache(partial(_copy_from_project, project)),
         is_manager=is_manager,
         copies_writable=args.copy_project_mounts,
+        writable_copies=origin.find_writable_copies(history),
         drops_unsupported=args.ignore_unsupported,
         bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
         versioning=versioning_of(client, info, stack),
@@ -338,7 +357,9 @@ def describe_workstation(
 def _copy_from_project(project: Project, path: str) -> Copy | None:
     """A stored file has no owner or mode of its own, so it gets those of a secret."""
     data = project.copy_source(path)
-    return copy_of(path) if data is None else Copy(data=data or b"\n", mode=0o444, is_private=True)
+    if data is None:
+        return copy_of(path, project.stored_files_in(path))
+    return Copy(data=data or b"\n", mode=0o444, is_private=True)
 
 
 def _translate_selected(
@@ -356,17 +377,12 @@ def _translate_selected(
     if findings.data_loss:
         entries = findings.data_loss + ([] if args.ignore_unsupported else findings.unsupported)
         advice = "Change the file. --ignore-unsupported does not drop a writable mount, because its data would be lost"
-        raise refusal(", because a swarm cannot apply these keys", entries, _with_path_advice(entries, advice))
+        raise refusal(", because a swarm cannot apply these keys", entries, advice)
     if findings.unsupported and not args.ignore_unsupported:
         advice = "Change the file, or deploy without them: --ignore-unsupported"
-        advice = _with_path_advice(findings.unsupported, advice)
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
     notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
     stack.is_awaited = not args.detach
     stack.allows_unknown_labels = args.allow_unknown_labels
     stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
     return selection.select_services(stack, chosen)
-
-
-def _with_path_advice(entries: Sequence[str], advice: str) -> str:
-    return f"{advice}. {PROJECT_PATHS}" if any(NOT_ON_NODES in entry for entry in entries) else advice

@@ -53,9 +53,20 @@ def unset_values(client: Client, args: argparse.Namespace) -> str:
     stack, info = stack_of(client, args), manager_info(client, args)
     with hold_lock(client, stack, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
         stored = requests.read(client, stack)
+        files = [text.removeprefix("./") for text in args.names if stored.is_env_file(text.removeprefix("./"))]
+        for file in files:
+            names.require_unused(stored, file)
+        others = [text for text in args.names if text.removeprefix("./") not in files]
         # One that is unset already counts, so that the command can complete an interrupted run.
-        keys = [key for text in args.names for key in names.require_keys(stored, text, with_unset=True)]
-        return _Change(client, stack, lock, stored, dict.fromkeys(keys), args).carry_out(info)
+        keys = [key for text in others for key in names.require_keys(stored, text, with_unset=True)]
+        lines = [_Change(client, stack, lock, stored, dict.fromkeys(keys), args).carry_out(info)] if keys else []
+        if files and args.dry_run:
+            lines.append(f"dry run: this would remove {', '.join(files)}")
+        elif files:
+            values = [Value(file=file, name=name) for file in files for name in stored.variables_of(file)]
+            requests.write(client, stack, lock, ValuesBody(values=values, removed_files=files))
+            lines.append(f"removed {', '.join(files)}. The earlier values stay until shoal history --clear {stack}")
+        return "\n".join(lines)
 
 
 def _read_arguments(words: Sequence[str], listed: Stored) -> list[tuple[str, bytes]]:
@@ -123,10 +134,14 @@ class _Change:
             return self._store_only(
                 f"{list_keys(patch.unapplied)} can reach {', '.join(services)} only from the project"
             )
+        used = set(map(describe_key, patch.users))
+        unused = [key for key in self._keys if describe_key(key) not in used]
+        for value in self._values:
+            if value.name and value.data is not None:
+                output.warn(names.describe_place(self._before, value.key, self._keys, is_used=value.key not in unused))
         if not patch.users:
             return self._store_only(_describe_unused(self._keys, history.present))
-        used = set(map(describe_key, patch.users))
-        if unused := [key for key in self._keys if describe_key(key) not in used]:
+        if unused:
             output.note(f"only stored for the next deployment, because {_describe_unused(unused, history.present)}")
         return self._roll_out(patch, history, revision)
 
@@ -196,4 +211,5 @@ def _describe_unused(keys: Sequence[Key], present: Sequence[ServiceSpec]) -> str
             f"the services have {list_keys(others)} from the Compose file, or from an env file that git tracks "
             "(to override that file, write FILE:NAME)"
         )
-    return f"no service uses {list_keys(keys)} yet"
+    files = ", ".join(sorted({file for file, name in keys if name}))
+    return f"no service uses {list_keys(keys)} yet" + (f" (in {files})" if files else "")

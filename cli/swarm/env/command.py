@@ -14,7 +14,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy.options import add_arguments
 from cli.swarm.deploy.plan import dataplan
-from cli.swarm.env import change, importing, reading
+from cli.swarm.env import change, importing, moving, reading
 
 Run = Callable[[Client, argparse.Namespace], str]
 
@@ -50,6 +50,7 @@ def _build_parser() -> Parser:
     add("-f", "--file", action="append", default=[], help="a Compose file to record for the stack; repeatable")
     add("--env-file", action="append", default=[], help="variables for the Compose file (default: .env); repeatable")
     add("--profile", action="append", default=[], help="a profile to record for the stack; repeatable")
+    add("-y", "--yes", action="store_true", help="do not ask before variables are added to a stored file")
     listing = command("ls", reading.list_values, "list the names, and who has changed each (default)", "")
     listing.add_argument("--json", action="store_true", help="print JSON, with one object per value")
     getter = command("get", reading.print_value, "print one value", "API_KEY", "db_password.txt --previous")
@@ -69,17 +70,22 @@ def _build_parser() -> Parser:
         "unset", change.unset_values, "remove values, and update the services that use them", "DEBUG", changes=True
     )
     remover.add_argument("names", nargs="+", metavar="NAME", help="a variable, a stored file, or FILE:VARIABLE")
+    mover = command(
+        "mv", moving.move_file, "rename a stored file, without a deployment", "web.env app.env", changes=True
+    )
+    mover.add_argument("old", metavar="OLD", help="a stored file, or a recorded Compose file")
+    mover.add_argument("new", metavar="NEW", help="its new path in the project")
     exporter = command("export", reading.export_files, "write the stored files to a directory", "~/shop-values")
     exporter.add_argument("directory", type=Path, metavar="DIRECTORY", help="created if it is missing")
     clearer = command("clear", reading.clear_values, "delete the values, and return to local files", "", changes=True)
     clearer.add_argument("-y", "--yes", action="store_true", help="do not ask")
     for rolling in (setter, remover):
         add_arguments(rolling, can_detach=False, is_nested=True)
-    for locking in (importer, clearer):
+    for locking in (importer, mover, clearer):
         locking.add_argument("--dry-run", action="store_true", help="only say what would change")
         wait = f"how long to wait for a running deployment (default {TIMEOUT_S})"
         locking.add_argument("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=wait)
-    for other in (importer, listing, getter, exporter, clearer):
+    for other in (importer, listing, getter, mover, exporter, clearer):
         other.add_target(nested=True)
     return parser
 

@@ -6,18 +6,18 @@ import argparse
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import InvalidArgument, NotSupported
+from api.errors import Cancelled, InvalidArgument, NotSupported
 from api.rules.values import FILE_BYTES_MAX, check_value
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.system import SystemInfo
 from api.types.values import UNKNOWN_USES, Field, Layout, ServiceUses, Value, ValuesBody, ValuesView
-from cli import output
+from cli import output, prompt
 from cli.swarm.common import git
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.lock import history_of, hold_lock
@@ -25,13 +25,16 @@ from cli.swarm.deploy.model import Stack, Workstation, service_name
 from cli.swarm.deploy.options import manager_info
 from cli.swarm.deploy.phases import describe_workstation
 from cli.swarm.deploy.translate.stack import translate
-from cli.swarm.deploy.values import requests, templates, trust
+from cli.swarm.deploy.values import copies, renames, requests, templates, trust
 from cli.swarm.deploy.values.checkout import Checkout, list_secret_files
 from cli.swarm.deploy.values.fields import has_same_content
-from cli.swarm.deploy.values.reader import refuse_untrusted
-from cli.swarm.deploy.values.stored import Key, Stored, describe_key
+from cli.swarm.deploy.values.reader import refuse_untrusted, require_confirmed_layout
+from cli.swarm.deploy.values.stored import Key, Stored, describe_key, is_compose_setting
 from cli.swarm.deploy.values.uses import find_uses
 from cli.swarm.env import layout as layouts
+
+_RECORDED_SETTINGS: Final = {"COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR", "COMPOSE_PROFILES", "COMPOSE_PROJECT_NAME"}
+"""The import itself acts on them."""
 
 
 def import_values(client: Client, args: argparse.Namespace) -> str:
@@ -44,10 +47,11 @@ def import_values(client: Client, args: argparse.Namespace) -> str:
         body = importer.prepare()
         if args.dry_run:
             return "dry run: nothing was stored"
+        importer.confirm_additions()
         try:
             requests.write(client, stack, lock, body)
         except NotSupported as error:
-            raise NotSupported(f"nothing was stored: all managers need release 0.7.0 ({error.message})") from None
+            raise NotSupported(f"nothing was stored: upgrade all managers first ({error.message})") from None
     return f"the swarm stores the values of {stack}. Nothing was deployed"
 
 
@@ -61,6 +65,7 @@ class _Import:
         if self._history.has_values:
             stored = requests.read(client, stack)
             view = stored.view
+            require_confirmed_layout(stack, client.environment, stored, self._history, args)
             self._choice = layouts.choose_again(stack, stored, args)
         else:
             view = ValuesView()
@@ -78,7 +83,7 @@ class _Import:
         return Project(self._stack, self._client.environment, files=files, env_files=env_files, profiles=profiles)
 
     def _workstation(self, project: Project) -> Workstation:
-        return describe_workstation(self._client, project, self._info, self._stack, self._args)
+        return describe_workstation(self._client, project, self._info, self._stack, self._history, self._args)
 
     def _translate_local(self, files: Sequence[str]) -> list[ServiceSpec]:
         project = self._open_local(files, self._args.profile, self._args.env_file)
@@ -110,6 +115,9 @@ class _Import:
         local = self._open_local(self._files, self._choice.layout.profiles, variable_paths or [os.devnull])
         # The variables come first, because the paths of the other files can depend on them.
         checkout = self._open_checkout()
+        output.warn(git.describe_refusal(checkout.root))
+        if not self._named:
+            renames.refuse_replacements(checkout, renames.find_replacements(checkout))
         for file, path in self._choice.variable_paths.items():
             self._add_env_file(checkout, path, file, local.read_env_file)
         checkout = self._open_checkout()
@@ -122,14 +130,26 @@ class _Import:
         _, config = checkout.load([])
         self._add_secrets(checkout, config)
         used = {*self._choice.variable_paths.values(), *checkout.env_files(), *list_secret_files(config)}
-        if unused := [str(path) for path in self._named if path not in used]:
-            raise InvalidArgument(
-                f"nothing was stored: the Compose file uses {', '.join(unused)} neither as an env file nor as a secret"
-            )
-        uses = None if self._args.paths and self._history.has_values else self._find_uses(local)
+        for path in self._named:
+            if path not in used:
+                self._add_mounted_file(checkout, config, path)
         layout = self._complete_layout(checkout, config)
+        uses = None if self._args.paths and self._history.has_values else self._find_uses(local)
         self._report(layout)
+        self._report_copied(uses or {})
         return ValuesBody(values=self._values, env_files=self._env_files, layout=layout, uses=uses)
+
+    def confirm_additions(self) -> None:
+        """A developer's copy of a stored file often has further variables, such as DEBUG. Raises Cancelled."""
+        added = [
+            f"{value.name} to {value.file}"
+            for value in self._values
+            if self._before.is_env_file(value.file) and self._before.data_of(value.key) is None
+        ]
+        if not added or self._args.yes or not prompt.is_typed_by_person():
+            return
+        if not prompt.confirm(f"This adds {', '.join(added)}, for the next deployment of {self._stack}."):
+            raise Cancelled("nothing was stored. To store only one file, run shoal env import FILE")
 
     def _name_of(self, checkout: Checkout, path: Path) -> str:
         file = checkout.name_of(path)
@@ -148,11 +168,11 @@ class _Import:
         if not self._is_wanted(checkout, path) or not path.exists():  # Compose reports a missing one that it needs
             return
         _require_file(path)
+        if not _is_utf8(path.read_bytes()):
+            raise InvalidArgument(f"nothing was stored: {path} is not UTF-8 text")
         variables = read(path)
         if variables is None:
             raise InvalidArgument(f"nothing was stored: Compose cannot read {path}. docker compose config says why")
-        if not _is_utf8(path.read_bytes()):
-            raise InvalidArgument(f"nothing was stored: {path} is not UTF-8 text")
         self._env_files.append(file)
         for name, value in variables.items():
             self._add(Value(file=file, name=name, data=value.encode(), is_template=templates.has_placeholder(value)))
@@ -162,12 +182,9 @@ class _Import:
             if path in checkout.env_files() or not (file := self._name_of(checkout, path)):
                 continue
             is_wanted = self._is_wanted(checkout, path)
-            if is_wanted and not checkout.find_private([path]):
-                raise InvalidArgument(f"nothing was stored: git tracks {file}, so each deployment reads it")
             if is_wanted and (path.exists() or self._before.data_of((file, "")) is None):
-                _require_file(path)
-                with path.open("rb") as content:
-                    self._add(Value(file=file, data=content.read(FILE_BYTES_MAX + 1)))
+                is_for_directory = path in self._named and checkout.is_mounted(path.parent, config)
+                self._add_file(path, file, overrides=is_for_directory or not checkout.find_private([path]))
         stored = self._stored().project_variables()
         secrets = {} if self._args.paths else config.get("secrets", {})
         for declared in secrets.values():
@@ -179,6 +196,22 @@ class _Import:
                     self._add(replace(value, data=data))
                 elif stored[name].encode() != data:
                     self._kept.append(value.key)
+
+    def _add_mounted_file(self, checkout: Checkout, config: Mapping[str, Any], path: Path) -> None:
+        if not checkout.is_mounted(path, config):
+            raise InvalidArgument(
+                f"nothing was stored: the Compose file uses {path} neither as an env file nor as a secret, and does "
+                "not mount it from the project"
+            )
+        file = checkout.find_private([path]).get(path)
+        if file is None:
+            raise InvalidArgument(f"nothing was stored: git tracks {path}, so each deployment reads it")
+        self._add_file(path, file, overrides=True)
+
+    def _add_file(self, path: Path, file: str, *, overrides: bool) -> None:
+        _require_file(path)
+        with path.open("rb") as content:
+            self._add(Value(file=file, data=content.read(FILE_BYTES_MAX + 1), overrides=overrides))
 
     def _add(self, value: Value) -> None:
         """A variable that was unset stays so, because an outdated copy still has it."""
@@ -204,12 +237,24 @@ class _Import:
             # Another secret's file is not stored yet.
             return {service_name(self._stack, key): UNKNOWN_USES for key in config["services"]}
         uses = find_uses(checkout, project, config, stack, workstation)
+        self._refuse_moved_copies(checkout, config, stack, workstation)
         if differing := sorted(set(_find_differing(stack, uses, self._history.present))):
             output.warn(
                 f"these values differ from those of the running services, and the next deployment applies them: "
                 f"{', '.join(differing)}. If the running ones are right, store them with shoal env set"
             )
         return uses
+
+    def _refuse_moved_copies(
+        self, checkout: Checkout, config: Mapping[str, Any], stack: Stack, workstation: Workstation
+    ) -> None:
+        """Otherwise the report would advise to import the local copy of a stored file."""
+        entries = {service_name(stack.name, key): entry for key, entry in config["services"].items()}
+        services = {service.spec.name: service for service in stack.services}
+        for live in self._history.present:
+            if live.name in services:
+                copied = copies.list_copies(entries[live.name], services[live.name], workstation)
+                renames.refuse_replacements(checkout, copies.LiveCopies(checkout, live).find_replacements(copied))
 
     def _require_same_result(self, checkout: Checkout, config: Mapping[str, Any], local: Project) -> None:
         """Each env file is stored by itself, so a value that Compose makes from another file's would be lost."""
@@ -228,19 +273,58 @@ class _Import:
                 if expected.get(name) != found.get(name) and not is_from_shell:
                     raise InvalidArgument(
                         f"nothing was stored: the service {key} would get another {name} from the stored values than "
-                        "from the local files. Write its value without a reference to another env file or to the shell"
+                        "from the local files. Write its value without a reference to another env file or to the "
+                        "shell, or set it under environment. A file with format: raw must not also be the .env"
                     )
 
     def _complete_layout(self, checkout: Checkout, config: Mapping[str, Any]) -> Layout:
         paths = [path for path in (*checkout.env_files(), *list_secret_files(config)) if checkout.name_of(path)]
         tracked = {checkout.name_of(path) or "" for path in paths if not checkout.find_private([path])}
-        if not self._named and (modified := git.find_modified(checkout.root, tracked)):
-            # It may have a placeholder in git, and the real password only here.
-            raise InvalidArgument(
-                f"nothing was stored: git tracks {', '.join(modified)}, so other clones would deploy the committed "
-                "content, and not your changes. Commit them, or make the file private with git rm --cached"
-            )
+        if not self._named:
+            self._require_committed(checkout, sorted(git.find_tracked(checkout.root, tracked) or ()))
         return replace(self._choice.layout, tracked=sorted(tracked))
+
+    def _require_committed(self, checkout: Checkout, tracked: Sequence[str]) -> None:
+        """Such a file may have a placeholder or ciphertext in git, and the real password only here."""
+        modified = []
+        for file in tracked:
+            path = checkout.root / file
+            if path.is_file() and not self._is_replaced(checkout, file):
+                _require_file(path)
+                if git.differs_from_commit(path):
+                    modified.append(file)
+        if not modified:
+            return
+        # Compose cannot read the project without its other env files.
+        needed = [file for file in self._env_files if not self._before.is_env_file(file)]
+        words = [f"--file={file}" for file in self._args.file]
+        words += [f"--env-file={file}" for file in self._args.env_file]
+        words += [f"--profile={profile}" for profile in self._args.profile]
+        for file in (*modified, *needed):
+            words.append(os.path.relpath(self._choice.variable_paths.get(file, checkout.root / file)))
+        raise InvalidArgument(
+            f"nothing was stored: git tracks {', '.join(modified)}, and the commit has other content, which other "
+            f"clones would deploy. To store yours, run {requests.format_command('import', self._stack, *words)}. "
+            "Then repeat this import"
+        )
+
+    def _is_replaced(self, checkout: Checkout, file: str) -> bool:
+        """Whether the swarm has all that a tracked file would give."""
+        if self._before.is_env_file(file):
+            return all((file, name) in self._before.latest for name in checkout.local_names(checkout.root / file))
+        return self._before.overrides(file)
+
+    def _report_copied(self, uses: Mapping[str, ServiceUses]) -> None:
+        """They are not stored, because generated files must still change with each deployment."""
+        entries = {entry for found in uses.values() for copy in found.copies for entry in copy.untracked.items()}
+        stored = self._stored()
+        if unstored := sorted(
+            {name for file, name in entries if name and not copies.is_from_swarm(stored, file, name)}
+        ):
+            output.warn(
+                "other clones lack these mounted files, because git does not track them: "
+                f"{copies.format_names(unstored)}. To store one, run shoal env import FILE"
+            )
 
     def _report(self, layout: Layout) -> None:
         profiles = f", with the profiles {', '.join(layout.profiles)}" if layout.profiles else ""
@@ -257,6 +341,9 @@ class _Import:
                 "other clones cannot find this stack by COMPOSE_PROJECT_NAME, and would deploy a second one. Add "
                 f"name: {self._stack} to the Compose file"
             )
+        variables = {value.name for value in self._values if value.file in layout.variable_files}
+        if ignored := sorted(set(filter(is_compose_setting, variables)) - _RECORDED_SETTINGS):
+            output.warn(f"the Compose file gets no stored variable that begins with COMPOSE_: {', '.join(ignored)}")
         if self._kept:
             kept = ", ".join(map(describe_key, self._kept))
             output.warn(

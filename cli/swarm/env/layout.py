@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -14,8 +15,9 @@ from api.types.swarm import ServiceSpec
 from api.types.values import Layout
 from cli import output
 from cli.swarm.common.compose import OVERRIDE_NAMES, Project
+from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.values.checkout import relative_path
-from cli.swarm.deploy.values.reader import find_root, list_recorded_files, require_confirmed_layout
+from cli.swarm.deploy.values.root import find_root, list_recorded_files
 from cli.swarm.deploy.values.stored import Stored
 from cli.swarm.env.overrides import count_settings
 
@@ -36,14 +38,16 @@ def choose_first(project: Project, history: StackHistory, translate: Translate, 
     files = project.compose_files()
     if not files:
         raise InvalidArgument("nothing was stored: this directory has no Compose file")
-    root = _find_first_root(files, is_explicit=bool(args.file))
     is_found = not args.file and not project.get_variable("COMPOSE_FILE")
+    root = find_root(None, files)
     if is_found and Path(files[-1]).name in OVERRIDE_NAMES and not _is_override_live(files, history, translate):
         output.note(
             f"{Path(files[-1]).name} is not recorded, because no running service has its settings. "
             "To record it, name it with -f"
         )
         files = files[:-1]
+    if not args.file:
+        files = _prefer_live_files(files, root, history, translate)
     profiles = args.profile or (project.get_variable("COMPOSE_PROFILES") or "").replace(",", " ").split()
     # A file from outside the project is only the source of its variables.
     paths = {relative_path(path, root) or path.name: path for path in project.env_files()}
@@ -54,8 +58,7 @@ def choose_first(project: Project, history: StackHistory, translate: Translate, 
 def choose_again(stack: str, stored: Stored, args: argparse.Namespace) -> Choice:
     """Only flags change what is recorded. Raises InvalidArgument."""
     recorded = stored.layout
-    root = find_root(recorded, args.file)
-    require_confirmed_layout(stack, stored, root, args)
+    root = find_root(stored, args.file)
     files = args.file or list_recorded_files(stack, recorded, root)
     paths = {file: root / file for file in recorded.variable_files}
     if args.env_file:
@@ -72,10 +75,31 @@ def choose_again(stack: str, stored: Stored, args: argparse.Namespace) -> Choice
     return Choice(layout, root, paths)
 
 
-def _find_first_root(files: Sequence[str], *, is_explicit: bool) -> Path:
-    """With `-f deploy/compose.yaml`, the project is the directory in which the user runs the commands."""
-    here, directory = Path.cwd(), Path(files[0]).parent
-    return here if is_explicit and directory.is_relative_to(here) else directory
+def _prefer_live_files(found: list[str], root: Path, history: StackHistory, translate: Translate) -> list[str]:
+    """A clone may lack the `.env` or the flags with which the stack is deployed. Raises InvalidArgument."""
+    live = find_live(history)
+    if live is None or not live.origin.files or not history.present:
+        return found
+    files = [os.path.normpath(root / name) for name in live.origin.files]
+    is_complete = all(relative_path(file, root) and os.path.isfile(file) for file in files)
+    # Of a file in another directory, a revision may have only the name.
+    has_same_names = list(map(os.path.basename, files)) == list(map(os.path.basename, found))
+    if files == found or (not is_complete and has_same_names):
+        return found
+    if is_complete:
+        # A stack's certificate may have written the revision, so the running services have to agree with it.
+        as_recorded, as_found = count_settings(translate(found), translate(files), history.present)
+        if not as_found:
+            return files
+        if not as_recorded:
+            return found
+    elif len(files) == 1:  # it was renamed, and no further file can be lost
+        return found
+    flags = " ".join(f"-f {shlex.quote(name)}" for name in live.origin.files)
+    raise InvalidArgument(
+        f"nothing was stored: the stack was deployed with {flags}, which does not match this checkout. Name its "
+        "Compose files with -f"
+    )
 
 
 def _name_files(files: Sequence[str], root: Path) -> list[str]:

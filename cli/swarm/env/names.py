@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from api.errors import InvalidArgument, NotFound
+from api.types.values import ALL_NAMES
 from cli.parser import suggest_similar
 from cli.swarm.deploy.values.stored import Key, Stored, describe_key, is_compose_setting
 
@@ -61,11 +62,43 @@ def _default_file(stored: Stored, name: str) -> str:
     """A new variable is for the Compose file, unless the project has all of its variables in one other env file."""
     file = stored.layout.variable_files[-1]
     filled = [other for other in stored.view.env_files if stored.variables_of(other)]
-    is_referenced = any(
-        name in uses.deferred or any(part.name == name for use in uses.fields for part in use.parts)
+    return filled[0] if len(filled) == 1 and not _is_referenced(stored, name) else file
+
+
+def _is_referenced(stored: Stored, name: str) -> bool:
+    return any(
+        name in uses.deferred or any(part.name == name and not part.file for use in uses.fields for part in use.parts)
         for uses in stored.uses.values()
     )
-    return filled[0] if len(filled) == 1 and not is_referenced else file
+
+
+def describe_place(stored: Stored, key: Key, written: Collection[Key], *, is_used: bool) -> str:
+    """Returns a warning that says where a variable goes, if the user may have meant another file."""
+    file, name = key
+    project_files = stored.layout.variable_files
+    if file in project_files:
+        others = sorted({other.file for uses in stored.uses.values() for other in uses.env_files} - {file})
+        if is_used or not others:
+            return ""
+        choices = " or ".join(f"{other}:{name}" for other in others)
+        return f"{name} goes to {file}, for ${{{name}}} in the Compose file. For a service's env_file, write {choices}"
+    is_in_project = any((other, name) in written or stored.data_of((other, name)) for other in project_files)
+    if is_in_project or (is_used and key in stored.latest and not _is_referenced(stored, name)):
+        return ""
+    return f"{name} goes to {file}. For ${{{name}}} in the Compose file, write {project_files[-1]}:{name}"
+
+
+def require_unused(stored: Stored, file: str) -> None:
+    """Raises InvalidArgument if a running service uses the env file, or may do so."""
+    variables = stored.variables_of(file)
+    for service, uses in sorted(stored.uses.items()):
+        keys = {key for use in uses.fields for key in stored.keys_in(use)}
+        is_deferred = not {ALL_NAMES, file, *variables}.isdisjoint(uses.deferred)
+        if file in uses.read_files or is_deferred or any((file, name) in keys for name in variables):
+            raise InvalidArgument(
+                f"nothing was changed: {service} uses {file}. Deploy it without that file first, or unset single "
+                "variables"
+            )
 
 
 def find_copies(stored: Stored, keys: Collection[Key]) -> Iterator[str]:

@@ -77,11 +77,18 @@ def export_files(client: Client, args: argparse.Namespace) -> str:
     # In a project, a certificate's file could be one that Compose or the shell obeys, such as `compose.override.yaml`.
     authors = sorted({value.certificate for value in foreign_values(stored)})
     try:
-        if authors and args.directory.exists() and any(args.directory.iterdir()):
+        is_filled = args.directory.exists() and any(args.directory.iterdir())
+        if authors and is_filled:
             raise Conflict(
                 f"nothing was exported: the certificate {authors[0]} has stored some of the files, so export them to "
                 "an empty directory"
             )
+        # A file without any value has no author, and even an empty `Dockerfile.dockerignore` has an effect.
+        without_author = sorted(contents.keys() - {value.file for value in stored.view.values})
+        without_author = [file for file in without_author if not file.endswith(".env")]
+        if without_author and is_filled:
+            output.warn(f"these empty files are exported only to an empty directory: {', '.join(without_author)}")
+            contents = {file: data for file, data in contents.items() if file not in without_author}
         # All are checked before the first one is written.
         missing = {
             file: data for file, data in sorted(contents.items()) if not _is_exported(args.directory, file, data)

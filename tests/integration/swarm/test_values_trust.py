@@ -42,7 +42,7 @@ def read(path, tmp_path, monkeypatch):
         files = sorted({value.file for value in values if value.name})
         stored = Stored(ValuesView(layout=layout, env_files=files, values=values, certificate=client))
         args = argparse.Namespace(file=[], env_file=[], profile=[], services=[])
-        reader = Reader("shop", {"PATH": path, "OWN_TOKEN": "mine"}, stored, args)
+        reader = Reader("shop", {"PATH": path, "OWN_TOKEN": "mine"}, stored, StackHistory(), args)
         project = reader.project
         workstation = Workstation(
             read=project.read,
@@ -93,6 +93,7 @@ def test_it_chooses_no_local_file_for_any_other_client(read, web, top):
         ({"environment": ["X"], "sysctls": {"net.core.somaxconn": "1"}}, b"1"),
         ({"deploy": {"labels": {"shoal.run.pid": "${X}"}}}, b"host"),
         ({"environment": {"LD_PRELOAD": "${X}"}, "cap_add": ["SYS_ADMIN"]}, b"/tmp/x"),
+        ({"deploy": {"labels": {"traefik.http.routers.a.rule": "Host(`${X}`)"}}}, b"shop.test"),
         ({"env_file": ".env", "volumes": ["/srv:/srv"]}, b"1"),
     ],
     ids=str,
@@ -155,3 +156,12 @@ def test_an_administrators_patch_obeys_neither_its_use_nor_its_value(read, use_a
         [spec], [value.key], stored, Versions(stack="shop", versioning=Versioning(), specs={}, ids={}), [spec]
     )
     assert (patch.specs == [spec]) == bool(patch.unapplied) == (AUTHOR in (use_author, value_author))
+
+
+def test_a_record_of_the_default_file_does_not_drop_an_administrators_other_file(read, tmp_path):
+    layout = replace(LAYOUT, certificate=AUTHOR)
+    (tmp_path / "compose.override.yaml").write_text("services: {web: {user: dev}}")
+    assert not read({}, b"1", ADMIN, layout=layout).task_template.container_spec.user
+    (tmp_path / ".env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml\n")
+    with pytest.raises(InvalidArgument, match="the certificate dev has chosen the files"):
+        read({}, b"1", ADMIN, layout=layout)

@@ -109,12 +109,11 @@ def find_warnings(
         if targets and targets <= internal and is_on_ingress(spec) and not (before and is_on_ingress(before.spec)):
             warnings.append(NOT_INTERNAL)
         known_names = set(_find_container_names(before.spec, stack)) if before is not None else set()
-        warnings += [
-            f"names the container {name}, but a task's container has a generated name. container_name is only an alias "
-            "on networks"
-            for name in _find_container_names(spec, stack)
-            if name not in known_names
-        ]
+        if names := [name for name in _find_container_names(spec, stack) if name not in known_names]:
+            warnings.append(
+                f"names the container {', '.join(names)}, but a task's container has a generated name. container_name "
+                "is only an alias on networks"
+            )
         yield from (f"{spec.name}: {text}" for text in warnings)
 
 

@@ -51,6 +51,10 @@ class Planner:
         self.withdrawals: list[Withdrawal] = []
         self.lost_commits: list[str] = []
         """The live commits that the deployed one lacks."""
+        self.newer_commits: list[str] = []
+        """The plan's lines in their place, if git cannot list them."""
+        self.lost_files: list[str] = []
+        """The private files that the services lose from copied directories."""
         self.locations: list[Location] = []
         """Those to which the services of the last plan refer."""
         self.successions: dict[str, replacement.Succession] = {}
@@ -96,8 +100,8 @@ class Planner:
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
                 changes.lines += [withdrawal.plan_line for withdrawal in self.withdrawals]
                 if not changes.lines:
-                    self.lost_commits = []
-                changes.lines += describe_lost_commits(self.lost_commits)
+                    self.lost_commits, self.newer_commits = [], []
+                changes.lines += describe_lost_commits(self.lost_commits) or self.newer_commits
                 self._require_successor_images(current)
                 self._note_outages(stack, current, changes.changed, set(orphans) - set(changes.removed_names))
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))

@@ -27,6 +27,7 @@ from cli.swarm.deploy.translate.files import Files
 from cli.swarm.deploy.translate.projectvolumes import ProjectVolumes, Use
 
 NOT_ON_NODES: Final = "is on this machine, not on the swarm's nodes"
+USE_VOLUME: Final = "Use a named volume"
 
 
 class Mounts:
@@ -157,23 +158,31 @@ class Mounts:
             text = "is missing" if state is PathState.MISSING else "is empty"
             use = self._volumes.use_at(self._name, mount.target)
             objection = self._volumes.objection(use) if use is not None else ""
-            return f"{text}, but {objection}" if objection else text
-        if not self._is_copy(mount):
-            return "is mounted without :ro"
-        if self._workstation.copy_of(path) is not None:
-            return "cannot be copied, because a service writes to it or mounts something below it"
+            return f"{text}, but {objection}" if objection else f"{text}. {USE_VOLUME}"
         if state is PathState.EMPTY_FILE:
-            return "is an empty file, which a swarm cannot store"
-        return "cannot be copied, because it is too large, unreadable, or has special files"
+            return "is an empty file, which a swarm cannot store. If the service only reads it, add a line break"
+        if self._workstation.copy_of(path) is None:
+            remedy = "COPY it into the image" if mount.read_only else f"{USE_VOLUME} for data, or the image for code"
+            return f"cannot be copied, because it is too large, unreadable, or has special files. {remedy}"
+        if not self._is_copy(mount):
+            return "is mounted without :ro. If the service only reads it, add :ro, or pass --copy-project-mounts once"
+        return "cannot be copied, because a service writes to it or mounts something below it. Deploy on the manager"
 
     def _is_copy(self, mount: Mount) -> bool:
         """Whether the user accepts a copy in place of the project's path."""
-        return mount.read_only or self._workstation.copies_writable
+        return mount.read_only or self._workstation.copies_writable or self._stays_copy(mount.source)
+
+    def _stays_copy(self, source: str) -> bool:
+        workstation = self._workstation
+        return not workstation.is_manager and workstation.paths.name_of(source) in workstation.writable_copies
 
     def _may_copy(self, mount: Mount) -> bool:
         """A copy would not show what another service writes there, and has no room for further mount points."""
         use = self._volumes.use_at(self._name, mount.target)
         if use is not None and any(self._volumes.list_inner_volumes(use)):
+            return False
+        # A writable directory with only placeholders is meant for data, and a copy is read-only.
+        if use is not None and use.is_writable and use.state is PathState.EMPTY and not use.has_own_files:
             return False
         if any(other.startswith(f"{mount.target.rstrip('/')}/") for other in self._targets if other != mount.target):
             return False
@@ -189,7 +198,7 @@ class Mounts:
         written = (
             PurePosixPath(source)
             for source in _writable_host_paths(self._document)
-            if self._workstation.is_project_path(source)
+            if self._workstation.is_project_path(source) and not self._stays_copy(source)
         )
         return not any(source.is_relative_to(directory) or directory.is_relative_to(source) for directory in written)
 

@@ -31,6 +31,8 @@ def describe_paths(client: Client, project: Project, stack: str, present: Mappin
 
 def _state_in_project(project: Project, path: str) -> PathState:
     """A file that the swarm stores, or should store, is no missing directory."""
+    if project.stored_files_in(path):
+        return PathState.FILLED
     try:
         is_stored = project.copy_source(path) is not None
     except InvalidArgument:

@@ -14,7 +14,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Final, NamedTuple
 
-from api.types.labels import CREATE_SUBPATH_LABEL
+from api.rules.volumeowner import parse_owner
+from api.types.labels import CREATE_SUBPATH_LABEL, OWNER_LABEL
 from api.types.swarm import Mount, ServiceSpec, TmpfsOptions, VolumeOptions
 from cli.swarm.deploy.model import STACK, PathState, ProjectPaths, Workstation, mounts_of, service_name
 from cli.swarm.deploy.swarm import replicas_of
@@ -41,6 +42,8 @@ class Use(NamedTuple):
     present: str
     """What the present service has at the target: the type of a mount, `project` for one of these volumes, `file` for
     a copy, or nothing."""
+    user: str
+    """The service's `user`, if it has one."""
 
     @property
     def has_own_files(self) -> bool:
@@ -111,10 +114,8 @@ class ProjectVolumes:
         )
 
     def _is_refused(self, use: Use) -> bool:
-        """Whether this machine can give the nodes neither the directory nor a copy of it."""
-        workstation = self._workstation
-        is_copied = workstation.copies_writable and workstation.copy_of(use.source) is not None
-        return use.state in _WITHOUT_FILES and not workstation.is_manager and not is_copied
+        """Whether the directory has nothing to copy, and the nodes cannot mount it."""
+        return use.state in _WITHOUT_FILES and not self._workstation.is_manager
 
     def objection(self, use: Use) -> str:
         """Returns why a directory without files must not become a volume, or an empty directory."""
@@ -131,7 +132,7 @@ class ProjectVolumes:
             if any(mount.type == "bind" and _may_overlap(mount.source, use.path) for mount in mounts_of(spec)):
                 return f"the running service {spec.name} may have files there"
         if use.is_writable and not use.is_new and not is_changed:
-            return "only a new service gets a volume in its place"
+            return "only a new service gets a volume in its place. Use a named volume"
         if use.present == "tmpfs" and not use.is_writable:
             return ""  # the deployment that created the empty directory has checked the rest
         containers = self._paths.find_compose_containers()
@@ -175,15 +176,32 @@ class ProjectVolumes:
     def _make_mount(self, root: PurePosixPath, subpath: str, target: str, *, is_writable: bool) -> Mount:
         """A bind mount hides the image's files, so the volume does not get them either."""
         labels = {STACK: self._stack} | ({CREATE_SUBPATH_LABEL: "true"} if subpath else {})
+        if owner := self._find_owner(root):
+            labels[OWNER_LABEL] = owner
         options = VolumeOptions(no_copy=True, subpath=subpath, labels=labels)
         name = volume_name(self._stack, root)
         return Mount(source=name, target=target, read_only=not is_writable, volume_options=options)
+
+    def _find_owner(self, root: PurePosixPath) -> str:
+        """Returns the value of `OWNER_LABEL`, or nothing for root. Git keeps no owner, so the services' user counts."""
+        if root in self._existing:  # another label would replace the tasks, and not change the volume
+            mounts = [mount for spec in self._paths.present.values() for mount in mounts_of(spec)]
+            options = [mount.volume_options for mount in mounts if mount.source == volume_name(self._stack, root)]
+            return next((found.labels.get(OWNER_LABEL, "") for found in options if found is not None), "")
+        users = sorted({use.user for use in self._uses.values() if use.user and self._find_root(use) == root})
+        owners = list(filter(None, map(parse_owner, users)))
+        if len(owners) < len(users) or len({uid for uid, _ in owners}) != 1 or max(owners) == (0, 0):
+            return ""
+        uid, gid = max(owners)
+        return f"{uid}:{gid}"
 
     def describe_change(self, use: Use) -> Iterator[str]:
         """The line of the plan for a directory that its service gets as a volume now."""
         root = self._find_root(use)
         if root is not None and (use.present != "project" or volume_name(self._stack, root) not in self._mounted):
             state = "which exists" if root in self._existing else "which starts empty"
+            if root not in self._existing and (owner := self._find_owner(root)):
+                state += f" and belongs to {owner}"
             yield f"keep {_show(root)} in the volume {volume_name(self._stack, root)}, {state}"
 
     def find_warnings(self, use: Use) -> Iterator[str]:
@@ -248,6 +266,7 @@ def _find_uses(stack: str, config: Mapping[str, Any], workstation: Workstation) 
                 may_create=options.get("create_host_path", entry.get("bind") is not None) in (True, "true"),
                 is_new=name not in paths.present,
                 present=_find_present_mount(paths, stack, name, target),
+                user=str(service.get("user") or ""),
             )
 
 

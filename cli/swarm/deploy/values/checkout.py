@@ -17,6 +17,7 @@ from cli.swarm.common import envfiles, git
 from cli.swarm.deploy.values.marks import Marks
 from cli.swarm.deploy.values.project import Inputs, StoredProject
 from cli.swarm.deploy.values.references import Reference, find_in_text
+from cli.swarm.deploy.values.requests import format_command
 from cli.swarm.deploy.values.sources import Sources, find_sources
 from cli.swarm.deploy.values.stored import Stored, format_env_file, is_compose_setting
 
@@ -40,6 +41,11 @@ def list_secret_files(config: Mapping[str, Any]) -> list[Path]:
     return [Path(declared["file"]) for declared in config.get("secrets", {}).values() if (declared or {}).get("file")]
 
 
+def list_mounted_paths(config: Mapping[str, Any]) -> list[Path]:
+    mounts = [mount for service in config["services"].values() for mount in service.get("volumes") or ()]
+    return [Path(mount["source"]) for mount in mounts if mount.get("type") == "bind"]
+
+
 class Checkout:
     def __init__(
         self,
@@ -56,7 +62,7 @@ class Checkout:
         self.stored = stored
         self.root = root
         self.files = [os.path.abspath(file) for file in files]
-        self._profiles = profiles
+        self.profiles = profiles
         self.environment = {name: value for name, value in environment.items() if name not in _LAYOUT_SETTINGS}
         self.marks = Marks(secrets.token_hex(8))
         self._is_tracked: dict[str, bool] = {}
@@ -84,6 +90,22 @@ class Checkout:
                 tracked = set() if self.stored.is_foreign(layout.certificate) else set(layout.tracked)
             self._is_tracked |= {name: name in tracked for name in unknown}
         return {path: name for path, name in named.items() if not self._is_tracked[name]}
+
+    def find_private_outside(self, paths: Iterable[Path]) -> list[Path]:
+        """Returns the untracked files outside the project. They cannot be stored, so each clone reads its own."""
+        outside = [path for path in dict.fromkeys(paths) if self.name_of(path) is None]
+        return [path for path in outside if not git.find_tracked(path.parent, [path.name])]
+
+    def is_mounted(self, path: Path, config: Mapping[str, Any]) -> bool:
+        """Whether a service mounts this file of the project, or a directory of the project that has it."""
+        sources = [source for source in list_mounted_paths(config) if source.is_relative_to(self.root)]
+        return self.name_of(path) is not None and any(path.is_relative_to(source) for source in sources)
+
+    def format_import(self, paths: Iterable[str] = ()) -> str:
+        """Returns a command that reads the same Compose files. Without `-f`, it may not find the recorded ones."""
+        is_recorded = self.root == Path.cwd() and list(map(self.name_of, self.files)) == self.stored.layout.files
+        flags = [] if is_recorded else [f"--file={os.path.relpath(file)}" for file in self.files]
+        return format_command("import", self.stack, *flags, *paths)
 
     def local_names(self, path: Path) -> set[str]:
         """Returns the variables that an env file contributes from the checkout."""
@@ -134,7 +156,7 @@ class Checkout:
             inputs,
             root=self.root,
             files=self.files,
-            profiles=self._profiles,
+            profiles=self.profiles,
         )
 
     def load(self, wanted: Sequence[str]) -> tuple[StoredProject, dict[str, Any]]:
@@ -149,7 +171,7 @@ class Checkout:
             inputs.variables
         ):
             raise InvalidArgument("nothing was deployed: this docker CLI does not pass the stored values to Compose")
-        project.inputs = replace(inputs, files=self._stand_ins(config))
+        project.inputs = replace(inputs, files=self._stand_ins(config), mounted=self.find_stored_in_mounts(config))
         return project, config
 
     def _describe_source(self) -> str:
@@ -157,7 +179,9 @@ class Checkout:
             name for name in self.find_private(self.sources.service_files).values() if not self.stored.is_env_file(name)
         ]
         if missing:
-            return f"The swarm stores the values of {self.stack}, but not {', '.join(missing)}: run shoal env import"
+            return (
+                f"The swarm stores the values of {self.stack}, but not {', '.join(missing)}: run {self.format_import()}"
+            )
         return f"The swarm stores the values of {self.stack}, and local ones do not count: shoal env set adds one"
 
     def load_marked(self, wanted: Sequence[str], names: Collection[str]) -> tuple[StoredProject, dict[str, Any]]:
@@ -167,8 +191,8 @@ class Checkout:
         project = self._open(replace(inputs, variables={**inputs.variables, **marked}), hidden=names)
         config = project.load_config(wanted)
         files = self._stand_ins(config)
-        for path, name in self.find_private(files).items():
-            if not self.stored.is_env_file(name):
+        for path in files:
+            if (name := self.name_of(path)) and not self.stored.is_env_file(name):
                 files[path] = self.marks.mark_of(name, "").encode()
         project.inputs = replace(project.inputs, files=files)
         return project, config
@@ -205,4 +229,14 @@ class Checkout:
         """Only for the files that the project itself names as private ones. A stack's certificate can store any path,
         such as that of a seccomp profile."""
         private = self.find_private([*list_secret_files(config), *self.env_files()])
+        for path in list_secret_files(config):
+            if (name := self.name_of(path)) and self.stored.overrides(name):
+                private[path] = name
         return {path: self.stored.content_of(name) for path, name in private.items()}
+
+    def find_stored_in_mounts(self, config: Mapping[str, Any]) -> dict[Path, bytes]:
+        """Returns the files that were imported for a mounted path. None replaces a file that git tracks, and a secret
+        does not appear in a directory only because its file lies there."""
+        paths = [self.root / file for file in self.stored.secret_files() if self.stored.overrides(file)]
+        private = self.find_private(path for path in paths if self.is_mounted(path, config))
+        return {path: self.stored.content_of(name) or b"" for path, name in private.items()}

@@ -55,8 +55,10 @@ class Patch:
         self.specs = [self._patch(spec, stored.uses.get(spec.name, ServiceUses())) for spec in specs]
 
     def _patch(self, spec: ServiceSpec, uses: ServiceUses) -> ServiceSpec:
+        # Such a file may have been imported after the deployment that has copied it.
+        copied = [file for copy in uses.copies for file in copy.untracked.values() if self._stored.overrides(file)]
         for file, name in self._keys:
-            if not {ALL_NAMES, file, name}.isdisjoint(uses.deferred) and not is_compose_setting(name):
+            if not {ALL_NAMES, file, name}.isdisjoint([*uses.deferred, *copied]) and not is_compose_setting(name):
                 self._record({(file, name)}, spec, is_applied=False)
         added = [use for env_file in uses.env_files for use in self._list_added(env_file, uses, spec)]
         for use in (*uses.fields, *added):

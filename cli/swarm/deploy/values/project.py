@@ -20,6 +20,7 @@ from api.errors import InvalidArgument
 from cli.swarm.common.compose import BuildInputs, Project
 from cli.swarm.deploy.values.marks import Marks
 from cli.swarm.deploy.values.mirror import open_mirror
+from cli.swarm.deploy.values.requests import format_command
 from cli.swarm.deploy.values.stored import Stored, format_env_file
 
 
@@ -36,6 +37,8 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
     """The variables in each env file that is not read from the disk as it is."""
     files: Mapping[Path, bytes | None] = {}
     """For secrets, configs and copies. None: the file is private, and not stored."""
+    mounted: Mapping[Path, bytes] = {}
+    """Only for copies, so that such a file cannot stand in for a seccomp profile."""
     keeps_marks: bool = False
 
 
@@ -67,16 +70,24 @@ class StoredProject(Project):
         return super().read_names(path) if names is None else names
 
     def read(self, path: str) -> bytes:
-        data = self.copy_source(path)
+        data = self._read_stored(path)
         return super().read(path) if data is None else data
 
     def copy_source(self, path: str) -> bytes | None:
+        return self.inputs.mounted.get(Path(os.path.normpath(self.directory / path))) or self._read_stored(path)
+
+    def stored_files_in(self, directory: str) -> dict[str, bytes]:
+        inner = [path for path in self.inputs.mounted if Path(directory) in path.parents]
+        return {str(path.relative_to(directory)): self.inputs.mounted[path] for path in inner}
+
+    def _read_stored(self, path: str) -> bytes | None:
         """Raises InvalidArgument for a private file that is not stored."""
         full_path = Path(os.path.normpath(self.directory / path))
         if full_path in self.inputs.files and self.inputs.files[full_path] is None:
             raise InvalidArgument(
                 f"nothing was deployed: the swarm stores the values of {self._name}, but not "
-                f"{full_path.relative_to(self._root)}. Create that file, and run shoal env import"
+                f"{full_path.relative_to(self._root)}. Create that file, and run "
+                f"{format_command('import', self._name or '', os.path.relpath(full_path))}"
             )
         return self.inputs.files.get(full_path)
 

@@ -4,53 +4,39 @@ from __future__ import annotations
 
 import argparse
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.errors import InvalidArgument
 from api.types.stacks import StackHistory
-from api.types.values import Field, Layout, ServiceUses
-from cli.swarm.common.compose import FILE_NAMES, Project
-from cli.swarm.deploy.model import Stack, Workstation
+from api.types.swarm import ServiceSpec
+from api.types.values import Field, ServiceUses
+from cli.swarm.common.compose import OVERRIDE_NAMES, Project
+from cli.swarm.deploy.model import Stack, StackService, Workstation, service_name
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.refusals import refusal
-from cli.swarm.deploy.values import returns, templates, trust
+from cli.swarm.deploy.values import copies, renames, returns, templates, trust
 from cli.swarm.deploy.values.checkout import Checkout, list_secret_files
 from cli.swarm.deploy.values.fields import with_fields
-from cli.swarm.deploy.values.stored import Stored, describe_key, is_compose_setting
+from cli.swarm.deploy.values.root import find_root, list_recorded_files
+from cli.swarm.deploy.values.stored import Key, Stored, describe_key, is_compose_setting
 from cli.swarm.deploy.values.uses import find_uses
 
 CONFIRM: Final = "Check each one with shoal env get. To confirm it, an administrator stores it again with shoal env set"
 
 
-def find_root(layout: Layout, files: Sequence[str]) -> Path:
-    """Returns the directory to which the stored paths are relative. `files`: those of the command line."""
-    here = Path.cwd()
-    start = Path(os.path.abspath(files[0])).parent if files else here
-    for directory in (start, *start.parents):
-        if (directory / layout.files[0]).exists():
-            return directory
-        if any((directory / name).exists() for name in FILE_NAMES):  # the directories above are other projects
-            return directory
-    return here if start.is_relative_to(here) else start
-
-
-def list_recorded_files(stack: str, layout: Layout, root: Path) -> list[str]:
-    """Raises InvalidArgument. Without one of them, the stack would lose its settings."""
-    for file in layout.files:
-        if not (root / file).is_file():
-            raise InvalidArgument(
-                f"nothing was changed: {stack} is deployed from {', '.join(layout.files)}, and {root / file} is "
-                "missing. If the files have changed, name the new ones: shoal env import -f FILE"
-            )
-        if not (root / file).resolve().is_relative_to(root.resolve()) and layout.certificate:
-            raise InvalidArgument(f"nothing was changed: the recorded Compose file {file} leads out of the project")
-    return [str(root / file) for file in layout.files]
-
-
 class Reader:
-    def __init__(self, stack: str, environment: Mapping[str, str], stored: Stored, args: argparse.Namespace) -> None:
+    def __init__(
+        self,
+        stack: str,
+        environment: Mapping[str, str],
+        stored: Stored,
+        history: StackHistory,
+        args: argparse.Namespace,
+    ) -> None:
         """Raises InvalidArgument."""
         if args.env_file:
             raise InvalidArgument(
@@ -59,19 +45,23 @@ class Reader:
             )
         self.stored = stored
         self.notes: list[str] = []
+        self.lost_files: list[str] = []
+        """The private files that the services lose from copied directories."""
         layout = stored.layout
-        root = find_root(layout, args.file)
+        root = find_root(stored, args.file)
         if stored.is_admin:  # the managers check the grants of other clients
-            require_confirmed_layout(stack, stored, root, args)
+            require_confirmed_layout(stack, environment, stored, history, args)
         files = args.file or list_recorded_files(stack, layout, root)
         self.profiles = args.profile or layout.profiles
         self.checkout = Checkout(stack, environment, stored, root=root, files=files, profiles=self.profiles)
         sources = self.checkout.sources
         refuse_untrusted(trust.find_local_choices(sources.references, stored, is_complete=sources.is_complete))
+        renames.refuse_replacements(self.checkout, renames.find_replacements(self.checkout))
         local = self._read_local_env_files(environment)
         self._check_shell(local)
         self.project, self.config = self.checkout.load(args.services)
         self._note_ignored(local)
+        self._note_outside()
         self._note_flags(args)
 
     @property
@@ -131,7 +121,8 @@ class Reader:
             names = [name for name, value in (variables or {}).items() if stored.get(name) != value]
             if names or variables is None:
                 differing.append(f"{checkout.name_of(path)} ({', '.join(names) or 'unreadable'})")
-        for path, name in checkout.find_private(list_secret_files(self.config)).items():
+        for path in dict.fromkeys([*self.project.inputs.files, *self.project.inputs.mounted]):
+            name = checkout.name_of(path) or ""
             if path not in local and _read_if_present(path) not in (None, self.stored.content_of(name)):
                 differing.append(name)
         if differing:
@@ -140,9 +131,14 @@ class Reader:
                 "shoal env set changes a stored value"
             )
         secret_files = list_secret_files(self.config)
-        for path in sorted(set(secret_files) - checkout.find_private(secret_files).keys()):
+        for path in sorted(set(secret_files) - self.project.inputs.files.keys()):
             if checkout.name_of(path) in self.stored.secret_files():
                 self.notes.append(f"{checkout.name_of(path)}: git tracks it, so it replaces the stored file")
+
+    def _note_outside(self) -> None:
+        for path in self.checkout.find_private_outside([*self.checkout.env_files(), *list_secret_files(self.config)]):
+            if path.is_file():
+                self.notes.append(f"{path}: is outside the project, so its values come from this machine")
 
     def _note_flags(self, args: argparse.Namespace) -> None:
         layout = self.stored.layout
@@ -160,6 +156,7 @@ class Reader:
             texts = {(use.field, use.key): templates.fill_text(use, self.stored) for use in variables}
             service.spec = with_fields(service.spec, texts)
         present = {spec.name: spec for spec in history.present}
+        self._compare_copies(stack, workstation, uses, present)
         references = self.checkout.sources.references
         refuse_untrusted(trust.find_privilege_choices(references, self.stored, stack, uses, present))
         if hand_set := list(returns.find_hand_set(stack, uses, history, self.stored)):
@@ -169,24 +166,77 @@ class Reader:
                 f"Store the right one with shoal env set {hand_set[0][1]}, and deploy again. shoal env get prints the "
                 "stored value, and docker service inspect the live one",
             )
-        self._note_pending(history)
+        self._note_pending(history, uses)
         return uses
 
-    def _note_pending(self, history: StackHistory) -> None:
+    def _compare_copies(
+        self, stack: Stack, workstation: Workstation, uses: dict[str, ServiceUses], present: Mapping[str, ServiceSpec]
+    ) -> None:
+        """Changes the stack and its uses where a live copy stays."""
+        entries = {service_name(stack.name, key): entry for key, entry in self.config["services"].items()}
+        for service in stack.services:
+            name = service.spec.name
+            live = copies.LiveCopies(self.checkout, present.get(name, ServiceSpec(name=name)))
+            copied = copies.list_copies(entries[name], service, workstation)
+            renames.refuse_replacements(self.checkout, live.find_replacements(copied))
+            uses[name] = replace(uses[name], copies=live.keep_equal(service, uses[name].copies))
+            for record in uses[name].copies:
+                live.note_private_files(record, copied[record.target][1])
+            self._note_uncopied(service)
+            self.notes += live.notes
+            self.lost_files += live.lost_files
+        stack.files = copies.list_needed_files(stack, uses)
+
+    def _note_uncopied(self, service: StackService) -> None:
+        for path in self.project.inputs.mounted:
+            if any(path.is_relative_to(source) for source in service.project_paths):
+                self.notes.append(
+                    f"{service.spec.name}: gets the local {self.checkout.name_of(path)} through a bind mount. A stored "
+                    "file reaches only a copy"
+                )
+
+    def _list_used(self, uses: Mapping[str, ServiceUses]) -> set[Key]:
+        return {key for found in uses.values() for use in found.fields for key in self.stored.keys_in(use)}
+
+    def _note_pending(self, history: StackHistory, uses: Mapping[str, ServiceUses]) -> None:
         """The plan hides values, so it could not show that a colleague has stored one for this deployment."""
         live = find_live(history)
         if live is None:
             return
+        newly_used = self._list_used(uses) - self._list_used(self.stored.uses)
         for key, value in sorted(self.stored.latest.items()):
-            is_change = len(self.stored.versions_of(key)) > 1 and not value.revision
-            if is_change and self.stored.was_stored_since(key, live.time):
+            if value.revision or not self.stored.was_stored_since(key, live.time):
+                continue
+            if len(self.stored.versions_of(key)) > 1:
                 self.notes.append(f"{describe_key(key)}: {value.user} has changed it since the last deployment")
+            elif key in newly_used:
+                self.notes.append(f"{describe_key(key)}: {value.user} has added it since the last deployment")
 
 
-def require_confirmed_layout(stack: str, stored: Stored, root: Path, args: argparse.Namespace) -> None:
+def _is_own_choice(project: Project, stored: Stored, history: StackHistory) -> bool:
+    """Whether this client would read the recorded Compose files also without the record."""
+    root = find_root(None, [])
+    try:
+        own = [os.path.relpath(file, root) for file in project.compose_files()]
+    except InvalidArgument:
+        return False
+    if own == stored.layout.files:
+        return True
+    # An override file that the stack does not run with has the settings for development.
+    live = find_live(history)
+    if not own or own[-1] not in OVERRIDE_NAMES or (live is not None and own[-1] in live.origin.files):
+        return False
+    return own[:-1] == stored.layout.files
+
+
+def require_confirmed_layout(
+    stack: str, environment: Mapping[str, str], stored: Stored, history: StackHistory, args: argparse.Namespace
+) -> None:
     """Raises InvalidArgument."""
-    default_file = next((name for name in FILE_NAMES if (root / name).exists()), "")
-    if flags := trust.list_unconfirmed_flags(stored, args, default_file):
+    if not stored.is_foreign(stored.layout.certificate):
+        return
+    has_own_files = _is_own_choice(Project(stack, environment), stored, history)
+    if flags := trust.list_unconfirmed_flags(stored, args, has_own_files=has_own_files):
         raise InvalidArgument(
             f"nothing was changed: the certificate {stored.layout.certificate} has chosen the files of {stack}. "
             f"If they are right, confirm them: shoal env import --stack {stack} {' '.join(flags)}"

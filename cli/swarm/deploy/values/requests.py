@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
+
 from api.client.client import Client
+from api.errors import NotSupported
+from api.types.system import SystemInfo
 from api.types.values import ValuesBody, ValuesView
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import Lock, stack_path
@@ -21,9 +25,20 @@ def read_names(client: Client, stack: str) -> Stored:
 
 
 def write(client: Client, stack: str, lock: Lock, body: ValuesBody) -> None:
+    """Raises NotSupported if a manager is too old for it."""
+    # That manager would ignore the new fields, and report a success. A later one checks the other managers itself.
+    if body.changes_files and call_with_retries(lambda: client.get("/info", SystemInfo)).shoal_version.startswith(
+        "0.7."
+    ):
+        raise NotSupported("this change of a stored file needs release 0.8.0 on all managers")
     body.token = lock.token
     call_with_retries(lambda: client.request("POST", f"{stack_path(stack)}/values", body))
 
 
 def clear(client: Client, stack: str, lock: Lock) -> None:
     call_with_retries(lambda: client.request("DELETE", f"{stack_path(stack)}/values", token=lock.token))
+
+
+def format_command(verb: str, stack: str, *words: str) -> str:
+    """For advice. It names the stack, so that it works in any directory."""
+    return shlex.join(["shoal", "env", verb, "--stack", stack, *words])

@@ -68,6 +68,17 @@ class ValuesOfRollback:
                 "shoal env get NAME --previous prints an earlier one"
             )
         self.notes += _describe_unapplied(patch, stored, target)
+        self.notes += _describe_dropped(stored, requests.read(client, stack))
+
+
+def _describe_dropped(earlier: Stored, present: Stored) -> list[str]:
+    """Nobody changes the keys in a file that another one has replaced, so they may have been revoked."""
+    notes = []
+    for service in sorted(earlier.uses.keys() & present.uses.keys()):
+        for file in sorted(earlier.uses[service].read_files - present.uses[service].read_files):
+            state = "which is no longer stored" if present.content_of(file) is None else "whose values may be outdated"
+            notes.append(f"{service}: returns to {file}, {state}")
+    return notes
 
 
 def _describe_unapplied(patch: Patch, stored: Stored, target: RevisionView) -> list[str]:
@@ -77,9 +88,12 @@ def _describe_unapplied(patch: Patch, stored: Stored, target: RevisionView) -> l
     ]
     for key, services in sorted(patch.unapplied.items()):
         if stored.was_stored_since(key, target.time) or not target.origin.has_stored_values:
+            outlook = "The next deployment applies it"
+            if stored.is_foreign(certificate := stored.latest[key].certificate):
+                outlook = f"The certificate {certificate} has stored it, so a deployment may need it confirmed"
             notes += [
                 f"{service}: gets the {describe_key(key)} of revision {target.number}, because the stored value cannot "
-                "be put into that revision. The next deployment applies it"
+                f"be put into that revision. {outlook}"
                 for service in sorted(services)
             ]
     return notes

@@ -21,6 +21,15 @@ FILES_MAX: Final = 500
 Interpolate = Callable[[str], str | None]
 
 
+class ServiceSources(msgspec.Struct, kw_only=True):
+    env_files: list[Path] = []
+    secrets: list[str] = []
+    extends: list[str] = []
+    profiles: list[str] = []
+    is_template: bool = True
+    """It is only in files that `extends` names."""
+
+
 class Sources(msgspec.Struct, kw_only=True):
     references: list[Reference] = []
     service_files: dict[Path, str] = {}
@@ -29,6 +38,28 @@ class Sources(msgspec.Struct, kw_only=True):
     """The env files that have the variables for an included file."""
     is_complete: bool = True
     """False if an included file is not on this machine."""
+    services: dict[str, ServiceSources] = {}
+    secret_files: dict[str, Path] = {}
+    """Both by their keys in the Compose files."""
+
+    def env_files_of(self, key: str) -> list[Path]:
+        return list(dict.fromkeys(path for service in self._with_extended(key) for path in service.env_files))
+
+    def secret_files_of(self, key: str) -> list[Path]:
+        """Includes the secrets that no service mounts, because a label or a build may name them."""
+        own = {secret for service in self._with_extended(key) for secret in service.secrets}
+        mounted = {secret for service in self.services.values() for secret in service.secrets}
+        return [path for secret, path in self.secret_files.items() if secret in own or secret not in mounted]
+
+    def _with_extended(self, key: str) -> list[ServiceSources]:
+        found: dict[str, ServiceSources] = {}
+        waiting = [key]
+        while waiting:
+            name = waiting.pop()
+            if name in self.services and name not in found:
+                found[name] = self.services[name]
+                waiting += found[name].extends
+        return list(found.values())
 
 
 def find_sources(files: Sequence[str], interpolate: Interpolate) -> Sources:
@@ -45,7 +76,7 @@ class _Walker:
         self._seen: set[tuple[Path, Path]] = set()
         self.sources = Sources()
 
-    def visit(self, file: Path | None, directory: Path) -> None:
+    def visit(self, file: Path | None, directory: Path, *, is_extended: bool = False) -> None:
         """`directory`: the one to which the file's paths are relative."""
         if file is None or not file.is_file() or len(self._seen) >= FILES_MAX:
             self.sources.is_complete = False
@@ -57,8 +88,13 @@ class _Walker:
             self.sources.references += find_in_document(document)
             for entry in _as_list(merged(document).get("include")):
                 self._visit_include(merged(entry) or {"path": entry}, directory)
-            for service in merged(merged(document).get("services")).values():
-                self._visit_service(merged(service), directory)
+            for key, service in merged(merged(document).get("services")).items():
+                self._visit_service(key, merged(service), directory)
+                if not is_extended:
+                    self.sources.services[key].is_template = False
+            for key, secret in merged(merged(document).get("secrets")).items():
+                if path := self._resolve(merged(secret).get("file"), directory):
+                    self.sources.secret_files[key] = path
 
     def _visit_include(self, entry: dict[str, Any], directory: Path) -> None:
         files = [self._resolve(path, directory) for path in _as_list(entry.get("path"))]
@@ -70,14 +106,19 @@ class _Walker:
         for file in files:
             self.visit(file, own_directory)
 
-    def _visit_service(self, service: dict[str, Any], directory: Path) -> None:
+    def _visit_service(self, key: str, service: dict[str, Any], directory: Path) -> None:
+        own = self.sources.services.setdefault(key, ServiceSources())
+        own.secrets += [str(merged(entry).get("source", entry)) for entry in _as_list(service.get("secrets"))]
+        own.profiles += map(str, _as_list(service.get("profiles")))
+        own.extends += [str(merged(entry).get("service", entry)) for entry in _as_list(service.get("extends"))]
         for entry in _as_list(service.get("env_file")):
             settings = merged(entry) or {"path": entry}
             if path := self._resolve(settings.get("path"), directory):
                 self.sources.service_files[path] = str(settings.get("format") or "")
+                own.env_files.append(path)
         if extended := merged(service.get("extends")).get("file"):
             file = self._resolve(extended, directory)
-            self.visit(file, file.parent if file is not None else directory)
+            self.visit(file, file.parent if file is not None else directory, is_extended=True)
 
     def _resolve(self, text: Any, directory: Path) -> Path | None:
         if isinstance(text, str) and "$" in text:

@@ -65,6 +65,11 @@ class Stored:
     def secret_files(self) -> list[str]:
         return sorted(value.file for value in self.latest.values() if not value.name and value.data is not None)
 
+    def overrides(self, file: str | None) -> bool:
+        """As `Value.overrides`, for a file that is set."""
+        key = file or "", ""
+        return self.data_of(key) is not None and any(value.overrides for value in self.versions_of(key))
+
     def content_of(self, file: str) -> bytes | None:
         """Returns a secret's file as it was stored, or an env file with its present variables."""
         if self.is_env_file(file):

@@ -15,7 +15,7 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
-from api.rules import publishing, runoptions, secretenv
+from api.rules import labelgrants, publishing, runoptions, secretenv
 from api.rules.accesscontrol import password_files
 from api.rules.references import files_of, find_in_labels
 from api.types.swarm import ServiceSpec
@@ -30,7 +30,6 @@ _LABELS: Final = (("services", "labels"), ("services", "deploy", "labels"))
 _IMAGE: Final = ("services", "image")
 _OTHER_REFERENCE: Final = re.compile(r"\$\{.*\}")
 _TAG: Final = re.compile(rb"[\w.-]+")
-_MAINTENANCE: Final = "shoal.http.maintenance"
 _PORTS: Final = ("services", "ports")
 _HARMLESS: Final[tuple[Place, ...]] = (
     TRACKED_ENV_FILE,
@@ -60,19 +59,19 @@ _WITHOUT_LOCAL_FILES: Final[tuple[Place, ...]] = (
 """Beside the harmless ones. Any other key counts as a path, so that a new key of Compose opens no gap."""
 
 
-def list_unconfirmed_flags(stored: Stored, args: argparse.Namespace, default_file: str) -> list[str]:
-    """Returns the flags for the recorded files and profiles if another client's certificate has chosen them, and the
-    command does not name them itself. They could add privileges, or have an import store any local file.
+def list_unconfirmed_flags(stored: Stored, args: argparse.Namespace, *, has_own_files: bool) -> list[str]:
+    """Returns the flags for the recorded files and profiles that another client's certificate has chosen, unless the
+    command names them itself. They could add privileges, or have an import store any local file.
 
-    `default_file`: the one that Compose finds by itself.
+    `has_own_files`: this client would read the same Compose files without the record.
     """
     layout = stored.layout
     is_named = (
-        (args.file or layout.files == [default_file])
+        (args.file or has_own_files)
         and (args.profile or not layout.profiles)
         and (args.env_file or layout.variable_files == [".env"])
     )
-    if is_named or not stored.is_foreign(layout.certificate):
+    if is_named:
         return []
     flags = [*(("-f", file) for file in layout.files), *(("--profile", profile) for profile in layout.profiles)]
     flags += [("--env-file", file) for file in layout.variable_files if layout.variable_files != [".env"]]
@@ -144,16 +143,12 @@ def _is_below(place: Place, parents: Collection[Place]) -> bool:
 
 def _is_harmless(reference: Reference, value: Value) -> bool:
     if reference.place in _LABELS:
-        return _is_harmless_label(reference.entry)
+        return labelgrants.is_free(reference.entry)
     if reference.place == _IMAGE:  # a tag, which cannot name another registry or repository
         is_after_colon = ":" in _OTHER_REFERENCE.sub("", reference.before).rpartition("/")[2]
         is_last = "/" not in reference.after and "$" not in reference.after
         return is_after_colon and is_last and _TAG.fullmatch(value.data or b"") is not None
     return _is_below(reference.place, _HARMLESS)
-
-
-def _is_harmless_label(name: str) -> bool:
-    return name == _MAINTENANCE or not name.startswith(("shoal.", "com.docker."))
 
 
 def _is_live(reference: Reference, stack: Stack, present: Mapping[str, ServiceSpec]) -> bool:
@@ -177,7 +172,7 @@ def needs_grants(use: Use, spec: ServiceSpec) -> bool:
     if has_privileges(spec):
         return True
     if use.field in (Field.LABEL, Field.CONTAINER_LABEL):
-        return not _is_harmless_label(use.key)
+        return not labelgrants.is_free(use.key)
     if use.field is not Field.SECRET:
         return False
     # The leader itself acts on the credentials of backups and of DNS providers.

@@ -19,7 +19,7 @@ from api.types.swarm import ServiceSpec
 from api.types.values import UNKNOWN_USES, EnvFileUse, Field, Part, ServiceUses, Use
 from cli.swarm.deploy.model import SOURCE, File, Stack, Workstation, service_name
 from cli.swarm.deploy.translate.stack import translate
-from cli.swarm.deploy.values import templates
+from cli.swarm.deploy.values import copies, renames, templates
 from cli.swarm.deploy.values.checkout import TRACKED_ENV_FILE, Checkout, list_secret_files
 from cli.swarm.deploy.values.fields import FILES, POSITIONAL, FieldKey, read_fields
 from cli.swarm.deploy.values.project import StoredProject
@@ -54,10 +54,16 @@ def find_uses(
         return {service.spec.name: UNKNOWN_USES for service in stack.services}
     marked_specs = {service.spec.name: service.spec for service in marked_stack.services}
     found = {}
+    keys = {service_name(stack.name, key): key for key in config["services"]}
     for service in stack.services:
         name = service.spec.name
         real, marked = _read_contents(service.spec, stack.files), _read_contents(marked_specs[name], marked_stack.files)
-        found[name] = finder.compare(name, real, marked)
+        copied = copies.list_copies(config["services"][keys[name]], service, workstation)
+        found[name] = replace(
+            finder.compare(name, real, marked),
+            copies=copies.describe_copies(checkout, service.spec, copied),
+            unstored=renames.list_unstored(checkout, keys[name]),
+        )
     return found
 
 
@@ -77,6 +83,7 @@ class _Finder:
         self._checkout = checkout
         self._stored = checkout.stored
         self._config = config
+        self._in_mounts = project.inputs.mounted
         self._references: dict[str, list[Reference]] = {}
         for reference in checkout.sources.references:
             self._references.setdefault(reference.name, []).append(reference)
@@ -151,6 +158,10 @@ class _Finder:
                 if path in self._checkout.env_files():  # its content is made from all of its variables
                     mounted.add(path)
         unmarked.update(self._checkout.find_private(mounted).values())
+        for file in filter(self._stored.overrides, self._stored.secret_files()):
+            path = self._checkout.root / file
+            if path in mounted or (path in self._in_mounts and not mounted.isdisjoint(path.parents)):
+                unmarked.add(file)
         return unmarked - {""}
 
     def _complete(self, part: Part, use: Use, service: str) -> Part:

@@ -33,3 +33,19 @@ def test_paths_that_cannot_be_sent_to_nodes_are_not_copied(tmp_path: Path) -> No
     (tmp_path / "zeros/a").write_bytes(bytes(DIRECTORY_BYTES_MAX))
     names = ("missing", "empty", "pipe", "pipe/a", "random", "random/a", "zeros")
     assert [name for name in names if copy_of(str(tmp_path / name))] == []
+
+
+def test_only_what_everyone_may_read_is_the_same_with_another_mode(tmp_path: Path) -> None:
+    (file := tmp_path / "a").write_text("1")
+    versions = {}
+    for mode in (0o644, 0o664, 0o755, 0o640, 0o600):
+        file.chmod(mode)
+        versions[mode] = copy_of(str(tmp_path)).portable_version
+    assert versions[0o644] == versions[0o664] == copy_of(str(tmp_path), {"a": b"1"}).portable_version
+    assert len(set(versions.values())) == 4
+
+
+def test_a_stored_file_gets_its_directories_and_lies_below_no_link(tmp_path: Path) -> None:
+    assert copy_of(str(tmp_path / "missing"), {"sub/key": b"1"}).files == ("sub/key",)
+    (tmp_path / "sub").symlink_to("..")
+    assert copy_of(str(tmp_path), {"sub/key": b"1"}) is None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from api.types.labels import CREATE_SUBPATH_LABEL
+from api.types.labels import CREATE_SUBPATH_LABEL, OWNER_LABEL
 from api.types.readiness import ComposeContainers
 from cli.swarm.deploy.model import Copy, PathState, ProjectPaths, Workstation, mounts_of
 from cli.swarm.deploy.translate.projectpaths import state_of
@@ -19,7 +19,9 @@ NO_CONTAINERS = ComposeContainers()
 class Deployment:
     """`services`: the mounts of each, in the short syntax. `states`: of the paths that are not missing."""
 
-    def __init__(self, services, states=None, *, after=None, volumes=(), compose=NO_CONTAINERS, home="/p", **flags):
+    def __init__(
+        self, services, states=None, *, after=None, volumes=(), compose=NO_CONTAINERS, home="/p", users=(), **flags
+    ):
         def state_of(path):
             return (states or {}).get(path.removeprefix(f"{home}/"), PathState.MISSING)
 
@@ -42,6 +44,8 @@ class Deployment:
             name: {"image": "app", "volumes": [_bind(f"{home}/{text}") for text in texts.split()]}
             for name, texts in services.items()
         }
+        for entry, user in zip(entries.values(), users, strict=False):
+            entry["user"] = user
         stack, findings = translate("s", {"services": entries}, workstation)
         self.specs = {service.spec.name: service.spec for service in stack.services}
         for spec in self.specs.values():
@@ -209,3 +213,21 @@ def test_only_a_directory_without_data_counts_as_empty(tmp_path):
     (tmp_path / "file").touch()
     states = {name: state_of(f"{tmp_path}/{name}").name for name in ("kept", "wiki", "link/db", "file", "no/db")}
     assert states == {"kept": "EMPTY", "wiki": "FILLED", "link/db": "OTHER", "file": "EMPTY_FILE", "no/db": "MISSING"}
+
+
+@pytest.mark.parametrize(
+    ("users", "owner"),
+    [(["70"], "70:0"), (["70", "70:5"], "70:5"), (["70", "71"], None), (["70", "www"], None), (["4294967296"], None)],
+)
+def test_a_new_volume_belongs_to_the_user_on_which_its_services_agree(users, owner):
+    services = DB | {"web": "data/up:/up"}
+    first = Deployment(services, users=users)
+    assert {mounts_of(spec)[0].volume_options.labels.get(OWNER_LABEL) for spec in first.specs.values()} == {owner}
+    assert mounts_of(Deployment(services, users=["9"], after=first).specs["s_db"]) == mounts_of(first.specs["s_db"])
+
+
+def test_only_a_writable_path_that_was_copied_stays_a_copy():
+    services = DB | {"web": "data:/data:ro"}
+    first = Deployment(services, FILLED, copies_writable=True)
+    assert Deployment(services, FILLED, after=first, writable_copies=["data"]).specs == first.specs
+    assert Deployment(services, FILLED, after=first, writable_copies=["other"]).refusals

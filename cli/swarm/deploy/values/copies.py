@@ -1,0 +1,189 @@
+"""Compares the copies of a project's paths with the live ones, so that no clone changes one in silence.
+
+No client can read a copied directory back, because it is a secret. So each deployment records what it has copied.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from api.rules.references import files_of
+from api.rules.specparts import with_container
+from api.types.secret import DependencySpec
+from api.types.swarm import DIRECTORY, ConfigReference, SecretReference, ServiceSpec
+from api.types.values import CopyUse, ServiceUses
+from cli.swarm.common import git
+from cli.swarm.deploy.model import Copy, File, Stack, StackService, Workstation
+from cli.swarm.deploy.translate.copies import portable_access
+from cli.swarm.deploy.values import trust
+from cli.swarm.deploy.values.checkout import Checkout
+from cli.swarm.deploy.values.renames import Replacement
+from cli.swarm.deploy.values.stored import Stored
+
+UNTRACKED_MAX: Final = 100
+"""The names that are recorded for each directory."""
+NAMES_MAX: Final = 5
+KEPT: Final = "keeps the owners and modes of its live copy, which differ here. --force-recreate applies yours"
+
+
+def list_copies(
+    entry: Mapping[str, Any], service: StackService, workstation: Workstation
+) -> dict[str, tuple[Path, Copy]]:
+    """Returns the source and the copy for each path in the container. `entry`: the service in the Compose file."""
+    copies = {}
+    for mount in entry.get("volumes") or ():
+        if mount.get("target") in service.copied_files and (copy := workstation.copy_of(mount["source"])) is not None:
+            copies[mount["target"]] = Path(mount["source"]), copy
+    return copies
+
+
+def describe_copies(checkout: Checkout, spec: ServiceSpec, copies: Mapping[str, tuple[Path, Copy]]) -> list[CopyUse]:
+    """Returns `ServiceUses.copies`."""
+    described = []
+    for target, (source, copy) in copies.items():
+        untracked = {}
+        for file in _find_untracked(checkout, spec.name, target, source, copy):
+            untracked[file] = checkout.name_of(source / file) or ""
+        # The stored files come first, because a rollback has to know all of them.
+        files = sorted(untracked, key=lambda file: checkout.stored.content_of(untracked[file]) is None)
+        described.append(
+            CopyUse(
+                target=target,
+                name=_name_at(spec, target),
+                version=copy.version,
+                portable_version=copy.portable_version,
+                untracked={file: untracked[file] for file in files[:UNTRACKED_MAX]},
+            )
+        )
+    return described
+
+
+def _find_untracked(checkout: Checkout, service: str, target: str, source: Path, copy: Copy) -> list[str]:
+    if not git.list_tracked(checkout.root):
+        # Without a repository, only the swarm knows which files are private.
+        recorded = checkout.stored.uses.get(service, ServiceUses()).copies
+        known = {file for earlier in recorded if earlier.target == target for file in earlier.untracked}
+        return [
+            file for file in copy.files if file in known or checkout.stored.overrides(checkout.name_of(source / file))
+        ]
+    if copy.mode != DIRECTORY:
+        return [] if git.find_tracked(source.parent, [source.name]) else list(copy.files)
+    tracked = git.list_tracked(source)
+    return [file for file in copy.files if file not in tracked and file.isprintable()]
+
+
+def _name_at(spec: ServiceSpec, target: str) -> str:
+    container = spec.task_template.container_spec
+    names = [secret.secret_name for secret in container.secrets if secret.file and secret.file.name == target]
+    names += [config.config_name for config in container.configs if config.file and config.file.name == target]
+    return names[0] if names else ""
+
+
+def is_from_swarm(stored: Stored, file: str, name: str) -> bool:
+    """For an entry of `CopyUse.untracked`. Within a directory, a stored file counts only if it was imported for it."""
+    return stored.content_of(name) is not None if file == "." else stored.overrides(name)
+
+
+def format_names(names: list[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more
+
+
+class LiveCopies:
+    """Those of one running service."""
+
+    def __init__(self, checkout: Checkout, live: ServiceSpec) -> None:
+        self._checkout = checkout
+        self._live = live
+        recorded = checkout.stored.uses.get(live.name, ServiceUses()).copies
+        # A record may be from an import in another clone, or from before a `docker service update`.
+        self._records = {record.target: record for record in recorded if record.name == _name_at(live, record.target)}
+        self.notes: list[str] = []
+        self.lost_files: list[str] = []
+        """The paths in the container that have no successor."""
+
+    def find_replacements(self, copies: Mapping[str, tuple[Path, Copy]]) -> Iterator[Replacement]:
+        """Yields the stored files that a copy no longer has, because it comes from another path."""
+        checkout = self._checkout
+        for target in sorted(copies.keys() & self._records.keys()):
+            for file, old in self._records[target].untracked.items():
+                new = copies[target][0] / file
+                is_stored = checkout.stored.content_of(checkout.name_of(new) or "") is not None
+                if checkout.stored.overrides(old) and not is_stored and not git.find_tracked(new.parent, [new.name]):
+                    yield Replacement(old, new)
+
+    def note_private_files(self, wanted: CopyUse, copy: Copy) -> None:
+        record = self._records.get(wanted.target)
+        if record is not None and record.name == wanted.name:
+            return
+        subject, stored = f"{self._live.name} ({wanted.target})", self._checkout.stored
+        local = [name or file for file, name in wanted.untracked.items() if not is_from_swarm(stored, file, name)]
+        if local and wanted.name != _name_at(self._live, wanted.target):
+            self.notes.append(f"{subject}: gets {format_names(local)} from this machine, and not from git or the swarm")
+        if record is None or copy.mode != DIRECTORY:
+            return
+        if lost := sorted(record.untracked.keys() - set(copy.files)):
+            self.notes.append(
+                f"{subject}: loses {format_names(lost)}, which git does not track. To keep such a file, run "
+                "shoal env import FILE in a clone that has it"
+            )
+        # A build gives its output new names, such as `index-4f2a.js`.
+        added_kinds = {Path(file).suffix for file in wanted.untracked if file not in record.untracked} - {""}
+        self.lost_files += [
+            posixpath.join(wanted.target, file) for file in lost if Path(file).suffix not in added_kinds
+        ]
+
+    def keep_equal(self, service: StackService, wanted: list[CopyUse]) -> list[CopyUse]:
+        """Gives the service each live copy that differs only in what git does not keep. Returns its records."""
+        if service.force:
+            return wanted
+        records = {record.target: self._choose_directory(record) for record in wanted}
+        container = service.spec.task_template.container_spec
+        secrets = [_with_recorded_name(secret, records) for secret in container.secrets]
+        configs = [self._choose_file(config, service) for config in container.configs]
+        service.spec = with_container(service.spec, replace(container, secrets=secrets, configs=configs))
+        return list(records.values())
+
+    def _choose_directory(self, wanted: CopyUse) -> CopyUse:
+        record = self._records.get(wanted.target)
+        if record is None or not wanted.version or record.portable_version != wanted.portable_version:
+            return wanted
+        # With a false record, a certificate could hold back an update that it may not make or undo itself.
+        if record.certificate and self._checkout.stored.is_admin and trust.has_privileges(self._live):
+            return wanted
+        if record.version != wanted.version:
+            self.notes.append(f"{self._live.name} ({wanted.target}): {KEPT}")
+        return replace(wanted, name=record.name, version=record.version)
+
+    def _choose_file(self, wanted: ConfigReference, service: StackService) -> ConfigReference:
+        """A file that everyone may read is a config, whose name stands for its content."""
+        file = wanted.file
+        if file is None or file.name not in service.copied_files:
+            return wanted
+        for live in self._live.task_template.container_spec.configs:
+            if live.file is None or (live.config_name, live.file.name) != (wanted.config_name, file.name):
+                continue
+            access = portable_access(file.mode)
+            if live.file != file and access is not None and access == portable_access(live.file.mode):
+                self.notes.append(f"{self._live.name} ({file.name}): {KEPT}")
+                return replace(wanted, file=live.file)
+        return wanted
+
+
+def _with_recorded_name(secret: SecretReference, records: Mapping[str, CopyUse]) -> SecretReference:
+    if secret.file is None or secret.file.name not in records:
+        return secret
+    return replace(secret, secret_name=records[secret.file.name].name)
+
+
+def list_needed_files(stack: Stack, uses: Mapping[str, ServiceUses]) -> list[File]:
+    """After `keep_equal`. A live copy exists already, so it needs only its name, as an external secret does."""
+    needed = {file for service in stack.services for file in files_of(service.spec)}
+    files = [file for file in stack.files if (file.kind, file.spec.name) in needed]
+    kept = {record.name for found in uses.values() for record in found.copies} - {file.spec.name for file in files}
+    return [*files, *(File("secret", DependencySpec(name=name), external=True) for name in sorted(kept))]

@@ -1,0 +1,126 @@
+"""Refuses a project in which a service names an unstored private file in place of a stored one.
+
+A value is known by its file's path. After a rename, a service would lose the stored values, or get those of an outdated
+local copy. Only the user knows whether both names mean one file, so nothing is moved here.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from difflib import SequenceMatcher
+from pathlib import Path
+from typing import NamedTuple
+
+from api.errors import InvalidArgument
+from api.types.values import ServiceUses
+from cli.swarm.common import envfiles, git
+from cli.swarm.deploy.model import service_name
+from cli.swarm.deploy.values.checkout import Checkout
+from cli.swarm.deploy.values.requests import format_command
+
+
+class Replacement(NamedTuple):
+    old: str
+    """The stored file."""
+    new: Path
+
+
+def list_unstored(checkout: Checkout, key: str) -> list[str]:
+    """Returns `ServiceUses.unstored` for a service of the Compose file."""
+    paths = [*checkout.sources.env_files_of(key), *checkout.sources.secret_files_of(key)]
+    return sorted(os.path.relpath(path, checkout.root) for path in _find_unstored(checkout, paths))
+
+
+def find_replacements(checkout: Checkout) -> Iterator[Replacement]:
+    stored, sources = checkout.stored, checkout.sources
+    keys = {service_name(checkout.stack, key): key for key in sources.services}
+    env_files = {file for file in stored.view.env_files if stored.variables_of(file)}
+    secret_files = set(stored.secret_files()) - _list_named(checkout)
+    for name, key in keys.items():
+        kinds = (env_files, sources.env_files_of(key)), (secret_files, sources.secret_files_of(key))
+        for files, paths in kinds:
+            if name in stored.uses:
+                yield from _find_in_running(checkout, stored.uses[name], files, paths)
+            elif _is_enabled(checkout, key):
+                yield from _find_in_new(checkout, files, paths)
+
+
+def _is_enabled(checkout: Checkout, key: str) -> bool:
+    service = checkout.sources.services[key]
+    is_in_profile = not service.profiles or not {"*", *service.profiles}.isdisjoint(checkout.profiles)
+    return is_in_profile and not service.is_template
+
+
+def _find_in_running(
+    checkout: Checkout, uses: ServiceUses, files: set[str], paths: Sequence[Path]
+) -> Iterator[Replacement]:
+    dropped = (files & uses.read_files) - set(map(checkout.name_of, paths))
+    if dropped:
+        # An optional file that the service has always done without takes no file's place.
+        unstored = _find_unstored(checkout, paths)
+        added = [path for path in unstored if os.path.relpath(path, checkout.root) not in uses.unstored]
+        yield from _pair(checkout, dropped, added)
+
+
+def _find_in_new(checkout: Checkout, files: set[str], paths: Sequence[Path]) -> Iterator[Replacement]:
+    """For a service that does not run, such as a renamed one. No record says which files it had, so only one counts
+    that the project no longer names, and that has the same name or one of the same variables."""
+    for old in sorted(files - _list_named(checkout)):
+        for path in _find_unstored(checkout, paths):
+            if path.name == Path(old).name or envfiles.read_names(path) & checkout.stored.variables_of(old).keys():
+                yield Replacement(old, path)
+
+
+def _list_named(checkout: Checkout) -> set[str | None]:
+    return set(map(checkout.name_of, [*checkout.env_files(), *checkout.sources.secret_files.values()]))
+
+
+def _find_unstored(checkout: Checkout, paths: Sequence[Path]) -> list[Path]:
+    """Also those above the project's root, where the stored files seem to be after a Compose file has moved down."""
+    unstored = [path for path, name in checkout.find_private(paths).items() if checkout.stored.content_of(name) is None]
+    top = git.find_top(checkout.root) or Path.cwd()
+    return [*unstored, *(path for path in checkout.find_private_outside(paths) if path.is_relative_to(top))]
+
+
+def _pair(checkout: Checkout, dropped: Collection[str], added: Sequence[Path]) -> Iterator[Replacement]:
+    """The most similar files first. That only chooses the advice."""
+
+    def similarity(pair: Replacement) -> tuple[int, float]:
+        shared = envfiles.read_names(pair.new) & checkout.stored.variables_of(pair.old).keys()
+        return len(shared), SequenceMatcher(None, Path(pair.old).name, pair.new.name).ratio()
+
+    pairs = [Replacement(old, new) for old in sorted(dropped) for new in added]
+    while pairs:
+        best = max(pairs, key=similarity)
+        yield best
+        pairs = [pair for pair in pairs if pair.old != best.old and pair.new != best.new]
+
+
+def refuse_replacements(checkout: Checkout, replacements: Iterable[Replacement]) -> None:
+    """Raises InvalidArgument if there are any."""
+    found = list(dict.fromkeys(replacements))
+    if not found:
+        return
+    lines = ["nothing was changed, because the project names private files in place of stored ones:"]
+    lines += [f"  {os.path.relpath(new, checkout.root)} in place of {old}" for old, new in found]
+    if outside := [new for _, new in found if checkout.name_of(new) is None]:
+        lines.append(_advise_root(checkout, outside))
+    else:
+        for old, new in found:
+            # Another service would lose a file that it still names.
+            if checkout.root / old not in checkout.sources.service_files:
+                move = format_command("mv", checkout.stack, old, checkout.name_of(new) or "")
+                lines.append(f"If {old} was renamed, keep its values: {move}")
+        paths = dict.fromkeys(os.path.relpath(new) for _, new in found)
+        lines.append(f"To store the local values instead, run {checkout.format_import(paths)}")
+    lines.append("To drop a stored file, deploy once without the other one")
+    raise InvalidArgument("\n".join(lines))
+
+
+def _advise_root(checkout: Checkout, outside: Sequence[Path]) -> str:
+    root = os.path.commonpath([checkout.root, *outside])
+    recorded, present = checkout.stored.layout.files[0], os.path.relpath(checkout.files[0], root)
+    if recorded == present:
+        return f"Run the command in {root}"
+    return f"If the Compose file has moved, run {format_command('mv', checkout.stack, recorded, present)}"

@@ -1,0 +1,230 @@
+"""Two clones of one commit give the same plan, and no task gets a revoked or local value, or loses one, in silence.
+
+Each seed draws a project and edits of its layout. The users follow whatever a refusal advises, and the results are read
+from the containers. `tests/unit/cli/deploy/test_layouts.py` tries many more layouts without a daemon.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import random
+import re
+import shlex
+import sys
+from unittest import mock
+
+import pytest
+
+from cli.main import main
+from tests.integration.shoald import running
+from tests.releases import START, V0_7_0, unpack
+from tests.support.deploy import SHOALD
+from tests.support.layouts import EDITS, Tree
+from tests.support.team import Clone
+from tests.support.typed import type_command
+
+pytestmark = pytest.mark.root
+ADVICE = re.compile(r"shoal (env (?:mv|import).*?)(?:\. |$)", re.MULTILINE)
+REMOTE = "--no-project-mounts"
+
+
+@pytest.fixture(scope="module")
+def api():
+    with running() as found:
+        found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        yield found.at("1.44")
+
+
+@pytest.fixture
+def ann(api, tmp_path):
+    clone = Clone(api, tmp_path, "ann", "shop")
+    yield clone
+    run(clone, ".", "rm", "shop", "--volumes", "--yes")
+
+
+def run(clone, directory, *words):
+    """Returns the status and the output. In this process, which saves the start of an interpreter."""
+    printed, path = io.StringIO(), clone.directory / directory
+    with (
+        mock.patch.dict(os.environ, clone.environment | {"PWD": str(path)}, clear=True),
+        contextlib.chdir(path),
+        contextlib.redirect_stdout(printed),
+        contextlib.redirect_stderr(printed),
+    ):
+        status = main(words)
+    print(f"{path}$ shoal {shlex.join(words)}\n{printed.getvalue()}")
+    return status, printed.getvalue()
+
+
+def follow(clone, directory, *words, depth=0):
+    """Runs a command, and after each refusal the first command that it advises."""
+    for _ in range(len(EDITS)):
+        status, output = run(clone, directory, *words)
+        if not status:
+            return output
+        advice = ADVICE.search(output)
+        assert advice is not None, output
+        assert depth < 2, output
+        follow(clone, directory, *shlex.split(advice[1]), depth=depth + 1)
+    pytest.fail(f"the advice does not help: {output}")
+
+
+def within(tree, files):
+    return {f"{tree.home}/{name}": text for name, text in files.items()}
+
+
+def seen_by_task(clone):
+    script = "echo $VERSION $KEY $(cat /run/secrets/token) $(cat /conf/auth.conf)"
+    return clone.docker("exec", clone.containers()["web"], "sh", "-c", script).split()
+
+
+def change_what_git_does_not_keep(clone):
+    clone.directory = clone.directory.rename(clone.directory.with_name("other-name"))
+    for path in clone.directory.rglob("*"):
+        if ".git" not in path.parts:
+            path.chmod(path.stat().st_mode | 0o020)
+            os.chown(path, 1001, 1001)
+            os.utime(path, (5, 5))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_two_clones_give_the_same_plan(ann, seed):
+    rng = random.Random(seed)
+    tree = Tree.draw(rng)
+    home, auth = tree.home, f"{tree.directory}/auth.conf"
+    ann.commit(within(tree, tree.tracked_files("1")))
+    ann.write(within(tree, tree.private_files("revoked")))
+    assert auth in follow(ann, home, "env", "import", "-f", tree.compose)
+    follow(ann, home, "env", "import", "--stack=shop", auth)
+    follow(ann, home, "deploy", "shop")
+    follow(ann, home, "env", "set", "--stack=shop", "KEY=rotated", f"{tree.secret}=rotated", f"{auth}=rotated")
+
+    ann.git("rm", "-rq", ".")
+    ann.git("clean", "-fdq")
+    # To remove one env file and add another is a rename, as far as anyone can tell.
+    for edit in (*rng.sample(EDITS[:4], rng.randint(1, 4)), rng.choice(EDITS[4:])):
+        tree = tree.edited(edit, rng)
+    ann.commit(within(tree, tree.tracked_files("2")))
+    ann.write(within(tree, tree.private_files("revoked")))
+    if "new.env" in tree.more_env_files:
+        output = follow(ann, home, "env", "import", "-f", tree.compose)
+        assert "other clones lack" not in output, "that advice would store a revoked file"
+    follow(ann, home, "deploy", "shop", *rng.choice([(), ("-f", tree.compose)]))
+    assert seen_by_task(ann) == ["2", "rotated", "rotated", "rotated"]
+
+    bob = ann.clone("bob")
+    bob.write(within(tree, rng.choice([{}, tree.private_files("local")])))
+    change_what_git_does_not_keep(bob)
+    directory = rng.choice([".", home, os.path.dirname(f"{home}/{tree.compose}")])
+    file = os.path.relpath(f"{home}/{tree.compose}", directory)
+    assert "nothing would change" in run(bob, directory, "deploy", "-f", file, "--dry-run")[1]
+
+    output = follow(bob, ".", "rollback", "shop", "1")
+    assert seen_by_task(bob)[:3] == ["1", "rotated", "rotated"]
+    assert f"gets the {tree.directory}/auth.conf of revision 1" in output, "only a deployment can make a new copy"
+
+
+def compose(keys, top=""):
+    base = "image: busybox, init: true, restart: always, command: sleep 1d, deploy: {update_config: {monitor: 100ms}}"
+    return {"compose.yaml": f"services:\n  web: {{{base}, {keys}}}\n{top}"}
+
+
+def decline(clone, line):
+    return type_command(f"{SHOALD} {line}", "n\n", cwd=clone.directory, env=clone.environment)
+
+
+def test_a_person_is_asked_about_lost_files_and_added_variables_and_a_script_is_not(ann):
+    ann.commit(compose("env_file: web.env, volumes: ['./conf:/conf:ro']") | {"conf/index.html": "page"})
+    ann.write({"web.env": "KEY=one\n", "conf/auth.conf": "deny"})
+    ann.deploy()
+    ann.env("import")
+    bob = ann.clone("bob")
+    assert "[y/N]" in decline(bob, "deploy")
+    assert bob.read("web", "/conf/auth.conf") == b"deny"
+    bob.write({"web.env": "DEBUG=1\n"})
+    assert "adds DEBUG" in decline(bob, "env import")
+    assert "DEBUG" not in bob.env("ls")
+    bob.env("import")
+    output = bob.deploy()
+    assert "loses auth.conf" in output
+    assert "DEBUG: bob@" in output
+    assert "write .env:GEO" in bob.env("set", "GEO=1")
+
+    assert "shop_web uses web.env" in bob.env("unset", "web.env", status=1)
+    bob.commit(compose("user: '1'"))
+    bob.deploy()
+    bob.env("unset", "web.env")
+    assert "web.env" not in bob.env("ls")
+    assert bob.env("get", "KEY", "--previous") == "one\n"
+    change_what_git_does_not_keep(bob)
+    assert "deploy shop" in bob.deploy("--dry-run")
+
+
+def test_a_tracked_file_with_hidden_changes_is_stored_by_its_name(ann):
+    files = compose("env_file: [.env, web.env], secrets: [token]", "secrets: {token: {file: token.key}}")
+    ann.commit(files | {".env": "KEY=changeme\n", "token.key": "ciphertext"})
+    ann.git("update-index", "--skip-worktree", ".env", "token.key")
+    ann.write({".env": "KEY=real\n", "token.key": "real", "web.env": "A=1\n"})
+    follow(ann, ".", "env", "import")
+    bob = ann.clone("bob")
+    bob.deploy()
+    assert (bob.variables("web")["KEY"], bob.read("web", "/run/secrets/token")) == ("real", b"real")
+    bob.env("set", "token.key=rotated")
+    assert bob.read("web", "/run/secrets/token") == b"rotated"
+    assert "nothing would change" in ann.deploy("--dry-run")
+
+
+def test_a_first_import_takes_the_files_of_the_live_revision(ann):
+    ann.commit(compose("cap_add: [SYS_ADMIN]") | {"prod.yaml": "services: {web: {cap_add: !reset []}}"})
+    ann.write({".env": "COMPOSE_FILE=compose.yaml:prod.yaml\n"})
+    ann.deploy()
+    bob = ann.clone("bob")
+    (bob.directory / ".env").write_text("KEY=hunter2\n", encoding="utf-16")
+    output = bob.env("import", status=1)
+    assert "UTF-8" in output
+    assert "hunter2" not in output.replace("\\x00", "")
+    (bob.directory / ".env").unlink()
+    assert "from compose.yaml, prod.yaml" in bob.env("import")
+    assert "nothing would change" in ann.deploy("--dry-run")
+
+
+def test_a_writable_path_needs_the_flag_once_and_an_empty_directory_is_a_volume_of_the_user(ann):
+    mounts = "user: '991:992', volumes: ['./a.conf:/a.conf', './b.conf:/b.conf:ro', './data:/data']"
+    ann.commit(compose(mounts) | {"a.conf": "a", "b.conf": "b", "data/.gitkeep": ""})
+    assert "--copy-project-mounts" in ann.deploy(REMOTE, status=1)
+    ann.deploy(REMOTE, "--copy-project-mounts")
+    assert ann.docker("exec", ann.containers()["web"], "stat", "-c", "%u:%g", "/data").strip() == "991:992"
+    assert "nothing would change" in ann.clone("bob").deploy(REMOTE, "--dry-run")
+    ann.replace("compose.yaml", ":ro", "")
+    assert "b.conf is on this machine" in ann.deploy(REMOTE, status=1)
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+def test_a_stack_of_release_0_7_0_deploys_without_a_change(ann, tmp_path, is_imported):
+    (release := tmp_path / "release").mkdir()
+    unpack(V0_7_0, release)
+    mounts = "volumes: ['./conf:/conf:ro', './a.conf:/a.conf', './kept:/kept', './data:/data']"
+    files = compose(f"user: '991', env_file: web.env, secrets: [key], {mounts}", "secrets: {key: {file: conf/key}}")
+    ann.commit(files | {"conf/a/b": "1", "conf/a.b": "2", "a.conf": "a", "kept/.gitkeep": ""})
+    ann.write({"web.env": "KEY=one\n", "conf/key": "key", "conf/auth.conf": "deny"})
+    ann.prefix = ["env", f"PYTHONPATH={release}", sys.executable, "-P", "-c", f"import sys; del sys.argv[1]; {START}"]
+    if is_imported:
+        ann.env("import")
+    ann.deploy(REMOTE, "--copy-project-mounts")
+    ann.prefix, before = [], ann.containers()
+    ann.deploy(REMOTE, "--copy-project-mounts")
+    assert ann.containers() == before
+    assert "nothing would change" in ann.deploy(REMOTE, "--dry-run")
+
+
+def test_an_export_adds_no_file_without_an_author_to_a_project(ann, tmp_path):
+    ann.commit(compose("env_file: [web.env, Dockerfile.dockerignore]"))
+    ann.write({"web.env": "", "Dockerfile.dockerignore": ""})
+    ann.env("import")
+    bob = ann.clone("bob")
+    assert "wrote web.env" in bob.env("export", ".")
+    assert not (bob.directory / "Dockerfile.dockerignore").exists()
+    bob.env("export", str(tmp_path / "empty"))
+    assert (tmp_path / "empty/Dockerfile.dockerignore").exists()
