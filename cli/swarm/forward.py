@@ -10,13 +10,14 @@ import struct
 import threading
 from collections.abc import Sequence
 
-from api.client.client import Client
+from api.client.client import Client, segment
 from api.client.tls import CHUNK_BYTES
 from api.errors import Conflict, InvalidArgument, ShoalError
+from api.types.labels import STACK_LABEL
 from cli import output
 from cli.parser import SERVICE, Parser
 from cli.swarm.common.connection import connect
-from cli.swarm.common.services import add_task_arguments, running_task
+from cli.swarm.common.services import add_task_arguments, running_task, service_named
 from cli.swarm.common.terminal import exiting_on_signals
 
 CONNECTS_AT_ONCE = 4
@@ -63,12 +64,21 @@ def _listen(address: str, port: int) -> socket.socket:
         raise Conflict(f"cannot listen on port {port}: {error.strerror}. Choose another with LOCAL:PORT") from None
 
 
+def _require_stack(client: Client, service: str) -> None:
+    """Raises Forbidden for a certificate of another stack. A trial connection would reach the task's program."""
+    labels = service_named(client, service).spec.get("Labels") or {}
+    if stack := labels.get(STACK_LABEL):
+        client.request("GET", f"/swarm/stacks/{segment(stack)}/revisions")
+
+
 class _Forwarder:
     """Keeps to one task, and chooses again when that fails."""
 
     def __init__(self, client: Client, args: argparse.Namespace, port: int) -> None:
         self._client, self._args, self._port = client, args, port
-        self._task = running_task(client, args).id
+        task = running_task(client, args)
+        _require_stack(client, str(task.service_id))
+        self._task = task.id
         self._lock = threading.Lock()
         self._turns = threading.Semaphore(CONNECTS_AT_ONCE)
 

@@ -25,6 +25,8 @@ from api.types.access import (
     IssuedCertificate,
     StackNeeds,
 )
+from api.types.stacks import ONE_OFF_LABEL
+from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo
 from cli import output
 from cli.output import make_printable
@@ -258,6 +260,8 @@ def _resume_certificate(client: Client, args: argparse.Namespace) -> str:
 def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
     path = _path_of(args.name)
     roles = {view.name: view.role for view in decode(client.request("GET", PATH), list[ClientView])}
+    # Beforehand, because a client may revoke its own certificate.
+    one_offs = client.get("/services", list[SpecView], filters={"label": [ONE_OFF_LABEL]})
     client.request("DELETE", path)
     if roles.get(args.name) == ADMIN:
         output.note(
@@ -266,4 +270,7 @@ def _revoke_certificate(client: Client, args: argparse.Namespace) -> str:
         )
     if roles.get(args.name) != READER:
         output.note(f"the services and processes that {args.name} has started keep running")
+        # No deployment replaces these, so they keep the old secrets after a rotation.
+        if names := sorted(service.spec["Name"] for service in one_offs):
+            output.note(f"{output.program} run has started these, and docker service rm ends them: {', '.join(names)}")
     return f"the certificate of {args.name} is revoked"

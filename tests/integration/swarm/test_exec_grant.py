@@ -87,6 +87,8 @@ def test_a_developer_works_in_the_stack_until_the_grant_is_removed(team):
     assert "network" not in bob.command("timeline")
     bob.command("logs", "--access")
 
+    ann.deploy("blog", "db")
+    assert "access denied" in bob.command("forward", "blog_db", "0:80", status=1)
     with start(bob, "forward", "web", "0:80") as forward:
         try:
             fetch = [*bob.prefix, sys.executable, "-c", FETCH, forward.stdout.readline().split()[1].decode()]
@@ -98,8 +100,9 @@ def test_a_developer_works_in_the_stack_until_the_grant_is_removed(team):
         ann.command("access", "allow", "bob", "exec")
         with start(bob, "exec", "web", "--", "sh", "-c", "echo open; sleep 1d") as session:
             assert session.stdout.readline() == b"open\n"
-            ann.command("access", *revocation)
+            output = ann.command("access", *revocation)
             assert session.wait(DEADLINE_S) == 125
+    assert name in output, "a revocation lists the detached commands"
 
     entries = list(map(json.loads, ann.command("audit", "--user", "bob", "--json").splitlines()))
     allowed = {entry["Action"] for entry in entries if entry["Result"] == "ok"}
