@@ -15,6 +15,7 @@ from tests.simulation.system.valuesteps import (
     GUARANTEE,
     accident_at,
     check,
+    move_file,
     roll_back_code,
     set_crashing,
     set_value,
@@ -46,6 +47,7 @@ async def a_host_stays_down(user):
         user.power_off(next(host for host in reversed(world.hosts.values()) if host not in with_data))
         await world.sleep(CALM_S)
         await set_value(user, "second")
+        await move_file(user, ".env", "app.env", accident_at("lose response", "/values"))
         await set_crashing(user, "second")
         await roll_back_code(user, "second")
 

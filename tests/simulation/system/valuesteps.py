@@ -86,6 +86,13 @@ async def set_value(user, value, accident=None):
     await check(user, value)
 
 
+async def move_file(user, old, new, accident=None):
+    async with harmless(user, "a rename of a stored file"), user.without_side_effects("a rename of a stored file"):
+        await _env(user, "mv", old, new, accident=accident)
+    view = await user.world.inspect(f"/swarm/stacks/{STACK}/values")
+    user.require(view["EnvFiles"] == [new], GUARANTEE, f"{view['EnvFiles']} are stored, and not {new}")
+
+
 async def set_crashing(user, present):
     user.had_trouble = True
     command = await _env(user, "set", "API_KEY=bad", "CRASH=1")
