@@ -100,6 +100,11 @@ SECTIONS: dict[str, list[Limit]] = {
             size,
         ),
         Limit("such a directory, unpacked", "api.types.swarm.DIRECTORY_BYTES_MAX", size),
+        Limit(
+            "the untracked files of a copied directory whose loss a plan names",
+            "cli.swarm.deploy.values.copies.UNTRACKED_MAX",
+            str,
+        ),
         Limit("a stored variable", "api.rules.values.VARIABLE_BYTES_MAX", size),
         Limit("a stored secret file", "api.rules.values.FILE_BYTES_LIMIT", size),
         Limit(
