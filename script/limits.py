@@ -84,7 +84,7 @@ SECTIONS: dict[str, list[Limit]] = {
             "redirects that the check of a page follows", "daemon.features.deploychecks.redirects.REDIRECTS_MAX", count
         ),
         Limit(
-            "how long a task without a route may wait until it listens", "worker.exec.listening.LIMIT_NS", nanoseconds
+            "how long a task without a route may wait until it listens", "api.types.readiness.LISTEN_WAIT_S", seconds
         ),
         Limit("how long a stack stays locked after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("the further time until the leader takes over", "daemon.takeover.loop.GRACE_S", seconds),

@@ -106,6 +106,8 @@ class OverlayTask(Record, frozen=True, kw_only=True):
     """For the HTTP proxy, while the running tasks have several versions: from 1 for the oldest one. Otherwise 0."""
     standby: bool = False
     """It has a `version`, and runs without traffic. It is still asked for static files that another version lacks."""
+    awaits_listener: bool = False
+    """It would serve if its program listened. The tasks of its own service find it among the serving ones."""
 
 
 class OverlayPort(Record, frozen=True, kw_only=True):

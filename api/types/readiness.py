@@ -11,6 +11,7 @@ LISTENERS_SERVICE: Final = "listeners"
 """On the peer channel. The node sends its `NodeListeners`."""
 DATA_CHANGES_SERVICE: Final = "data-changes"
 """On the peer channel. A manager sends `TaskIds`, and the node returns those of the tasks that change their data."""
+LISTEN_WAIT_S: Final = 60
 DATA_QUIET_S: Final = 60
 """Data counts as changing for this long after a write, because a migration may compute between two writes."""
 
@@ -50,6 +51,7 @@ class ListenWait(Record, frozen=True, kw_only=True):
 
     ports: list[int] = []
     """Targets of its published ports. If there is none, any port is enough."""
+    limit_s: int = LISTEN_WAIT_S
 
 
 class TaskIds(Record, frozen=True, kw_only=True):
@@ -104,6 +106,8 @@ class UrlResponse(Api, kw_only=True):
     redirect_error: str = ""
     """Why its redirects lead to no page."""
     is_loop: bool = False
+    final_service: str = ""
+    """The other service of the stack to which its redirects lead."""
 
 
 class PortResponse(Api, kw_only=True):
@@ -118,3 +122,5 @@ class PortResponse(Api, kw_only=True):
 class PortRequest(Api, kw_only=True):
     ports: list[int] = []
     """Published ports that are declared as HTTP."""
+    is_patient: bool = False
+    """They have responded before, so a response that has only become slower is awaited."""

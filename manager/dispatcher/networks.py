@@ -40,6 +40,7 @@ from manager.labels.definitions import LOCAL, PROXY, SELF
 from manager.spec import networks6, protection
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.underlay import underlay_address_of
+from manager.startup.listening import is_held_until_listening
 from manager.store.memory import Change
 from manager.store.view import View
 from manager.wireguard import plans as wireguard
@@ -455,6 +456,7 @@ def _list_overlay_tasks(
                         address=attachment.addresses[0].partition("/")[0],
                         node=addresses[task.node_id],
                         serving=task.id in serving,
+                        awaits_listener=is_held_until_listening(task),
                         pending=starting,
                         node_down=awaits_replacement,
                         lost=node.status.state is NodeState.DOWN,

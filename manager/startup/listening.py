@@ -8,10 +8,12 @@ task serves.
 
 from __future__ import annotations
 
+from api.rules import httplabels
 from api.types.labels import PORT_CHECK, STACK_LABEL
-from api.types.objects import Service, Task
-from api.types.readiness import ListenWait
+from api.types.objects import Service, Task, TaskState
+from api.types.readiness import LISTEN_WAIT_S, ListenWait
 from api.types.stacks import StackLock
+from base.clock import NS
 from manager.spec.specequal import specs_equal
 from manager.startup import versions
 from manager.startup.serving import is_serving
@@ -24,14 +26,26 @@ def choose_listen_wait(view: View, service: Service, task: Task, now: int) -> Li
     if service.spec.labels.get(PORT_CHECK) == "false":
         return None
     lock = view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
-    if lock is not None and lock.is_live(now) and lock.allows_closed_ports:
-        return None
+    limit_s = LISTEN_WAIT_S
+    if lock is not None and lock.is_live(now):
+        if lock.allows_closed_ports:
+            return None
+        if lock.deadline > now:  # the wait must not fail a deployment with a short `--timeout`
+            limit_s = min(limit_s, (lock.deadline - now) // NS // 2)
     serving = [other for other in view.tasks_of_service(service.id) if is_serving(other)]
     templates = {other.spec_version: other.spec for other in serving}
     same_versions = {version for version, template in templates.items() if specs_equal(template, task.spec)}
     # Tasks of its own version say more. So a version that closes a port on purpose delays only its first replica.
     examples = [other for other in serving if other.spec_version in same_versions] or serving
-    if not any(other.status.listens for other in examples):
+    # Only what all of them do is expected. A standby may listen only once it is elected.
+    if not examples or not all(other.status.listens for other in examples):
         return None
-    open_ports = {port for other in examples for port in other.status.open_ports}
-    return ListenWait(ports=sorted(open_ports & task.tcp_targets))
+    ports = task.tcp_targets.intersection(*(other.status.open_ports for other in examples))
+    return ListenWait(ports=sorted(ports), limit_s=limit_s)
+
+
+def is_held_until_listening(task: Task) -> bool:
+    """Whether only this wait keeps the task from running."""
+    if task.listen_wait is None or task.status.state is not TaskState.STARTING or not task.wanted:
+        return False
+    return bool(task.status.port_check) and not httplabels.backend_ports(task.labels)

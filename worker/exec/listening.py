@@ -17,7 +17,6 @@ from api.types.readiness import Listener, PortCheck
 from base.clock import NS
 from worker.exec import readiness
 
-LIMIT_NS: Final = 60 * NS
 PORTS_MAX: Final = 20
 """A status goes into the Raft log, and a service may publish thousands of ports."""
 
@@ -46,16 +45,15 @@ def describe_wait(task: Task, open_ports: Collection[int], *, listens: bool, has
     return "the program listens on no port yet"
 
 
-def status_while_waiting(status: TaskStatus, reason: str, now_ns: int) -> TaskStatus | None:
+def status_while_waiting(task: Task, status: TaskStatus, reason: str, now_ns: int) -> TaskStatus | None:
     """Returns None if the task counts as running."""
     waited_ns = now_ns - status.timestamp
-    if not reason or waited_ns >= LIMIT_NS:
+    limit_s = task.listen_wait.limit_s if task.listen_wait is not None else 0
+    if not reason or waited_ns >= limit_s * NS:
         return None
     if waited_ns < readiness.QUIET_NS:
         return status
-    return replace(
-        status, err=f"{reason}. It gets traffic anyway after {LIMIT_NS // NS} s", port_check=PortCheck.CLOSED
-    )
+    return replace(status, err=f"{reason}. It gets traffic anyway after {limit_s} s", port_check=PortCheck.CLOSED)
 
 
 def _list_watched_ports(task: Task) -> list[int]:

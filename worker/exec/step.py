@@ -350,7 +350,7 @@ def _step_until_listening(task: Task, status: TaskStatus, seen: Observation, now
     reason = listening.describe_wait(
         task, seen.open_ports, listens=bool(seen.listens), has_health_check=bool(seen.health)
     )
-    waiting = listening.status_while_waiting(status, reason, now_ns)
+    waiting = listening.status_while_waiting(task, status, reason, now_ns)
     if waiting is None:
         return None
     if waiting == status:

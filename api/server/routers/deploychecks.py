@@ -17,7 +17,7 @@ def routes(
     listeners: Callable[[], Awaitable[list[NodeListeners]]],
     responses: Callable[[Service], Awaitable[list[UrlResponse]]],
     closed_ports: Callable[[Service], Awaitable[list[int]]],
-    port_responses: Callable[[Service, list[int]], Awaitable[list[PortResponse]]],
+    port_responses: Callable[[Service, PortRequest], Awaitable[list[PortResponse]]],
     changing_tasks: Callable[[Service], Awaitable[list[str]]],
     compose_containers: Callable[[str], Awaitable[ComposeContainers]],
 ) -> list[Route]:
@@ -36,7 +36,7 @@ def routes(
     async def request_ports(request: web.Request) -> web.StreamResponse:
         service = await backend.control().get_service(request.match_info["id"])
         body = await read_json(request, PortRequest)
-        return reply(request, await port_responses(service, body.ports))
+        return reply(request, await port_responses(service, body))
 
     async def find_data_changes(request: web.Request) -> web.StreamResponse:
         return reply(request, await changing_tasks(await backend.control().get_service(request.match_info["id"])))

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 RESPONSE_S: Final = 5.0
+SLOW_RESPONSE_S: Final = 20.0
 CONNECT_S: Final = 1.5
 USER_AGENT: Final = "shoal-deploy"
 HEAD_BYTES_MAX: Final = 128 * 1024

@@ -66,6 +66,8 @@ class PageCheck:
             if not url or self._find_own_policy(url) is None:
                 response.final_status = head.status
                 return
+            receiver, _ = find_receiver_of_path(self._view, response.host, urlsplit(url).path) or (self._service, None)
+            response.final_service = "" if receiver.id == self._service.id else receiver.spec.name
         response.is_loop = True
         response.redirect_error = f"more than {REDIRECTS_MAX} redirects"
 

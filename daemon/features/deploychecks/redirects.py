@@ -6,7 +6,7 @@ import re
 import string
 from collections.abc import Collection
 from email.message import Message
-from http.cookiejar import CookieJar
+from http.cookiejar import CookieJar, DefaultCookiePolicy
 from types import SimpleNamespace
 from typing import Any, Final
 from urllib.parse import quote, urljoin, urlsplit
@@ -38,7 +38,8 @@ class Cookies:
     """Those of one chain of redirects. Without them, a page that first sets a session would look like a loop."""
 
     def __init__(self) -> None:
-        self._jar = CookieJar()
+        # Behind a CDN, browsers use HTTPS for a route without TLS, and so return its `Secure` cookies.
+        self._jar = CookieJar(DefaultCookiePolicy(secure_protocols=("http", "https")))
 
     def store(self, url: str, head: ResponseHead) -> None:
         headers = Message()

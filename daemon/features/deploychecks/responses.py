@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from api.rules import httplabels, publishing
 from api.types.objects import Node, NodeState, Service
-from api.types.readiness import PortResponse, UrlResponse
+from api.types.readiness import PortRequest, PortResponse, UrlResponse
 from base.hostport import join_host_port
 from daemon.features.deploychecks import connections
 
@@ -52,10 +51,13 @@ async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
     return [port for port, accepts in zip(addresses, accepted, strict=True) if not accepts]
 
 
-async def probe_ports(swarm: Swarm, service: Service, ports: Collection[int]) -> list[PortResponse]:
-    """Requests `/` at those of these ports that the service publishes, and that can be tried."""
+async def probe_ports(swarm: Swarm, service: Service, request: PortRequest) -> list[PortResponse]:
+    """Requests `/` at those of the named ports that the service publishes, and that can be tried."""
     addresses = _find_port_addresses(swarm, service)
-    return await asyncio.gather(*(_probe_port(address, port) for port, address in addresses.items() if port in ports))
+    timeout_s = connections.SLOW_RESPONSE_S if request.is_patient else connections.RESPONSE_S
+    return await asyncio.gather(
+        *(_probe_port(addresses[port], port, timeout_s) for port in addresses if port in request.ports)
+    )
 
 
 def _find_port_addresses(swarm: Swarm, service: Service) -> dict[int, str]:
@@ -66,9 +68,9 @@ def _find_port_addresses(swarm: Swarm, service: Service) -> dict[int, str]:
     return {port: publishing.LOCALHOST if publishing.is_on_localhost(labels, port) else address for port in ports}
 
 
-async def _probe_port(address: str, port: int) -> PortResponse:
+async def _probe_port(address: str, port: int, timeout_s: float) -> PortResponse:
     try:
-        async with asyncio.timeout(connections.RESPONSE_S):
+        async with asyncio.timeout(timeout_s):
             head = await connections.fetch_head(address, f"http://{join_host_port(address, port)}/")
     except TimeoutError:
         return PortResponse(port=port, is_timeout=True)

@@ -134,6 +134,8 @@ UNNOTICED = {
 
 _NO_HTTP = program("exec nc -ll -p 80 -e echo version $VERSION", 80, PORT_80, {"init": True})
 _LOCKING = "exec 9>/www/lock; python3 -c 'import fcntl; fcntl.flock(9, fcntl.LOCK_EX)'"
+_HAS_FOUND_ITSELF = "nslookup -type=a tasks.app. | grep -qw $$(hostname -i)"
+_COUNTING = f"n=0; until {_HAS_FOUND_ITSELF}; do sleep 1; [ $$((n += 1)) -lt 40 ] || exit 1; done"
 HARMLESS = {
     "a new login": Row(app(ROUTE), {"app": env(STATUS=401)}, ("401",)),
     "a rate limit": Row(app(ROUTE), {"app": env(STATUS=429)}, ("429",)),
@@ -147,6 +149,9 @@ HARMLESS = {
     "an error on purpose": Row(app(ROUTE), {"app": env(STATUS=410)}, ("410",), (ALLOW,)),
     "a 400 behind a port": Row(app(DECLARED_PORT), {"app": env(ALLOWED_HOSTS="shop.test")}),
     "a port 80 without HTTP": Row({"app": _NO_HTTP}),
-    "a lock that the old task holds": Row(app(PORT_8000, SHARED_FILES, START_FIRST, before=_LOCKING)),
+    "a lock that the old task holds": Row(
+        app(PORT_8000, SHARED_FILES, START_FIRST, before=_LOCKING), flags=("--timeout=60",)
+    ),
+    "members that count each other first": Row(app(PORT_8000, TWO, before=_COUNTING)),
 }
 """The deployment succeeds."""

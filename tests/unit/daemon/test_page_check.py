@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from api.types.httpproxy import HttpListeners
 from api.types.labels import STACK_LABEL
 from api.types.readiness import UrlResponse
-from cli.swarm.deploy.apply.verdict import judge_url
+from cli.swarm.deploy.apply.verdict import choose_returning, judge_url
+from cli.swarm.deploy.model import Stack
 from daemon.features.deploychecks import pages
+from tests.unit.cli.deploy.test_plan_text import UPLOADS, service_with
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import view_of
 
@@ -99,8 +101,18 @@ async def test_a_redirect_out_of_the_stack_is_not_followed(visit, location):
 
 
 async def test_a_location_and_its_cookies_stay_data(visit):
-    cookies = ["a=1; Path=/; SameSite=Lax", "gone=1; Max-Age=0", "b=\rX: 1", "c=3; Path=/other"]
+    cookies = ["a=1; Path=/; SameSite=Lax; Secure", "gone=1; Max-Age=0", "b=\rX: 1", "c=3; Path=/other"]
     head = redirect("/é b\rX: 1?next=%2F#top") + "".join(f"\r\nSet-Cookie: {cookie}" for cookie in cookies)
     _, (_, request) = await visit(head, "200")
     assert request.startswith("GET /%C3%A9%20b%0DX:%201?next=%2F HTTP/1.1\r\n")
     assert "\r\nCookie: a=1\r\n" in request
+
+
+@pytest.mark.parametrize(("keys", "expected"), [({}, {"web", "shop_weboffice"}), (UPLOADS, {"shop_weboffice"})])
+async def test_a_service_with_data_does_not_return_for_the_target_of_its_redirect(visit, keys, expected):
+    address, _ = await visit(redirect("/office"), "500")
+    suspects = {"web": service_with(keys).spec, "shop_weboffice": service_with({}).spec}
+    assert (
+        choose_returning([address.service], suspects, Stack(name="shop"), suspects, [], [address.redirected_by])
+        == expected
+    )

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from api.types.dataplane import OverlayService, OverlayTask
 from api.types.labels import DEPLOYED_BY, PORT_CHECK, STACK_LABEL
 from api.types.objects import Endpoint, TaskState, TaskStatus
 from api.types.readiness import Listener, ListenWait
@@ -12,6 +13,7 @@ from manager.orchestrator.plan import plan_service
 from manager.startup.listening import choose_listen_wait
 from tests.unit.manager import make
 from tests.unit.manager.test_local_restarts import view_of
+from worker.engine.networks.dns.swarmnames import OverlayNames
 from worker.exec.listening import list_open_ports
 from worker.exec.step import HEALTHY, Observation, Phase, needs_listeners, next_step
 
@@ -32,6 +34,7 @@ def other(state=TaskState.RUNNING, *, is_old=True, **status):
         (LABELS, [other(listens=True, open_ports=[80, 81])], ListenWait(ports=[80])),
         pytest.param(LABELS, [other(listens=True)], ListenWait(), id="no published port, or a node of 0.7.0"),
         pytest.param(LABELS, [other()], None, id="a worker"),
+        pytest.param(LABELS, [other(listens=True), other()], None, id="only an elected one listens"),
         pytest.param(LABELS, [other(TaskState.FAILED, listens=True)], None, id="a restart while nothing serves"),
         pytest.param(LABELS, [other(TaskState.STARTING, listens=True)], None, id="members that start together"),
         pytest.param(LABELS, [other(listens=True), other(is_old=False)], None, id="its version has no port"),
@@ -83,3 +86,19 @@ def test_the_wait_ends_with_the_last_serving_task(state, expected):
     tasks = [other(state, is_old=False), replace(NEW, listen_wait=ListenWait())]
     plan = plan_service(make.context(SERVICE, make.node("n1")), tasks)
     assert [task.listen_wait for group in plan.groups for task in group if task.id == NEW.id] == expected
+
+
+def test_only_the_members_find_a_task_that_does_not_listen_yet():
+    serving = OverlayTask(id="t1", name="db.1", address="10.0.0.1", node="", serving=True)
+    waiting = OverlayTask(id="t2", name="db.2", address="10.0.0.2", node="", pending=True, awaits_listener=True)
+    service, names = (
+        OverlayService(network_id="n", id="s", name="db", vip="10.0.0.9", tasks=[serving, waiting]),
+        OverlayNames(),
+    )
+    names.add(service)
+    for task in (serving, waiting):
+        assert names.lookup("n", "tasks.db", task.address) == ["10.0.0.1", "10.0.0.2"]
+        assert names.lookup("n", "db", task.address) == ["10.0.0.9"]
+    assert names.lookup("n", "tasks.db", "10.0.0.3") == ["10.0.0.1"]
+    names.remove(service)
+    assert names.lookup("n", "tasks.db", serving.address) is None

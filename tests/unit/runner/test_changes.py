@@ -96,3 +96,5 @@ def test_the_table_names_packages_and_tests_that_exist(suite):
             assert any(job.name.startswith(test) for job in suite.rotating), f"correct {test} in areas.toml"
     packages = {path.parent.name for path in catalog.ROOT.glob("*/__init__.py")}
     assert packages - {"tests", "benchmarks"} <= AREAS.keys()
+    for job in suite.rotating:
+        assert job.command or any(map(job.name.startswith, AREAS.values())), f"add {job.name} to areas.toml"

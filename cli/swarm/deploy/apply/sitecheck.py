@@ -126,7 +126,7 @@ class SiteCheck:
             if broken:
                 poll.note("waiting for " + ", ".join(f"{address.name} ({address.state})" for address in broken))
             poll.pause(RETRY_S if broken else PASS_PAUSE_S)
-            owners = {address.service for address in unsure}
+            owners = {address.redirected_by or address.service for address in unsure}
             # A service of another stack may have taken an address.
             tried = [services[name] for name in owners] if owners <= services.keys() else services.values()
             pending = self._find_pending(self._try_services(tried), {address.name for address in unsure})
@@ -205,9 +205,11 @@ class SiteCheck:
         lines = [f"the deployment of {changes.stack.name} failed"]
         for address in broken:
             lines.append(f"{address.name} worked before it, and {waited_s:.0f} s after it: {address.state}")
-        owners = {name for address in broken for name in (address.service, self.working[address.name].service)}
+        owners = {address.service for address in broken}
+        owners |= {self.working[address.name].service for address in broken if not address.redirected_by}
+        redirecting = {address.redirected_by for address in broken if address.redirected_by}
         returning = verdict.choose_returning(
-            owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names
+            owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names, redirecting
         )
         # Behind nginx, the cause is in the log of the changed service, which has no address of its own.
         for name in sorted({address.service for address in broken} | returning):
@@ -247,10 +249,13 @@ class SiteCheck:
         addresses = [*self._try_urls(service), *self._try_ports(service, http_targets)]
         if all(address.works for address in addresses):
             return addresses
-        canary = _read_report(self._client, spec.name).canary
-        if replicas_of(spec, None) and not (canary is not None and canary.waiting):
+        if replicas_of(spec, None) and not self._has_canary(spec.name):
             return addresses
         return [msgspec.structs.replace(address, is_off_on_purpose=True) for address in addresses]
+
+    def _has_canary(self, name: str) -> bool:
+        canary = _read_report(self._client, name).canary
+        return canary is not None and canary.waiting
 
     def _try_urls(self, service: Deployed) -> Iterator[Address]:
         routes = httplabels.routes(service.spec.labels)
@@ -263,6 +268,8 @@ class SiteCheck:
             is_unavailable = response.status == HTTPStatus.SERVICE_UNAVAILABLE
             is_off = response.is_maintenance or (is_unavailable and response.host in in_maintenance)
             address = verdict.judge_url(response, service.spec.name, was_page=response.url in self.statuses)
+            if address.redirected_by and self._has_canary(address.service):
+                is_off = True
             yield msgspec.structs.replace(address, is_off_on_purpose=is_off)
 
     def _try_ports(self, service: Deployed, http_targets: Sequence[int]) -> Iterator[Address]:
@@ -290,8 +297,9 @@ class SiteCheck:
         if not ports:
             return {}
         path = f"{service_path(service.id)}/port-responses"
+        request = PortRequest(ports=ports, is_patient=all(verdict.name_port(port) in self.statuses for port in ports))
         try:
-            responses = self._client.post(path, list[PortResponse], PortRequest(ports=ports))
+            responses = self._client.post(path, list[PortResponse], request)
         except (NotFound, NotSupported, Forbidden):  # a manager of release 0.7.0 lacks this endpoint
             return {}
         return {response.port: response for response in responses}

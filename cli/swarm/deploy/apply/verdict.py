@@ -40,6 +40,8 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     """Such as `https://shop.test/api` or `port 8080/tcp`."""
     service: str
     """The one that gets its requests."""
+    redirected_by: str = ""
+    """If it is broken only after a redirect to `service`: the one that has the URL's route."""
     works: bool
     """As `judge_url` and `judge_port`."""
     state: str = ""
@@ -61,12 +63,16 @@ def judge_url(response: UrlResponse, service: str, *, was_page: bool) -> Address
     """Any URL must respond without a 5xx. One that led to a page before the deployment must still lead to one. An API
     whose first path has always given a 404 need not."""
     works, status = 0 < response.status < HTTPStatus.INTERNAL_SERVER_ERROR, response.status
+    service, redirected_by = response.served_by or service, ""
     is_error = response.final_status >= HTTPStatus.BAD_REQUEST
     if works and was_page and (response.redirect_error or (is_error and response.final_status not in _TURNED_AWAY)):
         works, status = False, response.status if response.is_loop else response.final_status
+        if response.final_service:
+            service, redirected_by = response.final_service, service
     return Address(
         name=response.url,
-        service=response.served_by or service,
+        service=service,
+        redirected_by=redirected_by,
         works=works,
         state=describe_result(response),
         host=response.host,
@@ -166,12 +172,14 @@ def choose_returning(
     stack: Stack,
     current: Collection[str],
     removed: Collection[str],
+    redirecting: Collection[str] = (),
 ) -> set[str]:
     """Returns the services that go back to their earlier state without `--atomic`.
 
     Args:
         owners: the services that had or have the broken addresses.
         current: the services from before the deployment.
+        redirecting: those that only redirect to an owner. They may be the cause, as a dependency may.
     """
     # The old versions may call a service that has been removed or renamed, so they cannot return without it.
     if removed:
@@ -182,7 +190,7 @@ def choose_returning(
         }
         return returning | set(removed) if any(_rolls_back(suspects[name]) for name in returning) else set()
     in_file = {service.spec.name for service in stack.services}
-    related = {*owners, *with_dependencies(stack, in_file & set(owners))} & suspects.keys()
+    related = {*owners, *redirecting, *with_dependencies(stack, in_file & set(owners))} & suspects.keys()
     returning = set()
     for name in related or suspects:
         spec = suspects[name]

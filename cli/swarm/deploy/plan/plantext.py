@@ -93,7 +93,7 @@ def describe_opened_ports(before: ServiceSpec | None, after: ServiceSpec) -> Ite
         if (name, place) not in known:
             by_place.setdefault(place, []).append(name)
     for place, names in by_place.items():
-        yield f"    port {_format_names(names)} will be open on {place}, whatever ufw or firewalld says"
+        yield f"    port {_format_names(names)} will be open on {place}, whatever ufw says"
 
 
 def _list_open_ports(spec: ServiceSpec) -> Iterator[tuple[str, str]]:

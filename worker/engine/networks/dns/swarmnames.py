@@ -18,16 +18,15 @@ class OverlayNames:
         """(network id, name) to addresses by the object that has them."""
         self._backward: dict[tuple[str, str], str] = {}
         self._own: dict[tuple[str, str], tuple[set[str], list[str]]] = {}
-        """(network id, address) of a starting task to the names that lead to itself, and its addresses."""
+        """(network id, address) of a task to the names that have other addresses for it, and those addresses."""
 
     def add(self, service: OverlayService) -> None:
         for name, addresses in _iter_names(service):
             self._forward.setdefault((service.network_id, name), {})[service.id] = addresses
         for address, name in _reverse_entries(service):
             self._backward[service.network_id, address] = name
-        for task in _starting_tasks(service):
-            names = {name.lower() for name in (service.name, *service.aliases)}
-            self._own[service.network_id, task.address] = names, addresses_of(task)
+        for address, entry in _list_own_entries(service).items():
+            self._own[service.network_id, address] = entry
 
     def remove(self, service: OverlayService) -> None:
         for name, _ in _iter_names(service):
@@ -37,8 +36,8 @@ class OverlayNames:
                 self._forward.pop((service.network_id, name), None)
         for address, _ in _reverse_entries(service):
             self._backward.pop((service.network_id, address), None)
-        for task in _starting_tasks(service):
-            self._own.pop((service.network_id, task.address), None)
+        for address in _list_own_entries(service):
+            self._own.pop((service.network_id, address), None)
 
     def lookup(self, network_id: str, name: str, asking: str = "") -> list[str] | None:
         """Addresses of a name; [] if none of its tasks runs now; None for an unknown name. `asking`: the address of
@@ -50,6 +49,21 @@ class OverlayNames:
 
     def reverse_lookup(self, network_id: str, address: str) -> str | None:
         return self._backward.get((network_id, address))
+
+
+def _list_own_entries(service: OverlayService) -> dict[str, tuple[set[str], list[str]]]:
+    """By a task's address. Members of a cluster may count each other in `tasks.NAME` before they listen, so they also
+    find those that get no traffic until then."""
+    names = {name.lower() for name in (service.name, *service.aliases)}
+    entries = {}
+    if service.name and any(task.awaits_listener for task in service.tasks):
+        members = [task for task in service.tasks if task.serving or task.awaits_listener]
+        addresses = [address for task in members for address in addresses_of(task)]
+        listings = {f"tasks.{name}" for name in names}
+        if not service.vip:
+            listings |= names
+        entries = {task.address: (listings, addresses) for task in members}
+    return entries | {task.address: (names, addresses_of(task)) for task in _starting_tasks(service)}
 
 
 def _starting_tasks(service: OverlayService) -> list[OverlayTask]:
