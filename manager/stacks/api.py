@@ -123,6 +123,8 @@ class StackApi:
         await self._leader.read_barrier()
         view, stack_history = self._store.view(), StackHistory()
         stack_history.has_values = view.get(StackValues, stack) is not None
+        if not stack_history.has_values and not history.services_of(view, stack):
+            stack_history.others_with_values = sorted(record.id for record in view.all(StackValues))
         if specs:
             stack_history.present, stack_history.promoted = (
                 history.present_specs(view, stack),

@@ -243,7 +243,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Worked=mask_options,
     ),
     "stacks.StackHistory": Fields(
-        "Lock Revisions Present Promoted BeforeInterruption HasValues",
+        "Lock Revisions Present Promoted BeforeInterruption HasValues OthersWithValues",
         Warnings=hide_entries,
         Variables=hide_all,
         Builds=hide_entries,

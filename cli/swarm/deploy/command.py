@@ -22,7 +22,7 @@ from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks import usedports
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET
 from cli.swarm.deploy.deployment import Deployment
-from cli.swarm.deploy.lock import hold_lock, stack_path
+from cli.swarm.deploy.lock import history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.options import add_arguments, manager_info
 from cli.swarm.deploy.phases import FilePhases
@@ -110,8 +110,7 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
             project, config = reader.project, reader.config
         elif config is None:
             config = project.load_config(args.services)
-        if not history.has_values:
-            _mention_stacks_of_commit(client, project, name)
+        _mention_stacks_of_commit(client, project, name, history)
         project.show_warnings()
         deployment = Deployment(client, name, lock, args)
         phases = FilePhases(client, info, project, config, deployment.planner, args, reader)
@@ -131,21 +130,22 @@ def _load_local(client: Client, project: Project, args: argparse.Namespace) -> t
     except InvalidArgument:
         name = args.name or project.declared_name()
         if not name or not stores_values(client, name):
-            _mention_stacks_of_commit(client, project, name)
+            if name:
+                with contextlib.suppress(ShoalError):  # the project's error matters more
+                    _mention_stacks_of_commit(client, project, name, history_of(client, name))
             raise
         return name, None
     return args.name or config["name"], config
 
 
-def _mention_stacks_of_commit(client: Client, project: Project, name: str) -> None:
+def _mention_stacks_of_commit(client: Client, project: Project, name: str, own: StackHistory) -> None:
     """A clone in a directory of another name would deploy a second stack, without the stored values."""
-    if not name or services_of(client, name) or not (commit := git.describe(project.directory).rstrip("+")):
+    if not own.others_with_values or not (commit := git.describe(project.directory).rstrip("+")):
         return
-    services = client.get("/services", list[ServiceView], filters={"label": [STACK_LABEL]})
-    for other in sorted({view.spec["Labels"][STACK_LABEL] for view in services}):
-        with contextlib.suppress(ShoalError):  # such as for a stack that this client may not read
+    for other in own.others_with_values:
+        with contextlib.suppress(ShoalError):  # a hint must not fail the deployment
             history = client.get(f"{stack_path(other)}/revisions", StackHistory)
-            if history.has_values and any(revision.commit.rstrip("+") == commit for revision in history.revisions):
+            if any(revision.commit.rstrip("+") == commit for revision in history.revisions):
                 output.warn(
                     f"{name} is a new stack, but {other} has run this commit, and stores its values. If you mean that "
                     f"stack, run {output.program} deploy {other}"

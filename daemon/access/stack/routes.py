@@ -93,6 +93,14 @@ async def _own_stack(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
+async def _own_history(call: Call) -> web.StreamResponse:
+    """The client goes on to read the stacks that it names, and each denial would be an entry in the audit log."""
+    call.owner.require_stack(call.request.match_info["name"])
+    history, _ = await fetch_full_and_masked(call)
+    history["OthersWithValues"] = list(filter(call.owner.scope.covers, history["OthersWithValues"]))
+    return reply(call.request, history)
+
+
 def _own_service_id(call: Call, ref: str) -> str:
     service = find_service(call.owner.view, ref)
     call.owner.require_stack(stack_of(service.spec.labels))
@@ -298,7 +306,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /containers/task/{id}/{what:resize}": tasks.resize,
     "POST /containers/task/{id}/connect": tasks.connect,
     "GET /swarm/stacks/{name}/compose-containers": _own_stack,
-    "GET /swarm/stacks/{name}/revisions": _own_stack,
+    "GET /swarm/stacks/{name}/revisions": _own_history,
     "GET /swarm/stacks/{name}/value-names": _own_stack,
     "GET /swarm/stacks/{name}/values": _own_stack,
     "GET /swarm/volumes/locations": _own_stack,

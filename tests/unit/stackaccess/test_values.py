@@ -68,3 +68,14 @@ async def test_a_certificate_moves_only_its_own_files(tmp_path):
         await world.ok(world.admin, "POST", PATH, {"Token": "t", "Move": {"Old": "new", "New": "last"}})
         moved = (await world.ok(world.admin, "GET", PATH))["Values"][-1]
         assert (moved["File"], moved["Certificate"]) == ("last", "ci"), "a move confirms nothing"
+
+
+async def test_a_new_stack_learns_only_of_stacks_that_its_client_may_read(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.ok(world.admin, "POST", "/swarm/stacks/blog/lock", {"Token": "a", "Holder": "ann"})
+        await world.ok(world.admin, "POST", "/swarm/stacks/blog/values", body("a"))
+        for service in await world.ok(world.admin, "GET", "/services"):
+            if service["Spec"]["Labels"].get("com.docker.stack.namespace") == "shop":
+                await world.ok(world.admin, "DELETE", f"/services/{service['ID']}")
+        for client, others in (world.admin, ["blog"]), (world.ci, []):
+            assert (await world.ok(client, "GET", "/swarm/stacks/shop/revisions"))["OthersWithValues"] == others
