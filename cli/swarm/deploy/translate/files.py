@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.rules import secretenv
-from api.rules.references import KEYED, compute_fingerprint
+from api.rules.references import KEYED, compute_fingerprint, files_of
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
 from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Versioning, Workstation
@@ -55,10 +55,18 @@ class Files:
     def name_of_path(self, kind: Kind, path: str, copy: Copy) -> str:
         """The name of a secret or config with the content of a project's file or directory."""
         if (kind, path) not in self.used:
-            name = f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
-            spec = DependencySpec(name=name, data=copy.data)
+            spec = DependencySpec(name=self._name_without_version(path), data=copy.data)
             self.used[kind, path] = make_version(self._stack, self._workstation.versioning, kind, spec, copy.version)
         return self.used[kind, path].spec.name
+
+    def has_live_copy(self, path: str) -> bool:
+        """Whether a present service has any version of the object that `name_of_path` names."""
+        prefix = _with_version(self._name_without_version(path), b"")
+        names = (name for spec in self._workstation.paths.present.values() for _, name in files_of(spec))
+        return any(name[:-VERSION_DIGITS] == prefix for name in names)
+
+    def _name_without_version(self, path: str) -> str:
+        return f"{self._stack}_{re.sub(r'[^a-zA-Z0-9_.-]', '-', path.rpartition('/')[2])}"
 
     def name_of_key(self, kind: Kind, key: str) -> str:
         """The name of a secret or config that the file declares."""

@@ -174,7 +174,9 @@ class Mounts:
 
     def _stays_copy(self, source: str) -> bool:
         workstation = self._workstation
-        return not workstation.is_manager and workstation.paths.name_of(source) in workstation.writable_copies
+        is_recorded = workstation.paths.name_of(source) in workstation.writable_copies
+        # The record may be outdated, or from a stack's certificate, and the path may have data by now.
+        return not workstation.is_manager and is_recorded and self._files.has_live_copy(source)
 
     def _may_copy(self, mount: Mount) -> bool:
         """A copy would not show what another service writes there, and has no room for further mount points."""

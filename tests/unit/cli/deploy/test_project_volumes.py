@@ -231,3 +231,4 @@ def test_only_a_writable_path_that_was_copied_stays_a_copy():
     first = Deployment(services, FILLED, copies_writable=True)
     assert Deployment(services, FILLED, after=first, writable_copies=["data"]).specs == first.specs
     assert Deployment(services, FILLED, after=first, writable_copies=["other"]).refusals
+    assert Deployment(services, FILLED, writable_copies=["data"]).refusals, "no service has that copy"
