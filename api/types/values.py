@@ -114,10 +114,6 @@ class CopyUse(Spec, frozen=True, kw_only=True):
     target: str
     name: str
     """Of the secret or config."""
-    version: bytes = b""
-    """A digest of a directory."""
-    portable_version: bytes = b""
-    """The same, without the owners and modes that git does not keep."""
     untracked: dict[str, str] = {}
     """The files that git did not track: by the path in the copy, the path in the project, if they have one."""
     certificate: str = ""
@@ -129,8 +125,9 @@ class ServiceUses(Spec, frozen=True, kw_only=True):
     deferred: list[str] = []
     """The variables and files whose change reaches the service only with a deployment."""
     copies: list[CopyUse] = []
-    unstored: list[str] = []
-    """The private env files and secret files that the service names, and that the swarm does not store."""
+    unstored: list[str] | None = None
+    """The private env files and secret files that the service names, and that the swarm does not store.
+    None: a client of release 0.7.0 has read the project."""
 
     @property
     def read_files(self) -> set[str]:
@@ -197,6 +194,17 @@ class ValuesBody(Api, kw_only=True):
         return self.move is not None or bool(self.removed_files) or any(value.overrides for value in self.values)
 
 
+class DirectoryView(Api, kw_only=True):
+    """Of the archive of a copied directory."""
+
+    version: bytes = b""
+    """A digest of everything but the times."""
+    portable_version: bytes = b""
+    """The same, without the owners and modes that git does not keep."""
+    files: list[str] = []
+    """Their paths in it, up to a bound."""
+
+
 class ValuesView(Api, kw_only=True):
     layout: Layout = Layout()
     env_files: list[str] = []
@@ -206,3 +214,5 @@ class ValuesView(Api, kw_only=True):
     """By service, for the present services or for the requested revision. A listing has none."""
     certificate: str = ""
     """That of the client that has asked."""
+    directories: dict[str, DirectoryView] = {}
+    """By the name of its secret, each copied directory of the present services."""

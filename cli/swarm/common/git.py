@@ -55,6 +55,13 @@ def find_tracked(directory: Path, paths: Collection[str]) -> set[str] | None:
     return tracked & set(paths) if tracked else None
 
 
+def find_ignored(directory: Path, paths: Collection[str]) -> set[str]:
+    """Returns those of the paths, relative to `directory`, that git ignores. They need not exist."""
+    if not paths:
+        return set()
+    return set((_run(directory, "-c", "core.quotePath=false", "check-ignore", "--", *paths) or "").splitlines())
+
+
 def differs_from_commit(path: Path) -> bool:
     """Whether a fresh clone would get other bytes, apart from line ends. `git diff` cannot tell, because it obeys
     filters and `--skip-worktree`. Raises OSError."""

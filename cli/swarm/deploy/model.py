@@ -43,8 +43,6 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     gid: int = 0
     version: bytes = b""
     """Stands for the data, if different data can have the same meaning."""
-    portable_version: bytes = b""
-    """The same, without the owners and modes that git does not keep."""
     files: tuple[str, ...] = (".",)
     """Relative to the copied path."""
     is_private: bool = False

@@ -117,7 +117,7 @@ class _Import:
         checkout = self._open_checkout()
         output.warn(git.describe_refusal(checkout.root))
         if not self._named:
-            renames.refuse_replacements(checkout, renames.find_replacements(checkout))
+            renames.refuse_replacements(checkout, renames.find_replacements(checkout), is_import=True)
         for file, path in self._choice.variable_paths.items():
             self._add_env_file(checkout, path, file, local.read_env_file)
         checkout = self._open_checkout()

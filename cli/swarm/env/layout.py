@@ -19,7 +19,8 @@ from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.values.checkout import relative_path
 from cli.swarm.deploy.values.root import find_root, list_recorded_files
 from cli.swarm.deploy.values.stored import Stored
-from cli.swarm.env.overrides import count_settings
+from cli.swarm.deploy.values.trust import has_privileges
+from cli.swarm.env.overrides import count_settings, find_unmatched
 
 Translate = Callable[[Sequence[str]], list[ServiceSpec]]
 """Returns the specs that these Compose files give with the local values."""
@@ -88,10 +89,13 @@ def _prefer_live_files(found: list[str], root: Path, history: StackHistory, tran
         return found
     if is_complete:
         # A stack's certificate may have written the revision, so the running services have to agree with it.
-        as_recorded, as_found = count_settings(translate(found), translate(files), history.present)
-        if not as_found:
+        own, recorded = translate(found), translate(files)
+        as_recorded, as_found = count_settings(own, recorded, history.present)
+        # A running setting that is like neither proves nothing, so it must not bring a privilege.
+        unmatched = find_unmatched(own, recorded, history.present)
+        if not as_found and not any(spec.name in unmatched and has_privileges(spec) for spec in recorded):
             return files
-        if not as_recorded:
+        if as_found and not as_recorded:
             return found
     elif len(files) == 1:  # it was renamed, and no further file can be lost
         return found

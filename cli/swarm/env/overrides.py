@@ -28,6 +28,15 @@ def count_settings(
     return with_override, sum(running.get(path) == plain.get(path) for path in changed)
 
 
+def find_unmatched(
+    without: Iterable[ServiceSpec], merged: Iterable[ServiceSpec], live: Iterable[ServiceSpec]
+) -> set[str]:
+    """Returns the services that do not run with all the settings that the override changes."""
+    plain, overridden, running = (_flatten_stack(specs) for specs in (without, merged, live))
+    paths = plain.keys() | overridden.keys()
+    return {path[0] for path in paths if overridden.get(path) not in (plain.get(path), running.get(path))}
+
+
 def _flatten_stack(specs: Iterable[ServiceSpec]) -> dict[tuple[str, ...], object]:
     settings: dict[tuple[str, ...], object] = {}
     for spec in specs:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from msgspec.structs import replace
 
 from api.errors import NotFound
+from api.rules.directories import describe_archive
 from api.rules.values import check_layout, check_path, check_value
+from api.types.labels import STACK_LABEL
 from api.types.levels import STORED_FILES_LEVEL, Need
-from api.types.values import StackValues, ValuesBody, ValuesView
+from api.types.swarm import DIRECTORY
+from api.types.values import DirectoryView, StackValues, ValuesBody, ValuesView
 from manager import operations as ops
 from manager.controlapi.control import Leader
 from manager.controlapi.featurelevel import check_level
@@ -66,7 +71,10 @@ class ValuesApi:
             raise NotFound(f"{stack} has no revision {revision}")
         else:
             found = uses.of_present(record, revisions, history.present_specs(view, stack))
-        return ValuesView(layout=record.layout, env_files=record.env_files, values=record.values, uses=found)
+        directories = {} if revision else await _describe_directories(view, stack)
+        return ValuesView(
+            layout=record.layout, env_files=record.env_files, values=record.values, uses=found, directories=directories
+        )
 
     async def _read_record(self, stack: str) -> tuple[View, StackValues]:
         await self._leader.read_barrier()
@@ -75,3 +83,21 @@ class ValuesApi:
         if record is None:
             raise NotFound(f"the stack {stack} stores no values: run shoal env import first")
         return view, record
+
+
+async def _describe_directories(view: View, stack: str) -> dict[str, DirectoryView]:
+    """No client can read a secret back, and another client's record of one may be missing or false."""
+    names = {
+        secret.secret_name
+        for spec in history.present_specs(view, stack)
+        for secret in spec.task_template.container_spec.secrets
+        if secret.file is not None and secret.file.mode == DIRECTORY
+    }
+    specs = [stored.spec for stored in view.list_dependencies("secret") if stored.spec.name in names]
+    directories = {}
+    for spec in specs:
+        # With a digest, a certificate could test guesses of another stack's secret.
+        if spec.labels.get(STACK_LABEL) == stack and (directory := describe_archive(spec.data)) is not None:
+            directories[spec.name] = directory
+        await asyncio.sleep(0)  # each may have megabytes
+    return directories

@@ -201,15 +201,43 @@ def test_a_writable_path_needs_the_flag_once_and_an_empty_directory_is_a_volume_
     assert "b.conf is on this machine" in ann.deploy(REMOTE, status=1)
 
 
+@pytest.fixture(scope="module")
+def old_client(tmp_path_factory):
+    """The prefix with which a clone runs release 0.7.0."""
+    unpack(V0_7_0, release := tmp_path_factory.mktemp("release"))
+    return ["env", f"PYTHONPATH={release}", sys.executable, "-P", "-c", f"import sys; del sys.argv[1]; {START}"]
+
+
+def test_the_copies_of_release_0_7_0_are_compared_and_its_client_ignores_no_stored_file(ann, old_client):
+    files = compose("secrets: [a, b], volumes: ['./conf:/conf:ro']", "secrets: {a: {file: a}, b: {file: conf/b}}")
+    ann.commit(files | {"a": "ciphertext", "conf/.gitignore": "auth.conf"})
+    ann.write({"conf/auth.conf": "deny", "conf/b": "revoked"})
+    bob = ann.clone("bob")
+    ann.prefix = old_client
+    ann.env("import")
+    ann.deploy()
+    output = follow(bob, ".", "deploy", "--dry-run")
+    assert "loses auth.conf, which git does not track" in output
+    assert "loses b" in output
+    bob.write({"conf/auth.conf": "deny", "conf/b": "revoked"})
+    change_what_git_does_not_keep(bob)
+    assert "nothing would change" in follow(bob, ".", "deploy", "shop", "--dry-run")
+
+    bob.write({"a": "real"})
+    follow(bob, ".", "env", "import", "--stack=shop", "a")
+    assert "Use shoal 0.8.0" in ann.deploy(status=1)
+    ann.env("set", "conf/b=rotated")
+    assert "gets conf/b from this machine" in follow(ann, ".", "deploy")
+    assert "does not get the stored a" in follow(ann, ".", "rollback", "shop", "1", "--dry-run")
+
+
 @pytest.mark.parametrize("is_imported", [False, True])
-def test_a_stack_of_release_0_7_0_deploys_without_a_change(ann, tmp_path, is_imported):
-    (release := tmp_path / "release").mkdir()
-    unpack(V0_7_0, release)
+def test_a_stack_of_release_0_7_0_deploys_without_a_change(ann, old_client, is_imported):
     mounts = "volumes: ['./conf:/conf:ro', './a.conf:/a.conf', './kept:/kept', './data:/data']"
     files = compose(f"user: '991', env_file: web.env, secrets: [key], {mounts}", "secrets: {key: {file: conf/key}}")
     ann.commit(files | {"conf/a/b": "1", "conf/a.b": "2", "a.conf": "a", "kept/.gitkeep": ""})
     ann.write({"web.env": "KEY=one\n", "conf/key": "key", "conf/auth.conf": "deny"})
-    ann.prefix = ["env", f"PYTHONPATH={release}", sys.executable, "-P", "-c", f"import sys; del sys.argv[1]; {START}"]
+    ann.prefix = old_client
     if is_imported:
         ann.env("import")
     ann.deploy(REMOTE, "--copy-project-mounts")

@@ -164,3 +164,13 @@ async def test_a_move_replaces_nothing_and_a_file_goes_only_without_values(swarm
         await write(swarm, move=Move(old="a.env", new="b.env"))
     await write(swarm, move=Move(old=".env", new="a.env"))
     assert await versions(swarm) == [("KEY", b"other"), ("KEY", None), ("KEY", b"one")]
+
+
+async def test_a_client_that_would_ignore_a_stored_file_cannot_deploy(swarm):
+    await write(swarm, Value(file="key", data=b"real", overrides=True))
+    with pytest.raises(Conflict, match="take that file from its checkout"):
+        await deploy(swarm, 1, uses_of("KEY"))
+    await deploy(swarm, 1, {"shop_web": ServiceUses(unstored=[])})
+    await deploy(swarm, 2, {})
+    await write(swarm, Value(file="key"))
+    await deploy(swarm, 3, uses_of("KEY"))

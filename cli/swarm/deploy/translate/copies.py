@@ -42,28 +42,19 @@ def copy_of(path: str, stored: Mapping[str, bytes] | None = None) -> Copy | None
         return None
 
 
-def portable_access(mode: int, *, is_directory: bool = False) -> int | None:
-    """Returns what git keeps of a mode. None unless everyone may read the file, because its owner matters then."""
-    needed = 0o555 if is_directory else 0o444
-    return mode & 0o100 if mode & needed == needed else None
-
-
 def _archive_directory(directory: str, stored: Mapping[str, bytes]) -> Copy | None:
     """Web servers make ETags from modification times, so the archive has them. They are not part of its version,
     because each checkout has other ones."""
     members = _read_members(directory, stored) if os.path.lexists(directory) else {}
     if members is None or not _add_stored(members, stored):
         return None
-    plain, version, portable_version = io.BytesIO(), hashlib.sha256(), hashlib.sha256()
+    plain, version = io.BytesIO(), hashlib.sha256()
     with tarfile.open(fileobj=plain, mode="w", format=tarfile.GNU_FORMAT) as tar:
         for path in sorted(members, key=lambda path: path.parts):
             member, data = members[path]
             member.size = len(data)
             facts = member.name, member.type, member.linkname, member.mode, member.uid, member.gid, member.size
             version.update(ascii(facts).encode() + data)
-            access = portable_access(member.mode, is_directory=member.isdir())
-            portable = facts if access is None else (member.name, member.type, member.linkname, access, member.size)
-            portable_version.update(ascii(portable).encode() + data)
             tar.addfile(member, io.BytesIO(data))
     packed = gzip.compress(plain.getvalue(), mtime=0)
     if len(members) == 1 or plain.tell() > DIRECTORY_BYTES_MAX or len(packed) >= SECRET_BYTES:
@@ -72,7 +63,6 @@ def _archive_directory(directory: str, stored: Mapping[str, bytes]) -> Copy | No
         data=packed,
         mode=DIRECTORY,
         version=version.digest(),
-        portable_version=portable_version.digest(),
         files=tuple(sorted(str(path) for path, (member, _) in members.items() if not member.isdir())),
     )
 

@@ -1,6 +1,7 @@
 """Compares the copies of a project's paths with the live ones, so that no clone changes one in silence.
 
-No client can read a copied directory back, because it is a secret. So each deployment records what it has copied.
+No client can read a copied directory back, because it is a secret. So the managers describe its content,
+and each deployment records which of its files git did not track.
 """
 
 from __future__ import annotations
@@ -12,15 +13,14 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from api.rules.directories import describe_archive, portable_access
 from api.rules.references import files_of
 from api.rules.specparts import with_container
 from api.types.secret import DependencySpec
 from api.types.swarm import DIRECTORY, ConfigReference, SecretReference, ServiceSpec
-from api.types.values import CopyUse, ServiceUses
+from api.types.values import CopyUse, DirectoryView, ServiceUses
 from cli.swarm.common import git
 from cli.swarm.deploy.model import Copy, File, Stack, StackService, Workstation
-from cli.swarm.deploy.translate.copies import portable_access
-from cli.swarm.deploy.values import trust
 from cli.swarm.deploy.values.checkout import Checkout
 from cli.swarm.deploy.values.renames import Replacement
 from cli.swarm.deploy.values.stored import Stored
@@ -55,8 +55,6 @@ def describe_copies(checkout: Checkout, spec: ServiceSpec, copies: Mapping[str, 
             CopyUse(
                 target=target,
                 name=_name_at(spec, target),
-                version=copy.version,
-                portable_version=copy.portable_version,
                 untracked={file: untracked[file] for file in files[:UNTRACKED_MAX]},
             )
         )
@@ -102,7 +100,11 @@ class LiveCopies:
         self._live = live
         recorded = checkout.stored.uses.get(live.name, ServiceUses()).copies
         # A record may be from an import in another clone, or from before a `docker service update`.
-        self._records = {record.target: record for record in recorded if record.name == _name_at(live, record.target)}
+        self._records = {
+            record.target: _with_safe_paths(record)
+            for record in recorded
+            if record.name == _name_at(live, record.target)
+        }
         self.notes: list[str] = []
         self.lost_files: list[str] = []
         """The paths in the container that have no successor."""
@@ -117,48 +119,68 @@ class LiveCopies:
                 if checkout.stored.overrides(old) and not is_stored and not git.find_tracked(new.parent, [new.name]):
                     yield Replacement(old, new)
 
-    def note_private_files(self, wanted: CopyUse, copy: Copy) -> None:
-        record = self._records.get(wanted.target)
-        if record is not None and record.name == wanted.name:
-            return
-        subject, stored = f"{self._live.name} ({wanted.target})", self._checkout.stored
+    def note_local_files(self, wanted: CopyUse) -> None:
+        stored = self._checkout.stored
         local = [name or file for file, name in wanted.untracked.items() if not is_from_swarm(stored, file, name)]
-        if local and wanted.name != _name_at(self._live, wanted.target):
-            self.notes.append(f"{subject}: gets {format_names(local)} from this machine, and not from git or the swarm")
-        if record is None or copy.mode != DIRECTORY:
+        if wanted.name == _name_at(self._live, wanted.target):
+            # An unchanged copy matters only if it has missed the change of a stored value.
+            changed = {file for file, name in stored.latest if len(stored.versions_of((file, name))) > 1}
+            local = [name for name in local if name in changed]
+        if local:
+            self._note(wanted.target, f"gets {format_names(local)} from this machine, and not from git or the swarm")
+
+    def note_lost_files(self, wanted: CopyUse, source: Path, copy: Copy) -> None:
+        if copy.mode != DIRECTORY or wanted.name == _name_at(self._live, wanted.target):
             return
-        if lost := sorted(record.untracked.keys() - set(copy.files)):
-            self.notes.append(
-                f"{subject}: loses {format_names(lost)}, which git does not track. To keep such a file, run "
-                "shoal env import FILE in a clone that has it"
+        record = self._records.get(wanted.target)
+        untracked = set() if record is None else set(record.untracked)
+        live_files = {*self._directory_at(wanted.target).files, *untracked}
+        missing = live_files - set(copy.files)
+        lost = sorted(missing & (untracked | git.find_ignored(source, missing)))
+        if lost:
+            self._note(
+                wanted.target,
+                f"loses {format_names(lost)}, which git does not track. To keep such a file, run "
+                "shoal env import FILE in a clone that has it",
             )
+        # Only a trusted record shows that git has tracked the others.
+        is_trusted = record is not None and not self._checkout.stored.is_foreign(record.certificate)
+        if not is_trusted and (others := sorted(missing.difference(lost))):
+            self._note(wanted.target, f"loses {format_names(others)}")
         # A build gives its output new names, such as `index-4f2a.js`.
-        added_kinds = {Path(file).suffix for file in wanted.untracked if file not in record.untracked} - {""}
+        added_kinds = {Path(file).suffix for file in wanted.untracked if file not in live_files} - {""}
         self.lost_files += [
             posixpath.join(wanted.target, file) for file in lost if Path(file).suffix not in added_kinds
         ]
 
-    def keep_equal(self, service: StackService, wanted: list[CopyUse]) -> list[CopyUse]:
+    def _note(self, target: str, text: str) -> None:
+        self.notes.append(f"{self._live.name} ({target}): {text}")
+
+    def _directory_at(self, target: str) -> DirectoryView:
+        return self._checkout.stored.view.directories.get(_name_at(self._live, target), DirectoryView())
+
+    def keep_equal(
+        self, service: StackService, wanted: list[CopyUse], copies: Mapping[str, tuple[Path, Copy]]
+    ) -> list[CopyUse]:
         """Gives the service each live copy that differs only in what git does not keep. Returns its records."""
         if service.force:
             return wanted
-        records = {record.target: self._choose_directory(record) for record in wanted}
+        records = {record.target: self._choose_directory(record, copies[record.target][1]) for record in wanted}
         container = service.spec.task_template.container_spec
         secrets = [_with_recorded_name(secret, records) for secret in container.secrets]
         configs = [self._choose_file(config, service) for config in container.configs]
         service.spec = with_container(service.spec, replace(container, secrets=secrets, configs=configs))
         return list(records.values())
 
-    def _choose_directory(self, wanted: CopyUse) -> CopyUse:
-        record = self._records.get(wanted.target)
-        if record is None or not wanted.version or record.portable_version != wanted.portable_version:
+    def _choose_directory(self, wanted: CopyUse, copy: Copy) -> CopyUse:
+        name, live = _name_at(self._live, wanted.target), self._directory_at(wanted.target)
+        has_same_source = name.rpartition("-")[0] == wanted.name.rpartition("-")[0]
+        own = describe_archive(copy.data) if copy.mode == DIRECTORY and has_same_source else None
+        if own is None or own.portable_version != live.portable_version:
             return wanted
-        # With a false record, a certificate could hold back an update that it may not make or undo itself.
-        if record.certificate and self._checkout.stored.is_admin and trust.has_privileges(self._live):
-            return wanted
-        if record.version != wanted.version:
-            self.notes.append(f"{self._live.name} ({wanted.target}): {KEPT}")
-        return replace(wanted, name=record.name, version=record.version)
+        if own.version != live.version:
+            self._note(wanted.target, KEPT)
+        return replace(wanted, name=name)
 
     def _choose_file(self, wanted: ConfigReference, service: StackService) -> ConfigReference:
         """A file that everyone may read is a config, whose name stands for its content."""
@@ -170,9 +192,19 @@ class LiveCopies:
                 continue
             access = portable_access(file.mode)
             if live.file != file and access is not None and access == portable_access(live.file.mode):
-                self.notes.append(f"{self._live.name} ({file.name}): {KEPT}")
+                self._note(file.name, KEPT)
                 return replace(wanted, file=live.file)
         return wanted
+
+
+def _with_safe_paths(record: CopyUse) -> CopyUse:
+    """A stack's certificate may have written them, and git runs in their directories."""
+    safe = {
+        file: name
+        for file, name in record.untracked.items()
+        if file.isprintable() and not posixpath.isabs(file) and ".." not in file.split("/")
+    }
+    return replace(record, untracked=safe)
 
 
 def _with_recorded_name(secret: SecretReference, records: Mapping[str, CopyUse]) -> SecretReference:

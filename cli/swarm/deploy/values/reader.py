@@ -179,9 +179,10 @@ class Reader:
             live = copies.LiveCopies(self.checkout, present.get(name, ServiceSpec(name=name)))
             copied = copies.list_copies(entries[name], service, workstation)
             renames.refuse_replacements(self.checkout, live.find_replacements(copied))
-            uses[name] = replace(uses[name], copies=live.keep_equal(service, uses[name].copies))
+            uses[name] = replace(uses[name], copies=live.keep_equal(service, uses[name].copies, copied))
             for record in uses[name].copies:
-                live.note_private_files(record, copied[record.target][1])
+                live.note_local_files(record)
+                live.note_lost_files(record, *copied[record.target])
             self._note_uncopied(service)
             self.notes += live.notes
             self.lost_files += live.lost_files

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from api.errors import InvalidArgument
 from api.types.values import ServiceUses
+from cli import output
 from cli.swarm.common import envfiles, git
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.values.checkout import Checkout
@@ -24,6 +25,8 @@ class Replacement(NamedTuple):
     old: str
     """The stored file."""
     new: Path
+    is_certain: bool = True
+    """False: the service may have named the new file all along, and only drop the old one."""
 
 
 def list_unstored(checkout: Checkout, key: str) -> list[str]:
@@ -59,8 +62,16 @@ def _find_in_running(
     if dropped:
         # An optional file that the service has always done without takes no file's place.
         unstored = _find_unstored(checkout, paths)
-        added = [path for path in unstored if os.path.relpath(path, checkout.root) not in uses.unstored]
-        yield from _pair(checkout, dropped, added)
+        added = [path for path in unstored if os.path.relpath(path, checkout.root) not in (uses.unstored or ())]
+        for pair in _pair(checkout, dropped, added):
+            yield pair._replace(is_certain=uses.unstored is not None or _must_be_new(checkout, pair))
+
+
+def _must_be_new(checkout: Checkout, pair: Replacement) -> bool:
+    """Release 0.7.0 has not recorded the unstored files, but it has deployed no service without a required one."""
+    if checkout.name_of(pair.new) is None:
+        return pair.new.name == Path(pair.old).name
+    return checkout.sources.is_required(pair.new)
 
 
 def _find_in_new(checkout: Checkout, files: set[str], paths: Sequence[Path]) -> Iterator[Replacement]:
@@ -86,9 +97,13 @@ def _find_unstored(checkout: Checkout, paths: Sequence[Path]) -> list[Path]:
 def _pair(checkout: Checkout, dropped: Collection[str], added: Sequence[Path]) -> Iterator[Replacement]:
     """The most similar files first. That only chooses the advice."""
 
-    def similarity(pair: Replacement) -> tuple[int, float]:
+    def similarity(pair: Replacement) -> tuple[int, bool, float]:
         shared = envfiles.read_names(pair.new) & checkout.stored.variables_of(pair.old).keys()
-        return len(shared), SequenceMatcher(None, Path(pair.old).name, pair.new.name).ratio()
+        return (
+            len(shared),
+            checkout.sources.is_required(pair.new),
+            SequenceMatcher(None, Path(pair.old).name, pair.new.name).ratio(),
+        )
 
     pairs = [Replacement(old, new) for old in sorted(dropped) for new in added]
     while pairs:
@@ -97,9 +112,16 @@ def _pair(checkout: Checkout, dropped: Collection[str], added: Sequence[Path]) -
         pairs = [pair for pair in pairs if pair.old != best.old and pair.new != best.new]
 
 
-def refuse_replacements(checkout: Checkout, replacements: Iterable[Replacement]) -> None:
-    """Raises InvalidArgument if there are any."""
-    found = list(dict.fromkeys(replacements))
+def refuse_replacements(checkout: Checkout, replacements: Iterable[Replacement], *, is_import: bool = False) -> None:
+    """Raises InvalidArgument if any is certain, or if an import would store its local file. Warns about the others."""
+    found = []
+    for old, new, is_certain in dict.fromkeys(replacements):
+        name = checkout.name_of(new)
+        if is_certain or (is_import and name and new.exists()):
+            found.append((old, new))
+        elif name:
+            move = format_command("mv", checkout.stack, old, name)
+            output.warn(f"a service loses the stored {old}. If it was renamed to {name}, keep its values: {move}")
     if not found:
         return
     lines = ["nothing was changed, because the project names private files in place of stored ones:"]

@@ -78,6 +78,11 @@ def _describe_dropped(earlier: Stored, present: Stored) -> list[str]:
         for file in sorted(earlier.uses[service].read_files - present.uses[service].read_files):
             state = "which is no longer stored" if present.content_of(file) is None else "whose values may be outdated"
             notes.append(f"{service}: returns to {file}, {state}")
+        # Before its import, a tracked file was read from the checkout, which leaves no use.
+        for file in sorted(
+            filter(present.overrides, present.uses[service].read_files - earlier.uses[service].read_files)
+        ):
+            notes.append(f"{service}: does not get the stored {file}, but what that revision had in its place")
     return notes
 
 

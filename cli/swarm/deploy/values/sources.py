@@ -36,6 +36,8 @@ class Sources(msgspec.Struct, kw_only=True):
     """Each `env_file` of a service, with its `format`."""
     include_files: list[Path] = []
     """The env files that have the variables for an included file."""
+    required_files: set[Path] = set()
+    """The env files that a service names without `required: false`."""
     is_complete: bool = True
     """False if an included file is not on this machine."""
     services: dict[str, ServiceSources] = {}
@@ -50,6 +52,11 @@ class Sources(msgspec.Struct, kw_only=True):
         own = {secret for service in self._with_extended(key) for secret in service.secrets}
         mounted = {secret for service in self.services.values() for secret in service.secrets}
         return [path for secret, path in self.secret_files.items() if secret in own or secret not in mounted]
+
+    def is_required(self, path: Path) -> bool:
+        """Whether a service cannot do without this env file or secret file."""
+        mounted = {self.secret_files.get(secret) for service in self.services.values() for secret in service.secrets}
+        return path in self.required_files or path in mounted
 
     def _with_extended(self, key: str) -> list[ServiceSources]:
         found: dict[str, ServiceSources] = {}
@@ -116,6 +123,8 @@ class _Walker:
             if path := self._resolve(settings.get("path"), directory):
                 self.sources.service_files[path] = str(settings.get("format") or "")
                 own.env_files.append(path)
+                if str(settings.get("required", True)).lower() == "true":
+                    self.sources.required_files.add(path)
         if extended := merged(service.get("extends")).get("file"):
             file = self._resolve(extended, directory)
             self.visit(file, file.parent if file is not None else directory, is_extended=True)

@@ -45,6 +45,22 @@ def find_uses(
     checkout: Checkout, project: StoredProject, config: Mapping[str, Any], stack: Stack, workstation: Workstation
 ) -> dict[str, ServiceUses]:
     """Returns them for the services of `stack`, which is the translation of `config`, with no image pinned yet."""
+    found = _find_values(checkout, project, config, stack, workstation)
+    keys = {service_name(stack.name, key): key for key in config["services"]}
+    for service in stack.services:
+        name = service.spec.name
+        copied = copies.list_copies(config["services"][keys[name]], service, workstation)
+        found[name] = replace(
+            found[name],
+            copies=copies.describe_copies(checkout, service.spec, copied),
+            unstored=renames.list_unstored(checkout, keys[name]),
+        )
+    return found
+
+
+def _find_values(
+    checkout: Checkout, project: StoredProject, config: Mapping[str, Any], stack: Stack, workstation: Workstation
+) -> dict[str, ServiceUses]:
     finder = _Finder(checkout, project, config)
     try:
         marked_project, marked_config = checkout.load_marked(list(config["services"]), finder.marked)
@@ -54,16 +70,10 @@ def find_uses(
         return {service.spec.name: UNKNOWN_USES for service in stack.services}
     marked_specs = {service.spec.name: service.spec for service in marked_stack.services}
     found = {}
-    keys = {service_name(stack.name, key): key for key in config["services"]}
     for service in stack.services:
         name = service.spec.name
         real, marked = _read_contents(service.spec, stack.files), _read_contents(marked_specs[name], marked_stack.files)
-        copied = copies.list_copies(config["services"][keys[name]], service, workstation)
-        found[name] = replace(
-            finder.compare(name, real, marked),
-            copies=copies.describe_copies(checkout, service.spec, copied),
-            unstored=renames.list_unstored(checkout, keys[name]),
-        )
+        found[name] = finder.compare(name, real, marked)
     return found
 
 

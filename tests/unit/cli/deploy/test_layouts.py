@@ -10,16 +10,35 @@ import re
 import subprocess
 
 import pytest
+from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules.directories import describe_archive
 from api.types.stacks import Origin, Result, RevisionView, StackHistory
-from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, StackValues, Use, Value, ValuesView
+from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget, SecretReference, ServiceSpec, TaskSpec
+from api.types.values import (
+    CopyUse,
+    EnvFileUse,
+    Field,
+    Layout,
+    Move,
+    Part,
+    ServiceUses,
+    StackValues,
+    Use,
+    Value,
+    ValuesView,
+)
 from cli.swarm.common import git
 from cli.swarm.deploy import origin
+from cli.swarm.deploy.model import StackService
+from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.values import renames
 from cli.swarm.deploy.values.checkout import Checkout
+from cli.swarm.deploy.values.copies import LiveCopies
 from cli.swarm.deploy.values.root import find_root, list_recorded_files
 from cli.swarm.deploy.values.stored import Stored
+from cli.swarm.env.layout import _prefer_live_files
 from manager.stacks.values.files import with_moved_file
 from tests.support.layouts import EDITS, Tree
 from tests.support.team import GIT_USER
@@ -138,3 +157,61 @@ def test_a_rebased_commit_is_not_lost_and_a_newer_one_needs_no_history(tmp_path)
     history = StackHistory(revisions=[revision])
     assert origin.describe_newer_commits(history, time - 1, ["web"]) == ["the live commit abc is newer than this one"]
     assert origin.describe_newer_commits(history, time, ["web"]) == []
+
+
+def test_with_a_record_of_release_0_7_0_a_file_is_dropped_beside_an_optional_one(tmp_path, monkeypatch, capsys):
+    tree, rng = Tree(".", "compose.yaml", "web.env", True, "token.key", "conf"), random.Random(0)
+    record = imported(tree)
+    record.uses["shop_web"] = replace(record.uses["shop_web"], unstored=None)
+    monkeypatch.chdir(tmp_path)
+    commit(tmp_path, tree.edited("remove env", rng).tracked_files("2"))
+    write(tmp_path, {"never.env": "OLD=revoked"})
+    checkout = open_checkout(record, [])
+    assert "loses the stored old.env" in capsys.readouterr().err
+    with pytest.raises(InvalidArgument, match="in place of old"):
+        renames.refuse_replacements(checkout, renames.find_replacements(checkout), is_import=True)
+    for edit in ("rename env", "rename secret"):
+        write(tmp_path, tree.edited(edit, rng).tracked_files("3"))
+        with pytest.raises(InvalidArgument, match="env mv"):
+            open_checkout(record, [])
+
+
+def web_with(**settings):
+    return ServiceSpec(name="shop_web", task_template=TaskSpec(container_spec=ContainerSpec(**settings)))
+
+
+def test_the_files_of_a_revision_bring_no_privilege_that_does_not_run(tmp_path):
+    def translate(files):
+        return [web_with(capability_add=["CAP_SYS_ADMIN"] if len(files) > 1 else [])]
+
+    def choose(*live):
+        history = StackHistory(revisions=[revision], present=[web_with(capability_add=list(live))])
+        return _prefer_live_files([str(tmp_path / "a.yaml")], tmp_path, history, translate)
+
+    write(tmp_path, {"a.yaml": "", "b.yaml": ""})
+    revision = RevisionView(number=1, time="", result=Result.SUCCEEDED, origin=Origin(files=["a.yaml", "b.yaml"]))
+    assert (len(choose()), len(choose("CAP_SYS_ADMIN"))) == (1, 2)
+    with pytest.raises(InvalidArgument, match="with -f"):
+        choose("CAP_CHOWN")
+
+
+def test_a_false_record_keeps_no_copy_hides_no_loss_and_leads_nowhere_else(tmp_path):
+    def mounting(name):
+        return web_with(secrets=[SecretReference(secret_name=name, file=FileTarget(name="/conf", mode=DIRECTORY))])
+
+    commit(tmp_path, {"compose.yaml": "services: {}", "conf/page": "1"})
+    source = tmp_path / "conf"
+    record = CopyUse(target="/conf", name="shop_conf-1", untracked={"../other": "key"}, certificate="dev")
+    view = ValuesView(
+        layout=Layout(files=["compose.yaml"], variable_files=[".env"]),
+        values=[Value(file="key", data=b"1", overrides=True)],
+        uses={"shop_web": ServiceUses(copies=[record])},
+        directories={record.name: describe_archive(copy_of(str(source), {"auth": b"deny"}).data)},
+    )
+    checkout = Checkout("shop", {}, Stored(view), root=tmp_path, files=[str(tmp_path / "compose.yaml")], profiles=[])
+    live, wanted = LiveCopies(checkout, mounting(record.name)), CopyUse(target="/conf", name="shop_conf-2")
+    copied = {"/conf": (source, copy_of(str(source)))}
+    assert not list(live.find_replacements(copied))
+    assert live.keep_equal(StackService(spec=mounting(wanted.name), after=[]), [wanted], copied) == [wanted]
+    live.note_lost_files(wanted, *copied["/conf"])
+    assert live.notes == ["shop_web (/conf): loses auth"]
