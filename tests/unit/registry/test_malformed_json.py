@@ -96,3 +96,16 @@ def test_malformed_json_in_cache_service_token(claims):
     jwt = f"header.{base64.urlsafe_b64encode(claims).decode()}.signature"
     with pytest.raises(InvalidArgument, match="nested too deeply"):
         service_of({"url_v2": "http://127.0.0.1/", "token": jwt, "version": "2"})
+
+
+async def test_a_refusal_in_plain_text_is_quoted(registries: Registries, registry: RegistryServer):
+    async def refuse(_):
+        return web.Response(status=403, text="quota\r\nused \x1bup " + "x" * 5000)
+
+    app = web.Application()
+    app.router.add_get("/token", refuse)
+    async with TestServer(app) as tokens:
+        challenge = {"WWW-Authenticate": f'Bearer realm="{tokens.make_url("/token")}"'}
+        registry.fault = lambda *_: web.Response(status=401, headers=challenge)
+        with pytest.raises(ShoalError, match=r'403: "quota used up x{1,200}"'):
+            await registries.pull_tags(f"{registry.host}/app", "latest", None, lambda _: None)

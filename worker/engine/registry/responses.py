@@ -28,6 +28,7 @@ _LIMIT_REMEDY = (
 _NONE_REMAINING = re.compile(r"0;w=(\d{1,9})")
 """Docker Hub's `RateLimit-Remaining` at the limit, with the limit's period in seconds."""
 _HUB_PERIOD_S = 6 * 3600
+_EXCERPT_CHARACTERS = 200
 
 
 class RegistryError(Upstream):
@@ -86,14 +87,26 @@ async def error_of(response: aiohttp.ClientResponse) -> RegistryError:
 
 async def _read_reason(response: aiohttp.ClientResponse) -> tuple[str, str]:
     """The code and the message of an error."""
+    raw = b""
     try:
-        body = decode_json(await response.content.read(64 * 1024), dict[str, Any])
+        raw = await response.content.read(64 * 1024)
+        body = decode_json(raw, dict[str, Any])
         if "errors" not in body and isinstance(body.get("details"), str):  # Docker Hub's token service
             return "", body["details"]
         first = body["errors"][0]
         return str(first.get("code", "")).lower().replace("_", " "), str(first.get("message", ""))
     except (aiohttp.ClientError, msgspec.DecodeError, LookupError, TypeError, AttributeError):
-        return "", f"received unexpected HTTP status: {response.status}"
+        message = f"received unexpected HTTP status: {response.status}"
+        # Token services and proxies also give their reasons as text or HTML.
+        if excerpt := _make_excerpt(raw):
+            message += f': "{excerpt}"'
+        return "", message
+
+
+def _make_excerpt(body: bytes) -> str:
+    """The start of a body as one line, without characters that a terminal would act on."""
+    line = " ".join(body.decode(errors="replace").split())[:_EXCERPT_CHARACTERS]
+    return "".join(character for character in line if character.isprintable())
 
 
 def wait_of(text: str, now: datetime) -> float:
