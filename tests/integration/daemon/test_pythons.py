@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from base.chrooted import LATE_IMPORT
+from cli.commands import COMMANDS
 from daemon import VERSION
 from lab.paths import ROOT, TOOLS
 from tests.integration.shoald import running
@@ -120,3 +121,11 @@ def test_installation_with_other_python_versions(
     shoald = programs / "shoald"
     assert head()[:7] in run(shoald, "--version")
     smoke_test(shoald.resolve().with_name("python"), [str(shoald)], Path("/"))
+
+
+def test_the_client_installs_from_wheels_on_the_newest_python(wheel: Path, tmp_path: Path) -> None:
+    """Homebrew's pipx takes a new Python long before a host's distribution does, and a laptop may have no compiler."""
+    run(conda("python=3.15") / "python", "-m", "venv", tmp_path)
+    run(tmp_path / "bin/pip", "install", "--only-binary=:all:", wheel)
+    for command in COMMANDS:
+        assert command in run(tmp_path / "bin/shoal", command, "--help")
