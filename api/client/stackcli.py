@@ -37,6 +37,17 @@ def docker_program() -> str:
     return program
 
 
+def explain_snap(program: str) -> str:
+    """A further line for an error of this docker CLI. Empty unless it is a snap, whose commands link to `snap`."""
+    path = Path(os.path.realpath(program))
+    if path.name != "snap" and not path.is_relative_to("/snap"):
+        return ""
+    return (
+        f"\n{program} is Docker's snap, which cannot read the files that Shoal gives it in /tmp. If a file is reported "
+        "as missing, that is the cause: install docker-ce-cli, docker-compose-plugin and docker-buildx-plugin"
+    )
+
+
 def run_docker_stack(
     socket: Path,
     arguments: Sequence[str],

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from api.client.stackcli import docker_program
+from api.client.stackcli import docker_program, explain_snap
 from api.errors import InvalidArgument, NotFound
 from api.rules import references
 from api.rules.references import Reference
@@ -294,7 +294,9 @@ class Project:
             text = merged.stdout.encode()
             done = subprocess.run(command, env=self._environment, input=text, pass_fds=inputs.descriptors, check=False)
             if done.returncode:
-                raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
+                raise InvalidArgument(
+                    f"the build failed, see its output above. The stack is unchanged{explain_snap(command[0])}"
+                )
 
     @contextlib.contextmanager
     def _build_inputs(self) -> Iterator[BuildInputs]:
@@ -312,7 +314,10 @@ class Project:
         """`options`: with those of the project. `files`: these include its Compose files."""
         command = self._command if options else self._command[:2]
         command = [word for word in command if files or not word.startswith("--file=")]
-        return self._execute([*command, *arguments], directory, variables, text)
+        done = self._execute([*command, *arguments], directory, variables, text)
+        if done.returncode:
+            done.stderr += explain_snap(command[0])
+        return done
 
     def _execute(
         self,
