@@ -150,6 +150,14 @@ def test_copying_an_archive_into_a_container(api: Api, running: bool) -> None:
     assert (refused.status, refused.message) == (403, "mounted volume is marked read-only")
 
 
+def test_a_refusal_names_the_place_that_a_link_leads_to(api: Api) -> None:
+    api.output("sh", "-c", "ln -s /etc /v/root; ln -s /ro /v/volume", host={"Binds": ["links:/v"]})
+    api.create("box", host={"ReadonlyRootfs": True, "Binds": ["links:/v", "other:/ro:ro"]})
+    for path, what in (("/v/root", "container rootfs"), ("/v/volume", "mounted volume")):
+        refused = api("PUT", "/containers/box/archive", packed(a=b"1"), path=path)
+        assert (refused.status, refused.message) == (403, f"{what} is marked read-only")
+
+
 def test_copying_into_a_readonly_root(api: Api) -> None:
     api.create("box", host={"ReadonlyRootfs": True, "Binds": ["vol:/v"]})
     refused = api("PUT", "/containers/box/archive", packed(a=b"1"), path="/tmp")

@@ -141,7 +141,7 @@ class Archiver:
     ) -> None:
         root = view.root
         with closing_fd(_open_target(root, archive_path, called)) as directory:
-            mount = _mount_of(archive_path, record)
+            mount = _mount_of(os.readlink(f"/proc/self/fd/{directory}"), root, record)
             closed_tmpfs = mount is not None and mount.type == "tmpfs" and not mount.rw  # the view has no tmpfs
             if closed_tmpfs or os.fstatvfs(directory).f_flag & os.ST_RDONLY:
                 what = "container rootfs" if mount is None else "mounted volume"
@@ -311,10 +311,11 @@ def _translate_errors(archive_path: ArchivePath, called: str) -> Iterator[None]:
         raise NotFound(f"Could not find the file {archive_path.requested} in container {called}") from None
 
 
-def _mount_of(archive_path: ArchivePath, record: ContainerRecord) -> MountRecord | None:
-    """The innermost mount that holds the place."""
-    around = (mount for mount in record.mounts if f"/{archive_path.path}/".startswith(f"{mount.destination}/"))
-    return max(around, key=lambda mount: len(mount.destination), default=None)
+def _mount_of(real_path: str, root: int, record: ContainerRecord) -> MountRecord | None:
+    """The innermost mount that holds a path without links. A mount's destination may lead through links."""
+    mounts = {_resolve_link_target(root, mount.destination, mount.destination): mount for mount in record.mounts}
+    around = [place for place in mounts if f"{real_path}/".startswith(f"{place}/")]
+    return mounts[max(around, key=len)] if around else None
 
 
 def go_mode(mode: int) -> int:
