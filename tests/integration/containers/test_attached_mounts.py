@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import stat
 import subprocess
 import tempfile
 from pathlib import Path
@@ -135,6 +137,25 @@ def test_binds_below_dev_proc_and_sys(api, source):
 def test_the_hosts_dev_with_a_tmpfs(api, source):
     host_config = {"Binds": ["/dev:/dev"], "Tmpfs": {"/scratch": ""}}
     assert api.output("sh", "-c", "echo >/dev/null && stat -fc %T /scratch", host=host_config) == "tmpfs\n"
+
+
+def test_a_terminal_with_a_dev_that_has_no_console(api, source):
+    path, visible = source
+    os.mknod(visible / "ptmx", stat.S_IFCHR, os.makedev(5, 2))
+    (visible / "ptmx").chmod(0o666)
+    binds = [f"{path}:/dev", "/dev/null:/dev/null", "/dev/pts:/dev/pts"]
+    api.create("terminal", "test", "-c", "/dev/console", host={"Binds": binds}, Tty=True)
+    started = api("POST", "/containers/terminal/start")
+    assert started.status == 204, started.message
+    assert api.ok("POST", "/containers/terminal/wait")["StatusCode"] == 0
+
+
+def test_a_tmpfs_does_not_take_the_mode_of_a_hidden_directory(api):
+    def read_mode(*targets):
+        return api.output("stat", "-c", "%a", "/var/www", host={"Tmpfs": dict.fromkeys(targets, "")})
+
+    assert read_mode("/var/www") == "755\n"
+    assert read_mode("/var", "/var/www") == "1777\n"
 
 
 def test_a_file_is_mounted_at_the_target_of_a_dangling_link(api, source):

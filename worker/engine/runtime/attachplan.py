@@ -61,13 +61,14 @@ def divide_mounts(spec: Mapping[str, Any]) -> tuple[list[OciMount], list[Attachm
     """Return the mounts that crun makes, and those that the engine attaches afterwards."""
     mounts: Sequence[OciMount] = spec.get("mounts", ())
     root_propagation = spec.get("linux", {}).get("rootfsPropagation") or "rprivate"
+    has_terminal = bool(spec.get("process", {}).get("terminal"))
     in_place: list[OciMount] = []
     staged: list[OciMount] = []
     attachments: list[Attachment] = []
     for index, mount in enumerate(mounts):
         destination = mount["destination"]
         if _is_bind(mount) and not _is_base_of_cgroups(mount, mounts[index + 1 : index + 2]):
-            attachments.append(_plan_bind(mount, root_propagation))
+            attachments.append(_plan_bind(mount, root_propagation, has_terminal=has_terminal))
         elif _is_new_dev(mount) or (destination in _USUAL_PLACES and not attachments):  # crun fills /dev
             in_place.append(mount)
         else:
@@ -118,7 +119,7 @@ def _plan_staged(mount: OciMount, place: str) -> tuple[OciMount, Attachment]:
     return {**mount, "destination": place, "options": [option for option in options if option != "ro"]}, attachment
 
 
-def _plan_bind(mount: OciMount, root_propagation: str) -> Attachment:
+def _plan_bind(mount: OciMount, root_propagation: str, *, has_terminal: bool) -> Attachment:
     options = mount.get("options", ())
     # A copy of a shared mount is its peer. Unless the container shares mounts, those nested in it must not reach the
     # host.
@@ -131,6 +132,7 @@ def _plan_bind(mount: OciMount, root_propagation: str) -> Attachment:
         is_recursive="rbind" in options,
         changes=tuple(dict.fromkeys(flags for flags in changes if flags is not None and flags != top_only)),
         is_read_only_at_last=top_only in changes,
+        needs_console=has_terminal and mount["destination"] == "/dev",
     )
 
 

@@ -81,6 +81,8 @@ class Attachment(msgspec.Struct, frozen=True):
     """The top mount becomes read-only once the mount points of nested mounts exist."""
     is_device: bool = False
     """`source` is a device node in the container's root instead. A node that is at the destination already stays."""
+    needs_console: bool = False
+    """It replaces /dev, and the runtime will bind the terminal to /dev/console in it."""
 
 
 class MountError(Exception):
@@ -207,6 +209,8 @@ def _attach_clones(top: int, clones: Sequence[tuple[Attachment, int]], points: M
             for flags in attachment.changes:
                 if flags.propagation:
                     _set_mount_attributes(tree, flags)
+            if attachment.needs_console:
+                os.close(points.open("/dev/console", is_directory=False))
     for attachment, tree in clones:
         if attachment.is_read_only_at_last:
             with _name_mount_in_errors(attachment):

@@ -350,10 +350,17 @@ def _mount_points(record: ContainerRecord, root: Root, remap: Remap, sources: di
 
 def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) -> dict[str, tuple[str, ...]]:
     """A tmpfs takes the mode of the image's directory below it. Directories that only a start has made count for
-    nothing: every user may write there, at each start."""
+    nothing: every user may write there, at each start. Nor do those that a bind or another tmpfs hides."""
     modes: dict[str, tuple[str, ...]] = {}
-    for target in [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]:
-        path = resolve_in_root(root, target)
+    targets = [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]
+    paths = {target: resolve_in_root(root, target) for target in targets}
+    if not paths:
+        return modes
+    # A volume is filled from the image, so it has the same directories.
+    binds = [resolve_in_root(root, mount.destination) for mount in record.mounts if mount.type == "bind"]
+    for target, path in paths.items():
+        if any(path.startswith(f"{other}/") for other in (*paths.values(), *binds)):
+            continue
         # By `layered`, which follows no link to the host's directories.
         in_image = layered.find(list(map(str, layers)), path)
         if in_image is not None and in_image.is_directory and (present := root.stat_directory(path)) is not None:
