@@ -1,13 +1,14 @@
 """Removes what a daemon leaves on its host: networks, cgroups and sockets for containers that keep running, and its
 data.
 
-`shoal uninstall` removes the former after the last container's end, and the data only on request.
+`shoal uninstall` and the package's removal remove the former unless containers run, and the data only on request.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import sys
 from contextlib import suppress
@@ -21,17 +22,30 @@ from api.types.system import SystemInfo
 from daemon.config import settings as daemon_config
 from daemon.config.replacedocker import CGROUP_PARENT
 from daemon.config.settings import Config
-from worker.engine.networks.firewall import firewalld
+from worker.engine.networks.firewall import firewalld, foreign
 from worker.engine.networks.firewall.rules import table_name
+from worker.engine.networks.httpproxy import floating
 from worker.engine.networks.httpproxy import supervisor as http_proxy
 from worker.engine.networks.kernel import nft
 from worker.engine.networks.kernel.links import Links
+from worker.engine.networks.overlay import esp
+from worker.engine.networks.wireguard import config as wireguard
 from worker.engine.runtime.spec import DEFAULT_CGROUP_PARENT
 
 SOCKET = "/run/shoal/shoal.sock"
 CGROUPS = Path("/sys/fs/cgroup")
 NOTES = "forwarding."
 """Files that stay until the next boot: they tell a later daemon that the host forwards packets because of Shoal."""
+_DAEMON_TABLE = re.compile(r"shoal_[0-9a-f]{8}")
+_SHARED_TABLES = (wireguard.TABLE, esp.FENCE, floating.TABLE)
+"""Their names do not tell which daemon has made them."""
+
+
+def main() -> int:
+    """For the package's removal, after the daemon has stopped."""
+    if not release_host(load_settings()):
+        sys.stderr.write("Shoal's containers still run, so their links and firewall rules stay until the next boot\n")
+    return 0
 
 
 def load_settings() -> Config:
@@ -70,12 +84,25 @@ def containers_run(config: Config) -> bool:
     )
 
 
-def stop_http_proxy(config: Config) -> None:
-    """Free its ports, and remove its private keys. It outlives the daemon, and does not end with the last task."""
+def release_host(config: Config) -> bool:
+    """Remove what a stopped daemon has left, except its data. False if containers run, which keep what they need."""
+    # The proxy outlives the daemon and the last task, with its ports and private keys.
     asyncio.run(http_proxy.remove(config.exec_root / "http"))
+    if containers_run(config):
+        return False
+    _clear_host(config)
+    return True
 
 
-def clear_host(config: Config) -> None:
+def _remove_tables(own: str) -> None:
+    present = nft.list_names_here()
+    is_last_daemon = not any(_DAEMON_TABLE.fullmatch(name) for name in present - {own})
+    for name in present:
+        if name.startswith(own) or (is_last_daemon and name in _SHARED_TABLES):
+            nft.remove_here(name)
+
+
+def _clear_host(config: Config) -> None:
     """Remove what only containers need, after the daemon's end."""
     table = table_name(str(config.data_root))
     links = Links()
@@ -83,7 +110,8 @@ def clear_host(config: Config) -> None:
         links.remove_all([name for name in os.listdir("/sys/class/net") if links.owner(name) == table])
     finally:
         links.close()
-    nft.remove_here(table)
+    _remove_tables(table)
+    asyncio.run(foreign.remove_own_chains(table))
     try:
         asyncio.run(firewalld.remove())
     except Internal as error:

@@ -85,7 +85,11 @@ def install(words: Sequence[str]) -> str:
 
 def uninstall(words: Sequence[str]) -> str:
     """Returns the text for the user."""
-    parser = Parser("uninstall", examples=[""], description="Stop and remove the systemd service. All data is kept.")
+    parser = Parser(
+        "uninstall",
+        examples=[""],
+        description="Stop and remove the systemd service. Without --purge, all data is kept.",
+    )
     parser.add_argument(
         "--purge", action="store_true", help="also remove all containers, images, volumes and networks of this host"
     )
@@ -102,12 +106,9 @@ def uninstall(words: Sequence[str]) -> str:
     if DROP_IN.parent.exists():
         DROP_IN.parent.rmdir()
     _run_command("systemctl", "daemon-reload")
-    cleanup.stop_http_proxy(config)
     done = "shoald is stopped, and its service removed."
-    if cleanup.containers_run(config):
+    if not cleanup.release_host(config):
         done += " Containers that run now run on until they end."
-    else:
-        cleanup.clear_host(config)
     if args.purge:
         cleanup.remove_data(config)
         return f"{done} All data in {config.data_root} is removed."

@@ -20,7 +20,7 @@ from daemon.version import commit, format_banner
 from lab.paths import ROOT
 from tests.integration.systemd import PROGRAM, Machine
 from tests.plugin_archive import config
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(not PROGRAM.exists(), reason="this machine has no systemd")]
 
@@ -333,3 +333,18 @@ def test_the_package_from_its_installation_to_its_removal(machine: Machine, tmp_
     assert machine.ask("docker", "ps").returncode != 0
     machine.run("dpkg", "-i", package, timeout_s=UNPACK_S)
     assert machine.run("docker", "ps", "--format", "{{.Names}}") == "stays\n"
+
+    # A node that has not left its swarm, behind a firewall that drops forwarded packets.
+    machine.run("docker", "rm", "-f", "stays")
+    machine.run(
+        "nft", "add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }"
+    )
+    machine.run("docker", "swarm", "init", "--advertise-addr", "127.0.0.1")
+    machine.run("docker", "service", "create", "-d", "--replicas=0", "-p", "8080:80", "busybox")
+    until(lambda: all(name in machine.run("nft", "list ruleset") for name in ("SHOAL-", "_mesh")), what="the rules")
+    machine.run("dpkg", "--remove", "shoal", timeout_s=UNPACK_S)
+    rules = machine.run("nft", "list ruleset")
+    assert "shoal" not in rules.lower()
+    assert "policy drop" in rules
+    assert [machine.run("ip", "link", "show", "type", kind) for kind in ("bridge", "veth", "vxlan")] == [""] * 3
+    assert machine.run("ls", "/var/lib/shoal")

@@ -43,6 +43,10 @@ class Firewalls:
         """Let packets of these networks pass other programs' firewalls. A failure is logged once."""
         links = [*(record.bridge for record in networks), *self.links]
         in_zone = await self._run_or_log("firewalld", self._firewalld.update(links))
+        await self.update_chains(networks, in_zone=in_zone)
+
+    async def update_chains(self, networks: Sequence[NetworkRecord], *, in_zone: bool) -> None:
+        """Without networks, our chains are removed. `in_zone`: firewalld already lets their packets pass."""
         deciding = set()
         for foreign_chain in foreignrules.FOREIGN_CHAINS:
             # Our chain in firewalld's table is the fallback for a firewalld whose API can't be used.
@@ -118,6 +122,16 @@ class Firewalls:
 
     def _log_update(self, foreign_chain: ForeignChain) -> None:
         log.info("updated our chain in another program's firewall chain='%s %s'", foreign_chain.address, self._own)
+
+
+async def remove_own_chains(table: str) -> None:
+    """Take a stopped daemon out of the other firewalls. `table`: the name of its own table. A failure is logged."""
+    nft, pool = Nft(), Pool("rules", 1)
+    try:
+        await Firewalls(foreignrules.own_chain_name(table), nft, pool).update_chains([], in_zone=False)
+    finally:
+        await nft.close()
+        pool.close()
 
 
 def _refusing_chains(others: Mapping[str, Chain]) -> list[str]:

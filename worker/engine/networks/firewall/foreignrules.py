@@ -49,6 +49,11 @@ OWN = "SHOAL-"
 REFUSALS = ("drop", "reject")
 
 
+def own_chain_name(table: str) -> str:
+    """`table`: the name of the daemon's own table."""
+    return OWN + table.rpartition("_")[2]
+
+
 class Chain(msgspec.Struct, frozen=True):
     """A chain as listed."""
 

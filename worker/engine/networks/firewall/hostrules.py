@@ -66,7 +66,7 @@ class HostRules:
         self._open_router = open_router
         self._nft = Nft()
         self._pool = Pool("rules", 1)
-        self._firewalls = Firewalls(foreignrules.OWN + table.rpartition("_")[2], self._nft, self._pool)
+        self._firewalls = Firewalls(foreignrules.own_chain_name(table), self._nft, self._pool)
         self._families: tuple[Family, ...] = (IPV4,)
         """Families with a table. A new daemon finds a table for IPv6 by its records and notes: only a daemon with a
         record of an IPv6 network has written such a table."""

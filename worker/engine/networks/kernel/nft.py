@@ -189,6 +189,12 @@ class Nft:
         self._pool.close()
 
 
+def list_names_here() -> set[str]:
+    """The names of the tables of all families, in the calling thread's namespace. Blocking."""
+    with Context() as context:
+        return {line.split()[2] for line in context.run("list tables").splitlines() if line.startswith("table ")}
+
+
 def remove_here(name: str) -> None:
     """Delete the tables with this name in all families, in the calling thread's namespace. Blocking. Idempotent."""
     with Context() as context:
