@@ -1,13 +1,23 @@
-"""Debian 13 with the packages and settings of a rented Ubuntu host."""
+"""Debian 13 with the packages and settings of a rented Ubuntu host.
+
+As a program, it runs a command on the laptop of three new hosts: `python -m tests.hosts.rented COMMAND…`.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
 from pathlib import Path
 
 from tests.hosts.image import write
 from tests.hosts.site import ADDRESSES, WIREGUARD_GO, Site
 from tests.integration import fresh
+from tests.support.laptop import SHOAL
 
 PACKAGES = (
     "cloud-init netplan.io systemd-resolved ufw unattended-upgrades needrestart apparmor apparmor-profiles busybox "
@@ -29,6 +39,8 @@ FILES = {
     # As on Ubuntu. wireguard-go stands for a part of the kernel, which no update restarts.
     "/etc/needrestart/conf.d/automatic.conf": "$nrconf{restart} = 'a';\n$nrconf{override_rc}{qr(^wireguard-go)} = 0;\n",
     "/etc/systemd/system/wireguard-go.service": WIREGUARD_GO,
+    # It ends when uninstalling Shoal deletes its link, but a kernel would keep its WireGuard.
+    "/etc/systemd/system/wireguard-go.service.d/test.conf": "[Service]\nRestart=always\n",
     "/etc/systemd/system/ssh.service.d/test.conf": "[Unit]\nWants=wireguard-go.service\n",
     "/etc/systemd/system/shoald.service.d/test.conf": "[Unit]\nAfter=wireguard-go.service\n",
     # Without the kernel's log, which belongs to the machine that runs the test.
@@ -47,6 +59,17 @@ def system() -> Path:
 
 class RentedSite(Site):
     """cloud-init sets up the user ann, the network and ufw."""
+
+    def __init__(self, stack, directory, *args, **releases):
+        self._stack = stack
+        self._booted = set()
+        super().__init__(stack, directory, *args, **releases)
+
+    def _plug(self, name):
+        if name in self._booted:  # a reboot has ended its way to the package sources
+            self._stack.enter_context(fresh.relay(self.machines[name]))
+        self._booted.add(name)
+        super()._plug(name)
 
     def _create(self, stack, disk, name, release):
         user = {"name": "ann", "sudo": "ALL=(ALL) NOPASSWD: ALL", "ssh_authorized_keys": [self.laptop.public_key]}
@@ -71,3 +94,18 @@ class RentedSite(Site):
         write(disk / "up", "/etc/hosts", f"127.0.0.1 localhost {name}\n")
         self.machines[name] = stack.enter_context(fresh.running(disk, system(), name, all_services=True))
         assert "DataSourceNoCloud" in self.shell(name, "cloud-init status --wait --long || true")
+
+
+def main(command):
+    os.environ.setdefault("SHOAL_TEST_RUN", f"rented{os.getpid()}")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with tempfile.TemporaryDirectory(prefix="rented-") as directory, contextlib.ExitStack() as stack:
+        site = RentedSite(stack, Path(directory))
+        (site.laptop.directory / "bin/shoal").symlink_to(SHOAL)
+        print("hosts:", *(f"ann@{address}" for address in ADDRESSES.values()), flush=True)
+        with site.restarting():
+            return subprocess.run(site.laptop.command(command), env=site.laptop.environment).returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:] or ["bash"]))

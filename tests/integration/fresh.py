@@ -95,7 +95,7 @@ def running(disk: Path, root: Path, name: str, *, all_services: bool = False) ->
     found = Machine(disk, root, name, all_services=all_services)
     try:
         found.power_on()
-        with _relay(found):
+        with relay(found):
             yield found
     finally:
         found.power_off()
@@ -153,7 +153,7 @@ class _Server(socketserver.ThreadingTCPServer):
 
 
 @contextmanager
-def _relay(inside: Machine) -> Iterator[None]:
+def relay(inside: Machine) -> Iterator[None]:
     """The proxy answers on the machine's loopback, and asks from here: the machine itself has no way out."""
     server = _Server(("127.0.0.1", PORT), _Relay, bind_and_activate=False)
     server.socket.close()

@@ -14,6 +14,7 @@ import sys
 
 import pytest
 
+from lab.guide import FIRST_GUIDE, adapt_commands, blocks
 from lab.lab import running
 from lab.paths import ROOT, VENV_BIN
 from tests.e2e.conftest import RUN
@@ -23,10 +24,6 @@ from tests.support.sshlab import laptop_for
 
 HOSTS = ("m1", "m2", "m3")
 RECEIVER_PORT = "8025"
-
-
-def blocks(page, language):
-    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
 
 
 class Reader:
@@ -94,11 +91,7 @@ def outside_services(lab, directory):
 
 def follow_the_guide(reader, stand_ins):
     """Returns the output of each block."""
-    commands = blocks("docs/guides/get-started.md", "sh")
-    for written, stand_in in stand_ins.items():
-        assert written in "".join(commands)
-        commands = [block.replace(written, stand_in) for block in commands]
-    return [reader.paste(block) for block in commands]
+    return [reader.paste(block) for block in adapt_commands(FIRST_GUIDE, stand_ins)]
 
 
 def follow_the_readme(reader, added):
