@@ -14,6 +14,7 @@ nav:
       - guides/get-started.md
       - guides/installing.md
       - guides/concepts.md
+      - guides/trial.md
   - Ship:
       - guides/deploying.md
       - guides/command-line.md
@@ -41,9 +42,10 @@ nav:
       - guides/access.md
       - guides/troubleshooting.md
       - guides/recovery.md
-  - Move to Shoal:
+  - Move in or out:
       - guides/from-swarm.md
       - guides/migrating.md
+      - guides/leaving.md
   - Reference:
       - General:
           - reference/commands.md
@@ -51,6 +53,7 @@ nav:
           - reference/settings.md
           - reference/limits.md
           - reference/guarantees.md
+          - reference/stability.md
           - reference/differences.md
           - reference/earlier-releases.md
           - SECURITY.md
@@ -60,6 +63,7 @@ nav:
           - reference/deployments.md
           - reference/values.md
           - reference/service-options.md
+          - reference/schedules.md
           - reference/images.md
           - reference/starts.md
           - reference/outages.md

@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import sys
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -75,6 +76,11 @@ def test_pages_that_earlier_releases_print_are_listed_as_moved(name: str) -> Non
 def test_every_service_label_is_in_the_reference() -> None:
     text = prose(DOCS / "reference/labels.md")
     assert [label.name for label in SERVICE_LABELS if f"`{label.name}" not in text] == []
+
+
+def test_the_guide_for_leaving_replaces_every_service_label() -> None:
+    patterns = re.findall(r"`(shoal\.\w[^`]*)`", prose(DOCS / "guides/leaving.md"))
+    assert [label.name for label in SERVICE_LABELS if not any(fnmatch(label.name, known) for known in patterns)] == []
 
 
 def test_the_command_reference_is_up_to_date() -> None:

@@ -1,0 +1,49 @@
+"""The promises of docs/reference/stability.md that no other test pins."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from cli.main import main
+from daemon.version import run_git
+from lab.paths import ROOT
+from tests.releases import RELEASES, require
+
+COMMANDS = "docs/reference/commands.md"
+"""tests/unit/manual checks that it is generated from the parsers."""
+
+
+def list_commands_and_flags(reference):
+    found = set()
+    for command, text in re.findall(r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", reference, re.MULTILINE | re.DOTALL):
+        first_cells = " ".join(re.findall(r"^\| (`-.*?) \|", text, re.MULTILINE))
+        found |= {command, *(f"{command} {flag}" for flag in re.findall(r"(?<![\w-])--?\w[\w-]*", first_cells))}
+    return found
+
+
+def test_no_command_or_flag_of_the_last_release_is_gone():
+    require(RELEASES[0])
+    released = list_commands_and_flags(run_git(ROOT, "show", f"{RELEASES[0].commit}:{COMMANDS}"))
+    assert {"shoal deploy -f", "shoal node add --manager", "The daemon --data-root"} <= released
+    assert released - list_commands_and_flags((ROOT / COMMANDS).read_text()) == set()
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [("help", 0), ("ls", 1), ("lss", 2), ("ls --unknown", 2), ("scale", 2), ("exec shop_web -- true", 125)],
+)
+def test_exit_codes_without_a_daemon(line, code, tmp_path, monkeypatch):
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none")
+    try:
+        status = main(line.split())
+    except SystemExit as leaving:
+        status = leaving.code
+    assert status == code
+
+
+def test_the_page_names_tests_that_exist():
+    names = re.findall(r"`((?:unit|e2e|integration|site)/\S+)`", (ROOT / "docs/reference/stability.md").read_text())
+    assert names
+    assert [name for name in names if not (ROOT / "tests" / name).exists()] == []
