@@ -350,16 +350,12 @@ def _mount_points(record: ContainerRecord, root: Root, remap: Remap, sources: di
 
 def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) -> dict[str, tuple[str, ...]]:
     """A tmpfs takes the mode of the image's directory below it. Directories that only a start has made count for
-    nothing: every user may write there, at each start. Nor do those that a bind or another tmpfs hides."""
+    nothing: every user may write there, at each start. Nor do those that another tmpfs hides."""
     modes: dict[str, tuple[str, ...]] = {}
     targets = [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]
     paths = {target: resolve_in_root(root, target) for target in targets}
-    if not paths:
-        return modes
-    # A volume is filled from the image, so it has the same directories.
-    binds = [resolve_in_root(root, mount.destination) for mount in record.mounts if mount.type == "bind"]
     for target, path in paths.items():
-        if any(path.startswith(f"{other}/") for other in (*paths.values(), *binds)):
+        if any(path.startswith(f"{other}/") for other in paths.values()):
             continue
         # By `layered`, which follows no link to the host's directories.
         in_image = layered.find(list(map(str, layers)), path)
