@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from api.client.stackcli import docker_program
+from api.client.stackcli import docker_program, explain_snap
 from api.errors import InvalidArgument, NotFound
 from api.rules import references
 from api.rules.references import Reference
@@ -300,7 +300,9 @@ class Project:
             text = merged.stdout.encode()
             done = subprocess.run(command, env=self._environment, input=text, pass_fds=inputs.descriptors, check=False)
             if done.returncode:
-                raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
+                raise InvalidArgument(
+                    f"the build failed, see its output above. The stack is unchanged{explain_snap(command[0])}"
+                )
 
     @contextlib.contextmanager
     def _build_inputs(self) -> Iterator[BuildInputs]:
@@ -320,6 +322,8 @@ class Project:
         command = [word for word in command if files or not word.startswith("--file=")]
         done = self._execute([*command, *arguments], directory, variables, text)
         done.stderr = _UTF_16_LINE.sub("the file seems to be UTF-16. Save it as UTF-8", done.stderr)
+        if done.returncode:
+            done.stderr += explain_snap(command[0])
         return done
 
     def _execute(
