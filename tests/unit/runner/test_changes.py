@@ -58,7 +58,7 @@ def checkout(tmp_path, suite):
 def test_a_change_in_env_selects_the_integration_tests_of_values(checkout, suite):
     assert VALUES not in checkout.select()
     checkout.edit("cli/swarm/env/importing.py")
-    assert all("values" in name or "team" in name for name in checkout.due())
+    assert all(name.startswith(AREAS["cli/swarm/env"]) for name in checkout.due())
     checkout.edit("manager/wireguard/later.py")
     selected = checkout.select()
     assert VALUES in selected
