@@ -71,7 +71,7 @@ def test_a_large_change_keeps_the_limit_and_displaces_no_small_one(checkout):
     for package in ("manager", "worker/engine", "daemon", "cli/swarm/env"):
         checkout.edit(f"{package}/module.py")
     due, selected = checkout.due(), checkout.select()
-    assert VALUES in selected
+    assert any(name.startswith(AREAS["cli/swarm/env"]) for name in selected if "simulation" not in name)
     checkout.mark_passed(selected.values())
     assert checkout.due() == due - selected.keys() != set()
 
