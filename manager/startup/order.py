@@ -168,8 +168,7 @@ def _has_started_before(view: View, task: Task, dependency: Service | None) -> b
     service = view.get(Service, task.service_id)
     if service is None:
         return False
-    digest = digest_of(task.spec)
-    if is_recorded_as_started(service, digest):
+    if is_recorded_as_started(service, task.spec):
         return True
     started = [other for other in view.tasks_of_service(service.id) if _was_assigned(other)]
     # Jobs that run together keep their order each time. Only a schedule goes on regardless of a migration.
@@ -177,7 +176,7 @@ def _has_started_before(view: View, task: Task, dependency: Service | None) -> b
     if has_runs(service) and not is_independent:
         started = [other for other in started if runs.belongs_to_current_run(other, service)]
     templates = {other.spec_version: other.spec for other in started}
-    return digest in map(digest_of, templates.values())
+    return digest_of(task.spec) in map(digest_of, templates.values())
 
 
 def _was_assigned(task: Task) -> bool:

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from msgspec.structs import replace
 from api.rules import httplabels
 from api.rules.localrestarts import last_start_of
 from api.rules.specform import normal_task
+from api.types.base import fields_of
 from api.types.labels import AFTER, DEPLOYED_BY
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import ServedVersion
@@ -46,6 +48,28 @@ def has_runs(service: Service) -> bool:
 def digest_of(template: TaskSpec) -> str:
     """Identifies a version of the program. A forced restart, another placement or a client's own form of the spec
     makes no new version, and a rollback returns to an earlier one."""
+    return _hash_template(_with_default_objects(template))
+
+
+def _is_digest_of(stored: str, template: TaskSpec) -> bool:
+    """Release 0.7.0 has stored the digest of a spec as its client had written it."""
+    return stored == digest_of(template) or stored == _hash_template(template)
+
+
+def _with_default_objects(value: Any) -> Any:
+    """msgspec leaves out a default only if it is the same object, so equal specs can have different encodings."""
+    if isinstance(value, list):
+        return [_with_default_objects(item) for item in value]
+    if not isinstance(value, msgspec.Struct):
+        return value
+    parts = {}
+    for field in fields_of(type(value)):
+        part = getattr(value, field.name)
+        parts[field.name] = field.default if part == field.default else _with_default_objects(part)
+    return replace(value, **parts)
+
+
+def _hash_template(template: TaskSpec) -> str:
     build = template.pinned_image.id if template.pinned_image is not None else ""
     normal = replace(normal_task(template), force_update=0, placement=None, pinned_image=None)
     return hashlib.sha256(msgspec.json.encode([build, normal], order="deterministic")).hexdigest()
@@ -89,18 +113,16 @@ def record_start(service: Service, task: Task) -> Service:
     return replace(service, started_digest=digest_of(task.spec))
 
 
-def is_recorded_as_started(service: Service, digest: str) -> bool:
-    if digest == service.started_digest and not has_runs(service):
+def is_recorded_as_started(service: Service, template: TaskSpec) -> bool:
+    if _is_digest_of(service.started_digest, template) and not has_runs(service):
         return True
-    return service.served is not None and digest == service.served.digest
+    return service.served is not None and _is_digest_of(service.served.digest, template)
 
 
 def record_runs(service: Service, tasks: Sequence[Task], now: int) -> Service:
     """Returns the service with what its tasks show."""
-    if httplabels.HOST in service.spec.labels and _has_run(service.spec, tasks):
-        routed = routed_digest_of(service.spec)
-        if routed != service.served_digest:
-            service = replace(service, served_digest=routed)
+    if httplabels.HOST in service.spec.labels and _has_run(service.spec, tasks) and not _is_recorded_as_routed(service):
+        service = replace(service, served_digest=routed_digest_of(service.spec))
     if not is_from_compose(service) or has_runs(service):
         return service
     last = find_last_served(service, tasks, now)
@@ -114,20 +136,29 @@ def has_version_served(service: Service, tasks: Sequence[Task], now: int) -> boo
     # The record has only one version, which may be the one that the rollback has left.
     if has_turned_back(service, 0) and service.served is not None:
         return True
-    digest = digest_of(service.spec.task_template)
-    if service.served is not None and service.served.digest == digest:
+    if service.served is not None and _is_digest_of(service.served.digest, service.spec.task_template):
         return True
     templates = {task.spec_version: task.spec for task in tasks if has_task_served(service, task, now)}
-    return digest in map(digest_of, templates.values())
+    return digest_of(service.spec.task_template) in map(digest_of, templates.values())
 
 
 def routed_digest_of(spec: ServiceSpec) -> str:
     """Of the task template and the routes' ports; empty without a route. Unlike for `digest_of`, a forced restart
     counts as a new version, so it fails no request."""
+    return _hash_routed(spec, _with_default_objects(spec.task_template))
+
+
+def _is_recorded_as_routed(service: Service) -> bool:
+    """Accepts the digest of release 0.7.0, as `_is_digest_of` does."""
+    spec, stored = service.spec, service.served_digest
+    return stored == _hash_routed(spec, spec.task_template) or stored == routed_digest_of(spec)
+
+
+def _hash_routed(spec: ServiceSpec, template: TaskSpec) -> str:
     ports = sorted({route.backend.port for route in httplabels.routes(spec.labels)})
     if not ports:
         return ""
-    encoded = msgspec.json.encode([normal_task(spec.task_template), ports], order="sorted")
+    encoded = msgspec.json.encode([normal_task(template), ports], order="sorted")
     return hashlib.sha256(encoded).hexdigest()[:16]
 
 
@@ -135,7 +166,7 @@ def is_unproven(service: Service, tasks: Sequence[Task]) -> bool:
     """For `Task.requires_ports`. `tasks`: those of the slot, which may keep an earlier version beside a canary."""
     if httplabels.HOST not in service.spec.labels or has_turned_back(service, 0):
         return False
-    return routed_digest_of(service.spec) != service.served_digest and not _has_run(service.spec, tasks)
+    return not _is_recorded_as_routed(service) and not _has_run(service.spec, tasks)
 
 
 def _has_run(spec: ServiceSpec, tasks: Sequence[Task]) -> bool:
