@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.types.labels import STACK_LABEL
-from api.types.objects import Service
+from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.overview import Problem
 from api.types.stacks import Result, StackRevision
 from base.clock import NS, parse_time
@@ -24,18 +24,36 @@ _OF_PROGRAMS: Final = ("site-down", "service-down", "http-errors", "route", "cra
 """The checks that a new version can cause, and whose own hints do not know of deployments."""
 
 
-def with_deployments(view: View, problems: Iterable[Problem]) -> list[Problem]:
+def with_deployments(view: View, problems: Iterable[Problem], silent: Collection[str] = ()) -> list[Problem]:
     """`problems`: grouped, and with their start times. One with a known cause, such as a lost node, is a consequence of
-    that, and so is not blamed on a deployment."""
+    that, and so is not blamed on a deployment. `silent`: the nodes that do not respond, but are not down yet."""
     revisions_by_stack: dict[str, list[StackRevision]] = {}
     result = []
     for problem in problems:
         service = view.get(Service, problem.id) if check_of(problem) in _OF_PROGRAMS else None
         stack = service.spec.labels.get(STACK_LABEL, "") if service is not None else ""
         if stack and stack not in revisions_by_stack:
-            revisions_by_stack[stack] = history.revisions_of_stack(view, stack)
+            revisions = history.revisions_of_stack(view, stack)
+            revisions_by_stack[stack] = [] if revisions and _has_lost_node(view, revisions[-1], silent) else revisions
         result.append(_with_deployment(problem, revisions_by_stack.get(stack, [])))
     return result
+
+
+def _has_lost_node(view: View, revision: StackRevision, silent: Collection[str]) -> bool:
+    """Whether a task of the stack is on a lost node, or waits for one. That may break any of its services, and a
+    rollback would not help."""
+    services = [service for service in view.all(Service) if service.spec.labels.get(STACK_LABEL) == revision.stack]
+    tasks = [task for service in services for task in view.tasks_of_service(service.id)]
+    for node_id in {task.node_id or task.home for task in tasks if task.desired_state <= TaskState.RUNNING} - {""}:
+        node = view.get(Node, node_id)
+        if node is None:
+            return True
+        if node.status.state is not NodeState.DOWN and node_id in silent:
+            return True
+        # One that was down before the deployment does not explain what began with it.
+        if node.status.state is NodeState.DOWN and node.meta.updated_at >= revision.time:
+            return True
+    return False
 
 
 def _with_deployment(problem: Problem, revisions: list[StackRevision]) -> Problem:
@@ -53,4 +71,5 @@ def _with_deployment(problem: Problem, revisions: list[StackRevision]) -> Proble
     if not last.time - last.time % NS <= began_at <= ended_at + AFTER_END_NS:  # start times have whole seconds
         return problem
     advice = f"it began with revision {last.number} of {last.stack}, which shoal rollback {last.stack} undoes"
-    return replace(problem, revision=last.number, hint="; ".join(filter(None, (advice, problem.hint))))
+    # Only the time points to the revision, and a host may have died a moment ago, so the advice comes last.
+    return replace(problem, revision=last.number, hint="; ".join(filter(None, (problem.hint, advice))))

@@ -37,6 +37,7 @@ from manager.problems.requests import FailingRequests
 from manager.problems.rules import Observations, Split, check_service, find_observed_problems, find_stored_problems
 from manager.problems.starttimes import StartTimes
 from manager.spec.checks import check_of
+from manager.spec.underlay import underlay_address_of
 from manager.startup.serving import find_outage_start
 from manager.store.store import Store
 from manager.store.tables import TABLES
@@ -180,12 +181,17 @@ class ProblemList:
         self.start_times.follow_clock(now, self._monotonic_ns())
         problems = group_by_cause(view, self.start_times.add_start_times(found, now), now)
         problems = self.start_times.backdate(problems, partial(self._find_first_failure, view, now), now)
-        self.latest = with_deployments(view, problems)
+        self.latest = with_deployments(view, problems, self._find_silent_nodes(view))
         self.start_times.record_problems(self.latest, now)
         self._of_service_rules = {problem.key for problem in of_services}
         self._by_object = {}
         for problem in with_consequence_entries(self.latest):
             self._by_object.setdefault(problem.id, []).append(replace(problem, consequences=[]))
+
+    def _find_silent_nodes(self, view: View) -> set[str]:
+        """Raft and the probes between nodes notice a dead host before its heartbeats are overdue."""
+        addresses = {address for usage in self._recent_usages().values() for address in usage.unreachable}
+        return {node.id for node in view.all(Node) if underlay_address_of(node) in addresses} | self._node_health.silent
 
     def _find_first_failure(self, view: View, now: int, problem: ProblemEntry) -> int | None:
         """Returns None for a problem that is listed as soon as it is known to exist."""

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.labels import STACK_LABEL
-from api.types.objects import Meta
+from api.types.objects import Meta, NodeState
 from api.types.stacks import Result
 from base.clock import NS, rfc3339nano
 from manager.problems.deployments import with_deployments
@@ -41,7 +41,7 @@ def site_down(after_s, check="site-down"):
 def test_a_problem_during_or_just_after_a_deployment_names_it(after_s):
     (problem,) = with_deployments(view(WEB, FIRST, LAST), [site_down(after_s)])
     assert problem.revision == 2
-    assert problem.hint == "it began with revision 2 of shop, which shoal rollback shop undoes; see the logs"
+    assert problem.hint == "see the logs; it began with revision 2 of shop, which shoal rollback shop undoes"
 
 
 @pytest.mark.parametrize(
@@ -71,3 +71,25 @@ def test_a_problem_during_or_just_after_a_deployment_names_it(after_s):
 )
 def test_problems_unrelated_to_a_deployment_are_unchanged(problem, revisions):
     assert with_deployments(view(WEB, *revisions), [problem]) == [problem]
+
+
+def down_since(after_s):
+    return replace(make.node("n1", state=NodeState.DOWN), meta=Meta(updated_at=NOW + after_s * NS))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "silent", "is_blamed"),
+    [
+        ([make.node("n1")], ["n1"], False),
+        ([down_since(10)], [], False),
+        ([], [], False),
+        ([down_since(-600)], ["n1"], True),
+        ([make.node("n1"), make.node("n2")], ["n2"], True),
+    ],
+    ids=["silent", "down", "removed", "down before", "unrelated"],
+)
+def test_no_revision_is_blamed_for_the_lost_host_of_another_service(nodes, silent, is_blamed):
+    database = replace(WEB, id="db", spec=replace(WEB.spec, name="db"))
+    rows = view(WEB, database, make.task(database, 1, on="n1"), FIRST, LAST, *nodes)
+    (problem,) = with_deployments(rows, [site_down(20)], silent)
+    assert ("rollback" in problem.hint) is is_blamed
