@@ -10,7 +10,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.simulation.system import scenario, search
+from tests.simulation.system import membersearch, scenario, search
 
 
 def _arguments():
@@ -20,6 +20,7 @@ def _arguments():
     add("--count", type=int, default=1, help="the number of seeds")
     add("--minutes", type=float, help="search for this long instead")
     add("--steps", nargs="*", metavar="NAME:SEED", help="run these steps instead of the seed's own")
+    add("--members", action="store_true", help="only the seeds that draw a replicated service")
     add("--until", nargs="*", metavar="GUARANTEE", help="go on after violations of all other guarantees")
     add("--no-shorten", action="store_true", help="only name the failures")
     add("--output", action="store_true", help="also print the commands' output, and that of passing sequences")
@@ -32,7 +33,8 @@ def main():
     given, began = _arguments(), time.monotonic()
     search.prepare()
     count = failures = virtual_s = 0
-    for seed in itertools.count(given.seed):
+    seeds = itertools.count(given.seed)
+    for seed in filter(membersearch.is_drawn, seeds) if given.members else seeds:
         if time.monotonic() - began > given.minutes * 60 if given.minutes else count == given.count:
             break
         steps = scenario.draw(seed) if given.steps is None else [_step(word) for word in given.steps]

@@ -39,6 +39,8 @@ class Observer(logging.Handler):
         """When a service's container last started or ended, and when the last command ended."""
         self.job_succeeded_s = {}
         """By service."""
+        self.start_watchers = []
+        """Functions that get each container when it starts."""
         self._rows = itertools.count(1)
 
     def require(self, condition, guarantee, text):
@@ -63,6 +65,8 @@ class Observer(logging.Handler):
             self._check_one_writer(container)
         if container.role == "db":
             self._check_data_stays(container)
+        for watcher in self.start_watchers:
+            watcher(container)
 
     def exited(self, container):
         logging.getLogger(__name__).info("exited with %d: %s", container.exit_code, container)

@@ -17,6 +17,8 @@ REPOSITORY = "s3:s3.example.com/backups"
 PERIOD_S = 60
 """Of the job and of backups."""
 ANONYMOUS = "(anonymous)"
+PER_SLOT = "part"
+"""The key of a volume whose name has the task's slot."""
 EXTERNAL = "external-"
 """Precedes the name of an external volume in its key."""
 
@@ -272,7 +274,7 @@ def _dependency_entry(service):
 def _volume_entry(key):
     if key.startswith(EXTERNAL):
         return {"name": key.removeprefix(EXTERNAL), "external": True}
-    return {"name": f"{STACK}_{key}"}
+    return {"name": f"{STACK}_{key}" + ("-{{.Task.Slot}}" if key == PER_SLOT else "")}
 
 
 def _bind_entry(source, target):

@@ -16,6 +16,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     disasters,
     kernel,
     lastingfaults,
+    membersearch,
     portsteps,
     quorumfaults,
     valuesteps,
@@ -47,6 +48,8 @@ def draw(seed):
     """Pairs of a step's name and its own seed. Each run leaves out many kinds of steps, so that the others meet often
     enough to reach deep states."""
     rng = random.Random(f"steps {seed}")
+    if membersearch.is_drawn(seed):
+        return membersearch.draw(rng)
     share, with_faults = rng.choice([0.2, 0.35, 0.6]), rng.random() < 0.65
     known = [name for name in STEPS if seed >= FIRST_SEEDS[name]]
     names = [name for name in known if rng.random() < share and (with_faults or name not in FAULTS)] or ["deploy"]
@@ -85,6 +88,7 @@ async def _play(user, seed, steps):
         monitor = group.create_task(Monitor(world, user).run())
         for name, step_seed in steps:
             await _take_step(user, name, random.Random(step_seed))
+        await membersearch.finish(user)
         if user.lasting_faults:
             await user.end_passing_faults()
             await availability.check(user, "after the last step")

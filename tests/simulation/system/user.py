@@ -40,6 +40,8 @@ class User:
         """So a service without replicas may exist beside another one on the same volume."""
         self.plain_service = None
         """Of a second stack, which `docker stack deploy` manages."""
+        self.cluster = None
+        """The replicated service of `membersearch.py`."""
         self.accident_share = 0.0
         self.second_client = None
         self.replayable = True
