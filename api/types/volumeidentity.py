@@ -27,6 +27,21 @@ class Member(Record, frozen=True, kw_only=True):
     slot: int
 
 
+class Membership(Record, frozen=True, kw_only=True):
+    """What makes a volume set a member of a replicated service. It outlasts the service and its name."""
+
+    group: str
+    """The same in all sets that are copies of each other."""
+    owner: Member
+    """A rename changes its service, but nothing changes its slot."""
+    left_at: int = 0
+    """Since when other members have served without this one; 0 if none has."""
+    is_outdated: bool = False
+    """It may lack acknowledged writes, so it starts only after a member that has them."""
+    given_up_at: int = 0
+    """When the group last gave up a set. An older volume of the group that has no set is no member any more."""
+
+
 class Claim(Record, frozen=True, kw_only=True):
     """In a node's record of a volume: a leader has named this copy as the data of these slots."""
 
@@ -37,6 +52,7 @@ class Claim(Record, frozen=True, kw_only=True):
     in_use: bool = True
     """One of the services exists, or `shoal deploy` has deployed it, so a prune keeps the volume."""
     stays: bool = False
+    membership: Membership | None = None
 
 
 class EmptyStart(Record, frozen=True, kw_only=True):
@@ -49,6 +65,14 @@ class EmptyStart(Record, frozen=True, kw_only=True):
     """The set that the member had. It may continue with that copy, if its host joins again."""
     other_sets: list[str] = []
     """Only in a task: the sets of the other members, whose hosts may join again as new nodes."""
+    group: str = ""
+    """Only in a task: `Membership.group`."""
+
+    def is_of_group(self, claim: Claim, service: str) -> bool:
+        """Whether a member of the service has left this claim. One from release 0.7.0 has only the name."""
+        if claim.membership is not None and claim.membership.group == self.group:
+            return True
+        return any(member.service == service for member in claim.members)
 
     def replaces(self, claim: Claim) -> bool:
         """Whether the member must not start on a volume of its service that has this claim."""

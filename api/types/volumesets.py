@@ -10,7 +10,7 @@ import enum
 from api.types.base import Record
 from api.types.objects import Meta
 from api.types.volumeidentity import Member as Member
-from api.types.volumeidentity import VolumeIdentity
+from api.types.volumeidentity import Membership, VolumeIdentity
 
 
 class TransferKind(enum.StrEnum):
@@ -165,6 +165,8 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     """No member has `shoal.volumes=move`."""
     is_replicated: bool = False
     """Its service has `shoal.volumes=replicated`, or had it when it was removed."""
+    membership: Membership | None = None
+    """Of such a service's set. Read it with `manager.replication.membersets.find`."""
     identities: dict[str, VolumeIdentity] = {}
     """By name, the volumes of the current copy, once its node has reported them."""
     origins: dict[str, str] = {}

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from api.types.labelstate import BackupStatus, ScalingStep, ScheduledRun, ScheduleStatus, SlotStatus
 from api.types.objects import Eviction, JobStatus, ManagerStatus, Meta, Node, Task, TaskStatus, UpdateStatus
+from api.types.volumeidentity import Membership
 from api.types.volumesets import Outcome, Standby, Transfer, VolumeSet
 from base.clock import NS
 
@@ -39,6 +40,7 @@ PAST_TIMES: Final[Mapping[type, tuple[str, ...]]] = {
     TaskStatus: ("timestamp", "ran_at"),
     Eviction: ("since",),
     VolumeSet: ("notice_at",),  # `since` is an epoch: if it fell, the claim of an outdated copy would look newer
+    Membership: ("left_at",),
     Transfer: ("started_at",),
     Outcome: ("ended_at",),
     Standby: ("since", "unwanted_since"),
