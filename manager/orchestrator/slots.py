@@ -47,6 +47,7 @@ from manager.orchestrator.restart import (
     should_restart,
     was_lost_with_node,
 )
+from manager.replication.membersets import MemberSets
 from manager.spec.logins import login_for
 from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import PAUSES, extra_watch_ns, proof_ns, starts_first
@@ -76,6 +77,7 @@ class Context(msgspec.Struct, frozen=True):
     """The number of the slot that an update replaces first. All slots of a global service have the number 0."""
     outdated_slots: frozenset[int] = frozenset()
     """The numbers of the slots in which an outdated task has traffic. Empty for a global service."""
+    member_sets: MemberSets = {}
 
 
 class SlotPlan(msgspec.Struct):
