@@ -7,6 +7,7 @@ import enum
 from api.types.base import Api, Spec
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import Location
+from api.types.volumeviews import TransferBody
 
 
 class DataService(Api, kw_only=True):
@@ -115,3 +116,5 @@ class DataPlan(Api, kw_only=True):
     standing: list[str] = []
     """Those of them that every deployment of the file gets."""
     refusals: list[Refusal] = []
+    adoptions: list[TransferBody] = []
+    """Only for `shoal scale`, which sends them first: the outdated members with which services go on."""

@@ -21,6 +21,7 @@ from api.types.progress import Phase, Progress, ProgressRequest
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS
 from api.types.swarm_views import ServiceUpdated, ServiceView
+from api.types.volumeviews import TransferBody, TransferView
 from base.clock import NS
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
@@ -65,7 +66,8 @@ def scale(words: Sequence[str]) -> str:
                 raise InvalidArgument(f"cannot scale {service.spec['Name']}: it is a global service or a job")
         # For a service that is named twice, the last count applies.
         wanted = list({service.id: (service, count) for service, count in wanted}.values())
-        _check_data(client, wanted, args)
+        for adoption in _check_data(client, wanted, args):
+            output.warn(client.post("/swarm/volumes/adopt", TransferView, adoption).warning)
         sent = {}
         # A service that stops goes first, because one that starts may take over its data.
         for service, count in sorted(wanted, key=lambda pair: pair[1] > 0):
@@ -74,14 +76,17 @@ def scale(words: Sequence[str]) -> str:
         return _wait_for_updates(client, sent, args, "scaled")
 
 
-def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], args: argparse.Namespace) -> None:
-    """Raises InvalidArgument for counts that a deployment would refuse. Scaling down needs no check."""
+def _check_data(
+    client: Client, wanted: Sequence[tuple[ServiceView, int]], args: argparse.Namespace
+) -> list[TransferBody]:
+    """Returns the adoptions that the counts need. Raises InvalidArgument for counts that a deployment would refuse.
+    Scaling down needs no check."""
     growing = [
         service.spec for service, count in wanted if count > service.spec["Mode"]["Replicated"].get("Replicas", 1)
     ]
     with_mounts = [spec for spec in growing if spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts")]
     if not with_mounts:
-        return
+        return []
     # The route needs a stack, but the counts may be those of any services.
     stack = (with_mounts[0].get("Labels") or {}).get(STACK_LABEL) or with_mounts[0]["Name"]
     request = DataRequest(
@@ -92,10 +97,10 @@ def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], args:
     try:
         plan = dataplan.request_plan(client, stack, request)
     except (NotFound, NotSupported):  # a manager before 0.5.0; one of 0.5.0 ignores the counts
-        return
+        return []
     output.warn(*(text for text in plan.warnings if text not in plan.standing))
     if not plan.refusals:
-        return
+        return plan.adoptions
     lines = ["nothing was scaled:", *(f"  {refusal.text}" for refusal in plan.refusals)]
     if risks := [refusal for refusal in plan.refusals if refusal.code is not RefusalCode.SECOND_WRITER]:
         lines.append(dataplan.format_advice(risks))
