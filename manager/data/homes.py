@@ -276,10 +276,6 @@ def removal_order(
     if not is_replicated(service.spec.labels):
         return order
     order.sort(key=lambda n: n in slots and not _lacks_data(slots[n], node_ids, is_running=n in running))
-    # Users expect the last members to go, so other members that are down go first only if none would be left running.
-    kept = order[max(len(order) - replicas_of(service.spec), 0) :]
-    if not any(number in running for number in kept):
-        order.sort(key=lambda n: n in running)
     return order
 
 

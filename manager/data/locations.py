@@ -21,6 +21,7 @@ from manager.data.records import record_of
 from manager.data.replicas import replicas_may_share
 from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import STAY, is_replicated, stays_with_data, volume_policy
+from manager.replication import membersets
 from manager.store.view import View
 
 
@@ -155,14 +156,13 @@ def forbidden_nodes(view: View, service: Service, number: int) -> frozenset[str]
 def _apart_from_members(view: View, service: Service, task: Task) -> NodeLimit | None:
     """Two members on one node would fail together. One that has data keeps its node in any case."""
     slot = service.slots.get(task.slot)
-    has_data = bool(slot is not None and slot.home) or bool(_nodes_of_sets(view, service, [task.slot]))
+    has_data = bool(slot is not None and slot.home) or task.slot in membersets.find(view, service)
     if has_data and view.get(Node, task.home) is not None:
         return None
     excluded = _nodes_of_other_members(view, service, task.slot)
     # A restore has replaced the data there, but the node has not renamed that volume yet.
-    for volume_set in view.all(VolumeSet):
-        if any(member.service == service.spec.name for member in volume_set.members):
-            excluded |= {old.node_id for old in volume_set.old_copies if not old.set_aside}
+    for member in membersets.find(view, service).values():
+        excluded |= {old.node_id for old in member.volume_set.old_copies if not old.set_aside}
     return NodeLimit(excluded=excluded, alone=True, reason="each member needs a node of its own")
 
 
@@ -170,6 +170,7 @@ def _nodes_of_other_members(view: View, service: Service, number: int) -> frozen
     """Includes members that were scaled away, whose volumes are still there."""
     others = {other: slot for other, slot in service.slots.items() if other != number}
     nodes = _nodes_of_sets(view, service, others) | {slot.home for slot in others.values()}
+    nodes |= {member.volume_set.node_id for other, member in membersets.find(view, service).items() if other != number}
     return frozenset(node_id for node_id in nodes if view.get(Node, node_id) is not None)
 
 

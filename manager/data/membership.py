@@ -17,6 +17,7 @@ from manager.data.homes import has_present_volume, may_have_written, predates_da
 from manager.data.volumesets import decides_placement, find_set
 from manager.labels.definitions import is_replicated, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
+from manager.replication import membersets, memberships
 from manager.store.view import View
 
 
@@ -25,6 +26,10 @@ def reconcile_sets(view: View, services: Sequence[Service], now: int, new_id: Ca
     sets = {volume_set.id: _without_leavers(view, volume_set) for volume_set in view.all(VolumeSet)}
     for service in services:
         moving = has_move_policy(service.spec.labels)
+        # Also the sets for which it has no slot now, so that they return when it is scaled up.
+        for number, found in membersets.find(view, service, sets.values()).items():
+            member = Member(service=service.spec.name, slot=number)
+            sets[found.volume_set.id] = _add_members(sets[found.volume_set.id], [member], ())
         if volume_policy(service.spec.labels):
             for number, slot in service.slots.items():
                 member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
@@ -43,9 +48,10 @@ def reconcile_sets(view: View, services: Sequence[Service], now: int, new_id: Ca
                     own_set = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
                 if own_set is not None:
                     sets[own_set.id] = _add_members(own_set, [member], volumes)
-    return [
+    merged = [
         _with_policy(view, _without_left_volumes(view, candidate)) for candidate in _merge_sets(list(sets.values()))
     ]
+    return memberships.record(view, services, merged, now)
 
 
 def _find_last_start_node(view: View, service: Service, number: int, since: int) -> str:
@@ -115,8 +121,6 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
         service = view.service_named(member.service)
         if volume_set.transfer is not None:
             return True
-        if _is_taken_over(view, volume_set, member):
-            return False
         if service is None:
             return not volume_set.stays or bool(volume_set.identities)
         shares = not set(slot_volumes(view, service, member.slot)).isdisjoint(volume_set.volumes)
@@ -129,18 +133,6 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
 
     members = list(filter(stays, volume_set.members))
     return volume_set if members == volume_set.members else replace(volume_set, members=members)
-
-
-def _is_taken_over(view: View, volume_set: VolumeSet, member: Member) -> bool:
-    """A replicated service that is renamed or created again may continue with the data of a slot that it does not have.
-    If that slot kept the set, it would run on the same volume after scaling up."""
-    service = view.service_named(member.service)
-    if service is not None and member.slot in service.slots:
-        return False
-    return any(
-        is_replicated(user.spec.labels) and number in user.slots and number != member.slot
-        for user, number in services_of(view, volume_set)
-    )
 
 
 def _add_members(volume_set: VolumeSet, members: Sequence[Member], volumes: Sequence[str]) -> VolumeSet:
@@ -167,6 +159,7 @@ def _merge_sets(sets: list[VolumeSet]) -> list[VolumeSet]:
             joined = _add_members(sets[first], candidate.members, candidate.volumes)
             sets[first] = replace(
                 joined,
+                membership=joined.membership or candidate.membership,
                 identities=candidate.identities | joined.identities,
                 origins=candidate.origins | joined.origins,
                 left_origins=candidate.left_origins | joined.left_origins,

@@ -17,7 +17,7 @@ from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.data.places import replicas_of
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import has_move_policy, volume_names
-from manager.replication import members, seeds
+from manager.replication import members, membersets, seeds
 from manager.store.view import View
 
 
@@ -26,17 +26,22 @@ def find_set(
 ) -> VolumeSet | None:
     """The set of a slot. A slot without one joins the set that has one of its volumes on its node, which is its home
     or the location of its data. If it has neither, it looks for its volumes among the sets of other services."""
+    sets = list(sets)
     sharing = [volume_set for volume_set in sets if not set(volume_set.volumes).isdisjoint(volumes)]
     member = Member(service=service.spec.name, slot=slot)
     own = [volume_set for volume_set in sharing if member in volume_set.members]
     if own:
         return own[0]
+    # A member continues the set with its number, and never joins that of another member.
+    numbers = {found.volume_set.id: number for number, found in membersets.find(view, service, sets).items()}
+    for volume_set in sharing:
+        if numbers.get(volume_set.id) == slot:
+            return volume_set
+    sharing = [volume_set for volume_set in sharing if volume_set.id not in numbers]
     if not home:
         # A member has the set's node as its home, so a replica that must not share the volume cannot become one.
         forbidden = forbidden_nodes(view, service, slot)
         sharing = [volume_set for volume_set in sharing if volume_set.node_id not in forbidden]
-        if is_replicated(service.spec.labels):
-            sharing = [volume_set for volume_set in sharing if not _awaits_other_slot(volume_set, service, slot)]
     location = location_of_slot(view, service.spec.labels, slot)
     if not home and location is not None and not _has_adopted_volume(service, slot):
         home = location.node_id
@@ -44,12 +49,6 @@ def find_set(
         return next((volume_set for volume_set in sharing if volume_set.node_id == home), None)
     newest_first = sorted(sharing, key=lambda volume_set: volume_set.epoch, reverse=True)
     return next((volume_set for volume_set in newest_first if _may_join(view, volume_set, service, slot)), None)
-
-
-def _awaits_other_slot(volume_set: VolumeSet, service: Service, slot: int) -> bool:
-    """The members of a renamed service are placed together, before the sets show which of them has taken which one."""
-    numbers = {member.slot for member in volume_set.members}
-    return slot not in numbers and not numbers.isdisjoint(service.slots)
 
 
 def _has_adopted_volume(service: Service, slot: int) -> bool:
@@ -164,8 +163,16 @@ def _member_recovery_commands(view: View, volume_set: VolumeSet, service: Servic
         arguments = arguments_for(volume_set, service)
         return f"To let the other members fill it, create the volume again, and run shoal volume adopt {arguments} NODE"
     name, survivors = service.spec.name, find_surviving_members(view, service)
+    others = [member.service for member in volume_set.members if member.service != name]
+    if sidecars := [other for other in others if view.service_named(other) is not None]:
+        return f"It is not replaced while {sidecars[0]} waits for that volume too. Run docker service rm {sidecars[0]}"
     if not survivors:
-        return f"No member has its data. Scale the service to 0, and run shoal volume restore --replace {name}"
+        sets = membersets.find(view, service)
+        if any(member.is_current and not member.is_lost for member in sets.values()):
+            return f"A member that was scaled away has the data. Run shoal scale {name}=0, and scale it up again"
+        advice = f"No member has its data. Scale the service to 0, and run shoal volume restore --replace {name}"
+        has_fallback = membersets.find_fallback(sets) is not None
+        return f"{advice}. {membersets.describe_fallback(name, sets)}" if has_fallback else advice
     if reason := describe_wait_for_members(view, service):
         return f"It starts empty on another node once a majority of the members serves. {reason}"
     serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
@@ -207,49 +214,20 @@ def describe_wait_for_members(view: View, service: Service) -> str:
 
 def find_surviving_members(view: View, service: Service) -> dict[int, VolumeSet]:
     """By slot, the sets of a replicated service that are not known to be lost. A node that is down may return.
-    A member that was scaled away does not count: its data is outdated, and it has no task to copy from."""
-    slots = _find_member_slots(service)
-    return {
-        member.slot: volume_set
-        for volume_set in view.all(VolumeSet)
-        for member in volume_set.members
-        if member.service == service.spec.name
-        and member.slot in slots
-        and not describe_loss(view, volume_set, volume_set.volumes)
-    }
-
-
-def has_only_outdated_members(view: View, service: Service) -> bool:
-    """Whether only members that were scaled away before the others have data on a node that is up."""
-    last_members, is_outdated = _find_member_slots(service), []
-    for volume_set in view.all(VolumeSet):
-        node = view.get(Node, volume_set.node_id)
-        if node is None or node.status.state is NodeState.DOWN or describe_loss(view, volume_set, volume_set.volumes):
-            continue
-        for member in volume_set.members:
-            if member.service == service.spec.name and (slot := service.slots.get(member.slot)) is not None:
-                is_restored_since = volume_set.epoch > slot.removed_at
-                is_outdated.append(member.slot not in last_members and not is_restored_since)
-    return bool(is_outdated) and all(is_outdated)
-
-
-def count_last_members(service: Service) -> int:
-    """The present members, or at zero replicas those that were scaled away last."""
-    return len(_find_member_slots(service))
-
-
-def _find_member_slots(service: Service) -> set[int]:
-    """At zero replicas, these are the slots that were scaled away last."""
+    An outdated member does not count, nor does one that was scaled away: it has no task to copy from."""
     present = {number for number, slot in service.slots.items() if not slot.removed_at}
-    last_removed = max((slot.removed_at for slot in service.slots.values()), default=0)
-    return present or {number for number, slot in service.slots.items() if slot.removed_at == last_removed}
+    return {
+        number: member.volume_set
+        for number, member in membersets.find(view, service).items()
+        if member.is_current and not member.is_lost and (number in present or not present)
+    }
 
 
 def arguments_for(volume_set: VolumeSet, service: Service) -> str:
     """The arguments by which a `shoal volume` command selects this set of the service."""
     name = service.spec.name
     slots = [member.slot for member in volume_set.members if member.service == name]
-    return f"{name} --slot {slots[0]}" if slots and len(service.slots) > 1 else name
+    return f"{name} --slot {slots[0]}" if slots and len({*slots, *service.slots}) > 1 else name
 
 
 def backup_secret(view: View, service: Service) -> str:

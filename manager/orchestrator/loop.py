@@ -18,6 +18,7 @@ from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
 from manager.orchestrator.unconfirmed import WAIT_MAX_NS, awaits_reports
+from manager.replication import membersets
 from manager.spec.updatestatus import is_under_way, starts_first
 from manager.startup.order import find_wait_of_next_task
 from manager.store.memory import Change
@@ -112,7 +113,7 @@ class Orchestrator:
             if batch.now - since < WAIT_MAX_NS:
                 return ServicePlan([], wake_at=batch.now + REPORTS_POLL_NS)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
-        context = Context(service, nodes, batch.now, swarm_id)
+        context = Context(service, nodes, batch.now, swarm_id, member_sets=membersets.find(batch.view, service))
         if (wait := find_wait_of_next_task(batch.view, service, batch.now)) is not None:
             context = replace(context, start_wait=wait.reason, start_cause=wait.cause)
         if lock is not None and lock.is_live(batch.now):

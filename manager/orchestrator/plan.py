@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Collection, Mapping, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 import msgspec
@@ -24,7 +24,7 @@ from manager.assets.images import record_images, record_rollback
 from manager.cron import runs
 from manager.data import homes, hostnames
 from manager.data.places import replicas_of
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import is_replicated, volume_policy
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
 from manager.orchestrator.eviction import budget_of, plan_with_evictions
 from manager.orchestrator.jobs import plan_run
@@ -42,6 +42,7 @@ from manager.orchestrator.slots import (
     with_desired_state,
 )
 from manager.orchestrator.updater import UpdatePlan, plan_update
+from manager.replication import scaling
 from manager.spec import updatestatus
 from manager.startup.checks import awaits_first_port
 from manager.startup.serving import is_serving
@@ -187,12 +188,16 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
 
 def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:
     surplus = len(slots) + len(steady) - replicas_of(context.service.spec)
-    if surplus > 0:
-        for slot in _removal_order(context, slots)[:surplus]:
+    removals = 1 if not surplus and not steady and _all_await_absent_member(context, slots) else surplus
+    if removals > 0:
+        for slot in _removal_order(context, slots)[:removals]:
             plan.groups += [[with_desired_state(task, TaskState.REMOVE)] for task in slot.tasks]
             del slots[str(slot.number)]
+            surplus -= 1
     present = dict(sorted(slots.items(), key=lambda item: item[1].number))
-    free = homes.free_numbers(context.service, {*steady, *(slot.number for slot in slots.values())})
+    taken = {*steady, *(slot.number for slot in slots.values())}
+    returning = scaling.return_order(context.service, context.member_sets, taken)
+    free = chain(returning, homes.free_numbers(context.service, {*taken, *returning}))
     wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(-surplus, 0))}
     first_slot = min((slot.number for slot in present.values()), default=0)
     outdated_slots = frozenset(slot.number for slot in present.values() if has_outdated_traffic(context, slot))
@@ -206,6 +211,13 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
             plan.add(member_budget.admit(slot, slot_plan))
         update = replace(update, status=member_budget.status_with_wait_reason(update.status))
     _add_update_status(context.service, plan, update)
+
+
+def _all_await_absent_member(context: Context, slots: Mapping[str, Slot]) -> bool:
+    """One of the slots then has to make room for the member that has the data."""
+    if not scaling.lacks_current_member(context.member_sets, [slot.number for slot in slots.values()]):
+        return False
+    return not any(map(_is_running, slots.values()))
 
 
 def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) -> None:
@@ -254,6 +266,8 @@ def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:
     if volume_policy(context.service.spec.labels):
         running = {slot.number for slot in slots.values() if _is_running(slot)}
         numbers = homes.removal_order(context.service, (slot.number for slot in slots.values()), context.nodes, running)
+        if is_replicated(context.service.spec.labels):
+            numbers = scaling.removal_order(context.service, context.member_sets, numbers, running)
         return [slots[str(number)] for number in numbers]
     return sorted(_sort_for_removal(list(slots.values())), key=lambda slot: holds_canary(context, slot))
 

@@ -200,7 +200,9 @@ def _plan_next_batch(
     order = sorted(dirty, key=lambda key: not _is_starting(slots[key]))
     if is_replicated(context.service.spec.labels):
         # A member that does not serve may always be stopped, and the update may be what repairs it.
-        order.sort(key=lambda key: has_running_task(context, slots[key]))
+        # The current ones go first, because the others wait for their start.
+        current = {number for number, member in context.member_sets.items() if member.is_current}
+        order.sort(key=lambda key: (has_running_task(context, slots[key]), slots[key].number not in current))
     if context.start_wait and not updatestatus.starts_first(context.service):
         order = [key for key in order if not has_running_task(context, slots[key])]
     return UpdatePlan(frozenset(order[:remaining]), _explain_wait(context, status, dirty), wake_at)

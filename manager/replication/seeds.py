@@ -1,7 +1,6 @@
-"""Empty members start only once the program of a member with data has. Pure.
+"""Empty and outdated members start only once the program of a current member has. Pure.
 
-That is after a restore, which fills one member, and when a single replica gets further members. Otherwise the empty
-ones could form a cluster of their own, and outvote the one that has the data.
+Otherwise they could form a cluster of their own, and outvote the one that has the data.
 """
 
 from __future__ import annotations
@@ -11,8 +10,7 @@ from msgspec.structs import replace
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import StartChecks
 from api.types.volumeidentity import EmptyStart
-from api.types.volumesets import VolumeSet
-from manager.labels.definitions import is_replicated
+from manager.replication import membersets
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
@@ -32,50 +30,54 @@ def with_seed(service: Service, seed: int, now: int) -> Service:
 def find_empty_start(view: View, service: Service, number: int) -> EmptyStart | None:
     """For the task of a member without a home. Its node may be a host that has just joined again with another member's
     data, before the leader has heard of that."""
-    own = service.slots[number]
-    start = own.empty_start
+    own, sets = service.slots[number], membersets.find(view, service)
+    start = own.empty_start or EmptyStart(since=0)
+    times = [start.since, *(member.membership.given_up_at for member in sets.values())]
     # The first members may find their data from an earlier swarm. One that is added later copies theirs.
-    if start is None and own.created_at > min(slot.created_at for slot in service.slots.values()):
-        start = EmptyStart(since=own.created_at)
+    if own.created_at > min(slot.created_at for slot in service.slots.values()):
+        times.append(own.created_at)
     others = {slot.empty_start.lost_set for slot in service.slots.values() if slot.empty_start and not slot.home}
-    for volume_set in view.all(VolumeSet):
-        numbers = {member.slot for member in volume_set.members if member.service == service.spec.name}
-        numbers.discard(number)
-        # A first member may continue with the data of a slot that the service no longer has.
-        if numbers and (start is not None or not numbers.isdisjoint(service.slots)):
-            others.add(volume_set.id)  # also if its node is ready: a host that has left stays so for some seconds
-    start = start or EmptyStart(since=0)
-    other_sets = sorted(others - {"", start.lost_set})
-    return replace(start, other_sets=other_sets) if start.since or other_sets else None
+    others |= {member.volume_set.id for other, member in sets.items() if other != number}
+    group = min((member.membership.group for member in sets.values()), default="")
+    start = replace(start, since=max(times), other_sets=sorted(others - {"", start.lost_set}), group=group)
+    return start if start.since or start.other_sets else None
 
 
 def explain_wait(view: View, service: Service, task: Task) -> str:
-    """Returns why an empty member must not start yet; empty if it may."""
-    if not is_replicated(service.spec.labels):
+    """Returns why an empty or outdated member must not start yet; empty if it may.
+
+    A slot's volumes get their set once they exist, or a restore has begun to fill them. So the members of a first
+    deployment, which are placed together, do not wait for each other.
+    """
+    sets = membersets.find(view, service)
+    current = [number for number in membersets.newest_first(sets) if sets[number].is_current]
+    if not sets or task.slot in current:
         return ""
-    holders = _find_slots_with_data(view, service)
-    if not holders or task.slot in holders:
-        return ""
-    for other in view.tasks_of_service(service.id):
+    for other in list_started_current(view, service, sets):
         # The earlier version of a single replica may know nothing of replication.
-        may_replicate = len(holders) > 1 or specs_equal(other.spec, service.spec.task_template)
-        if other.wanted and other.slot in holders and may_replicate and _has_program_started(other):
+        if len(sets) > 1 or specs_equal(other.spec, service.spec.task_template):
             return ""
-    reason = f"waiting for the start of replica {min(holders)}, which has the data"
-    if holders.isdisjoint(service.slots):  # the service was created again with fewer replicas
-        return f"{reason}. Run shoal scale {service.spec.name}={min(holders)}"
-    return reason
+    advice = membersets.describe_fallback(service.spec.name, sets)
+    if not current:
+        return f"no member has the current data. {advice}"
+    reason = f"waiting for the start of replica {current[0]}, which has the data"
+    # During an ordinary start, nobody should be advised to give up data.
+    tasks = [other for other in view.tasks_of_service(service.id) if other.desired_state < TaskState.REMOVE]
+    failed = {other.slot for other in tasks if other.status.state in (TaskState.FAILED, TaskState.REJECTED)}
+    if any(sets[number].is_reachable and number not in failed for number in current):
+        return reason
+    return f"{reason}. {advice}"
 
 
-def _find_slots_with_data(view: View, service: Service) -> set[int]:
-    """A slot's volumes get their set once they exist, or a restore has begun to fill them. So the members of a first
-    deployment, which are placed together, do not wait for each other."""
-    return {
-        member.slot
-        for volume_set in view.all(VolumeSet)
-        for member in volume_set.members
-        if member.service == service.spec.name
-    }
+def list_started_current(view: View, service: Service, sets: membersets.MemberSets) -> list[Task]:
+    """Returns the tasks from which another member can copy the current data."""
+    sources = {number for number, member in sets.items() if member.is_current and member.is_reachable}
+    return [
+        task
+        for task in view.tasks_of_service(service.id)
+        if task.slot in sources and task.node_id == sets[task.slot].volume_set.node_id
+        if task.wanted and _has_program_started(task)
+    ]
 
 
 def _has_program_started(task: Task) -> bool:

@@ -20,8 +20,10 @@ from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
 from base.clock import NS
 from manager.data import origins
 from manager.data.membership import left_volumes, services_of, slot_volumes
+from manager.data.places import SLOTS_MAX
 from manager.data.records import is_remembered
 from manager.labels.definitions import stays_with_data, volume_policy
+from manager.replication import claims as member_claims
 from manager.store.view import View
 from manager.volumes import transfers
 from manager.volumes.targets import is_ready
@@ -44,6 +46,7 @@ def claim_order(view: View, volume_set: VolumeSet) -> ClaimOrder:
             for member in volume_set.members
         ),
         stays=volume_set.stays,
+        membership=volume_set.membership,
     )
     identities = volume_set.identities if volume_set.members else {}
     return ClaimOrder(claim=claim, volumes=volume_set.volumes, identities=identities, version=_version_of(volume_set))
@@ -216,18 +219,16 @@ class Copies:
         for member, claimed in self._claimed.items():
             node_id, _, claim = max(claimed, key=lambda entry: entry[2].epoch)
             names = sorted(name for at, name, other in claimed if (at, other.set_id) == (node_id, claim.set_id))
-            # Claims come from nodes, so they are checked before they enter the store.
-            valid = _ID.fullmatch(claim.set_id) and 0 <= claim.epoch < _TIME_MAX and len(claim.members) <= 1000
             if (
                 member in known
-                or not valid
+                or not _is_valid(claim)
                 or view.get(VolumeSet, claim.set_id)
                 or deleted_set_copy_id(claim.set_id) in old_copies  # its node has yet to set it aside
                 or not _may_use_volumes(view, member, node_id, names, claim)
             ):
                 continue
             volumes = self._inventories[node_id].volumes
-            sets[claim.set_id] = VolumeSet(
+            recovered = VolumeSet(
                 id=claim.set_id,
                 members=[member for member in claim.members if member not in known],
                 volumes=names,
@@ -236,7 +237,20 @@ class Copies:
                 stays=claim.stays,
                 identities={name: volumes[name].identity for name in names},
             )
+            if (admitted := member_claims.readmit(view, recovered, claim)) is not None:
+                sets[claim.set_id] = admitted
         return [*sets.values()]
+
+
+def _is_valid(claim: Claim) -> bool:
+    """Claims come from nodes, so they are checked before they enter the store."""
+    ids, times = [claim.set_id], [claim.epoch]
+    if (membership := claim.membership) is not None:
+        if not 0 < membership.owner.slot <= SLOTS_MAX or len(membership.owner.service) > 255:
+            return False
+        ids.append(membership.group)
+        times += [membership.left_at, membership.given_up_at]
+    return all(map(_ID.fullmatch, ids)) and all(0 <= time < _TIME_MAX for time in times) and len(claim.members) <= 1000
 
 
 def deleted_set_copy_id(set_id: str) -> str:
@@ -248,8 +262,6 @@ def _may_use_volumes(view: View, member: Member, node_id: str, names: Sequence[s
     """Whether the slot may still use these volumes, and has not started elsewhere."""
     service = view.service_named(member.service)
     slot = service.slots.get(member.slot) if service is not None else None
-    if slot is not None and slot.seed and not slot.home:
-        return False  # a restore has replaced that data, and its node has yet to set it aside
     if slot is not None and slot.empty_start is not None and not slot.home and slot.empty_start.replaces(claim):
         return False
     return _may_use(view, member, names) and (slot is None or slot.home in ("", node_id))

@@ -180,6 +180,11 @@ class VolumeController:
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
+            if (fallback := replicated.plan_fallback(batch.view, operation.request, batch.now)) is not None:
+                if not operation.dry_run:
+                    _give_up_members(batch, fallback)
+                    batch.put(fallback.volume_set)
+                return after  # the volumes stay where they are, so the transfer is not stored
             if (lost := replicated.find_set_to_give_up(batch.view, operation.request)) is not None:
                 if not operation.dry_run:
                     batch.put_state(replicated.after_adoption(batch.view, lost, batch.now))
@@ -187,14 +192,15 @@ class VolumeController:
                 return after  # it is not stored, because a transfer would stop the member that has the data
             service = batch.view.service_named(operation.request.service)
             if service is None:
-                replicated.check_no_other_members(batch.view, operation.request, after)
+                after, replaced = replicated.plan_restore_of_removed(batch.view, operation.request, after, batch.now)
+                if not operation.dry_run:
+                    for volume_set in replaced:
+                        batch.delete(volume_set)
             elif replicated.restores_all_members(batch.view, service, operation.request):
                 restore = replicated.plan_restore(batch.view, service, operation.request.slot, after, batch.now)
                 after = restore.volume_set
                 if not operation.dry_run:
-                    batch.put_state(restore.service)
-                    for removed in restore.removed_sets:
-                        batch.delete(removed)
+                    _give_up_members(batch, restore)
             if operation.dry_run:
                 return after
             _store_set(batch, after)
@@ -202,7 +208,8 @@ class VolumeController:
                 batch.put_state(records.adopt_volumes(service))
             return after
 
-        return await self._store.update(Component.CONTROL_API, change)
+        # An adoption may stop tasks, which only the orchestrator does.
+        return await self._store.update(Component.ORCHESTRATOR, change)
 
     async def back_up(self, operation: ops.BackUpVolumes) -> None:
         def change(batch: Batch) -> None:
@@ -222,6 +229,14 @@ class VolumeController:
                     batch.delete(old)
 
         await self._store.update(Component.CONTROL_API, change)
+
+
+def _give_up_members(batch: Batch, restore: replicated.Restore) -> None:
+    batch.put_state(restore.service)
+    for removed in restore.removed_sets:
+        batch.delete(removed)
+    for task in restore.stopped_tasks:
+        batch.put(task)
 
 
 def _transfer_phases(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
@@ -269,11 +284,10 @@ def plan(
             batch.put_state(replicated.without_member(view, stored, now))
             batch.delete(stored)
             return now
-        if (outdated := replicated.plan_outdated_member(view, stored, now)) is not None:
-            service, remaining = outdated
+        if (separated := replicated.separate_members(view, stored, now)) is not None:
+            service, remaining = separated
             batch.put_state(service)
             batch.put(remaining)
-            batch.delete(stored)
             return now
         if identity.current_inventory(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):
             for service in membership.without_homes(view, stored, now):
@@ -341,7 +355,8 @@ def _is_obsolete(view: View, volume_set: VolumeSet) -> bool:
     nodes = (volume_set.node_id, volume_set.standby.node_id if volume_set.standby is not None else "")
     if not volume_set.members and volume_set.standby is not None:
         return view.get(Node, volume_set.node_id) is None
-    return not volume_set.members or (dormant and not any(view.get(Node, node_id) for node_id in nodes))
+    is_gone = dormant and not any(view.get(Node, node_id) for node_id in nodes)
+    return not volume_set.members or (is_gone and not replicated.is_needed_by_group(view, volume_set))
 
 
 def _put_followers(batch: Batch, source: str, volume_set: VolumeSet) -> None:

@@ -17,6 +17,7 @@ from base.clock import NS
 from manager.controlapi.pendingreasons import format_duration
 from manager.data import origins
 from manager.data.membership import services_of, tasks_on_source
+from manager.data.places import replicas_of
 from manager.data.volumesets import arguments_for, describe_loss, recovery_commands
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
@@ -24,6 +25,7 @@ from manager.spec.checks import problem_key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby, transfers
 from manager.volumes.locations import needed_directory
+from manager.volumes.replicated import list_sharing_slots
 from manager.volumes.targets import is_intact, is_ready, nodes_that_block_a_failover
 
 OVERDUE_NS: Final = 3600 * NS
@@ -49,6 +51,7 @@ def find_volume_problems(view: View, service: Service, now: int) -> Iterator[Pro
         if any(member.service == name for member in volume_set.members):
             of_set = [
                 *_check_lost_volumes(view, volume_set, name),
+                *_check_shared_volume(view, volume_set, service),
                 *_find_transfer_problems(view, volume_set),
                 *_check_stranded_transfer(view, volume_set, service),
                 *_check_standby(view, volume_set, now),
@@ -132,6 +135,20 @@ def _check_lost_volumes(view: View, volume_set: VolumeSet, service: str) -> Iter
             f"The data of {service} is not where it was",
             reason,
             recovery_commands(view, volume_set, service),
+        )
+
+
+def _check_shared_volume(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
+    name, slots = service.spec.name, list_sharing_slots(volume_set, service)
+    if len(slots) > 1:
+        yield (
+            "two-writers",
+            "members",
+            f"Members {' and '.join(map(str, slots))} of {name} share volume {', '.join(volume_set.volumes)} on "
+            f"{view.node_name(volume_set.node_id)}",
+            "two servers on the same files corrupt a database",
+            f"shoal scale {name}=0 and then shoal scale {name}={replicas_of(service.spec)} leave it to one member, "
+            "and the others start empty on free nodes. Check the data afterwards",
         )
 
 

@@ -44,11 +44,12 @@ from manager.data.plan.state import Survey
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
+from manager.replication import membersets
 from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
-from manager.volumes.replicated import find_set_to_give_up
+from manager.volumes.replicated import find_set_to_give_up, is_fallback
 from manager.volumes.requests import chosen_slot
 from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
@@ -211,14 +212,20 @@ class VolumeApi:
             raise InvalidArgument("name the node that has the data: shoal volume ls lists the copies")
         view = await manager.current_view()
         service, node = find_service(view, body.service), find_node(view, body.node)
-        slot = chosen_slot(service, service.slots or [1], body.slot)
+        slot = chosen_slot(service, {*service.slots, *membersets.find(view, service)} or [1], body.slot)
         present = (await self._query_node(view, node.id, Query())).volumes
         restored = adoption.choose_replacements(
             volume_names(service, slot), body.copies, present, view.node_name(node.id)
         )
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
-        lost = find_set_to_give_up(view, request)
+        lost, falls_back = find_set_to_give_up(view, request), is_fallback(view, request)
         started = await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
+        if falls_back:
+            warning = (
+                f"{service.spec.name} {'would go' if body.dry_run else 'goes'} on with the outdated data of member "
+                f"{slot}, without the later writes. The volumes with those are set aside, and their members start empty"
+            )
+            return replace(started, state="done", warning=warning)
         if lost is None:
             return started
         name, number = service.spec.name, next(one.slot for one in lost.members if one.service == service.spec.name)

@@ -11,7 +11,7 @@ from api.types.volumesets import VolumeSet
 from api.types.volumeviews import SwarmVolume
 from daemon.features.volumes import listing
 from manager.data.places import is_path, name_for_slot, places_of, replicas_of, slots_of
-from manager.data.plan import paths
+from manager.data.plan import members, paths
 from manager.data.plan.state import Plan, Survey
 from manager.store.view import View
 
@@ -29,6 +29,10 @@ def places_to_survey(view: View, stack: str, request: DataRequest) -> tuple[list
     subdirectories = paths.subdirectories_to_survey(plan)
     others = [(place.name, replicas_of(other.spec)) for other in view.all(Service) for place in places_of(other.spec)]
     names = [name_for_slot(name, slot) for name, replicas in own for slot in slots_of(replicas)]
+    # The members of a replicated service need not have the lowest numbers.
+    numbers = {slot for service in plan.services for slot in service.sets}
+    numbers.update(slot for name in plan.records for slot in members.list_current_slots(plan, name))
+    names += [name_for_slot(name, slot) for name, _ in own for slot in sorted(numbers)]
     names += filter(is_path, subdirectories)
     names += [name_for_slot(name, slot) for name, replicas in others if is_path(name) for slot in slots_of(replicas)]
     return list(dict.fromkeys(names)), [name for name in subdirectories if not is_path(name) and "\0" not in name]

@@ -29,7 +29,7 @@ from api.types.volumeviews import SwarmVolume
 from manager.data import records
 from manager.data.locations import location_of
 from manager.data.places import is_path, name_for_slot, replicas_of
-from manager.data.plan import changes, copies, replicas, sharing
+from manager.data.plan import changes, copies, members, replicas, sharing
 from manager.data.plan.placement.placer import assign_nodes
 from manager.data.plan.state import Plan, Planned, Survey
 from manager.labels.definitions import stays_with_data
@@ -79,6 +79,7 @@ def _check_scaling(plan: Plan) -> None:
     for service in plan.services:
         stored = location_of(plan.view, service.spec.labels)
         replicas.check(plan, service, copies.as_location(stored) if stored is not None else None)
+        members.check_scaling(plan, service)
         homes = set(service.homes) if stays_with_data(service.spec.labels) else set()
         nodes[service.name] = homes or copies.find_allowed_nodes(plan, [service])
     sharing.check(plan, {}, nodes)

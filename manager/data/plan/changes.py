@@ -18,7 +18,7 @@ from api.types.volumesets import VolumeSet
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import describe_place, is_path, name_for_slot, replicas_of, slots_of
-from manager.data.plan import copies, datacopy, lost, paths, subpaths
+from manager.data.plan import copies, datacopy, lost, members, paths, subpaths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import stays_with_data
@@ -119,7 +119,7 @@ def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: Pr
         return earlier
     later: list[str] = []
     for place in (earlier.mount.place, *left[: left.index(mount.place)]):
-        names = {name_for_slot(place, slot) for slot in slots_of(service.replicas)}
+        names = {name_for_slot(place, slot) for slot in service.slots}
         if any(copies.may_have_data(plan, name) for name in names):
             return earlier._replace(mount=replace(earlier.mount, place=place))
         later += names
@@ -150,12 +150,14 @@ class _Judge:
         plan = self._plan
         present = plan.view.service_named(earlier.service)
         had = slots_of(replicas_of(present.spec) if present is not None else plan.records[earlier.service].replicas)
-        for slot in slots_of(self._service.replicas or len(had)):
+        # The members of a replicated service need not have the lowest numbers.
+        count, current = self._service.replicas or len(had), members.list_current_slots(plan, earlier.service)
+        for slot in current[:count] or slots_of(count):
             old = name_for_slot(earlier.mount.place, slot)
             if plan.identity(old) == plan.identity(name_for_slot(mount.place, slot)):
                 continue
             # A replica that does not exist now can have left data only under a name of its own.
-            had_data = (slot in had or SLOT in earlier.mount.place) and copies.may_have_data(plan, old)
+            had_data = (slot in (current or had) or SLOT in earlier.mount.place) and copies.may_have_data(plan, old)
             if had_data and self._refuse_change(mount, earlier, slot, len(had)):
                 return  # the remedy covers all replicas
 
@@ -328,7 +330,7 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
     for place in service.places:
         if not is_local_volume(place.mount) or place.mount.source in mounted or is_path(place.name):
             continue
-        for name in sorted({name_for_slot(place.name, slot) for slot in slots_of(service.replicas)}):
+        for name in sorted({name_for_slot(place.name, slot) for slot in service.slots}):
             rows, texts = plan.copies_of(name), []
             if not rows and place.mount.source in service.given.external_volumes:
                 texts += _describe_missing_volume(plan, name)

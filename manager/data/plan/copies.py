@@ -14,7 +14,7 @@ from api.types.swarm import ServiceSpec
 from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
 from manager.data.locations import location_of
-from manager.data.places import describe_place, is_path, name_for_slot, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot
 from manager.data.plan.state import Plan, Planned
 
 
@@ -35,7 +35,7 @@ def nodes_for_specs(plan: Plan, specs: Iterable[ServiceSpec]) -> set[str]:
 def local_volumes_of(service: Planned) -> list[str]:
     """The local ones of all its replicas, also those that it only reads."""
     places = [place for place in service.places if is_local_volume(place.mount) and not is_path(place.name)]
-    return sorted({name_for_slot(place.name, slot) for place in places for slot in slots_of(service.replicas)})
+    return sorted({name_for_slot(place.name, slot) for place in places for slot in service.slots})
 
 
 def host_directories_of(service: Planned, *, read_only: bool = False) -> list[str]:
@@ -50,6 +50,9 @@ def has_run_with(service: Planned, name: str) -> bool:
 
 def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[str]:
     """A copy that is in use counts before the others."""
+    of_members = [member.volume_set for other in plan.services if other not in group for member in other.sets.values()]
+    if nodes := {volume_set.node_id for volume_set in of_members if name in volume_set.volumes}:
+        return nodes  # a sidecar may run beside any member
     rows = [row for row in plan.copies_of(name) if plan.view.get(Node, row.node_id) is not None]
     names = {service.name for service in group}
     own = [row for row in rows if not names.isdisjoint(_services_of_slots(row.slots))]
@@ -73,7 +76,7 @@ def inherited_slots(plan: Plan, row: SwarmVolume, service: Planned) -> set[int]:
     """The replicas of this service that take the copy over from a removed one."""
     if _has_remaining_service(plan, row.owners):
         return set()
-    return {int(owner.rpartition(".")[2]) for owner in row.owners} & set(slots_of(service.replicas))
+    return {int(owner.rpartition(".")[2]) for owner in row.owners} & set(service.slots)
 
 
 def _services_of_slots(slots: Iterable[str]) -> set[str]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from api.types.labels import PREFER
 from api.types.objects import Node
 from manager.data import records
-from manager.data.places import describe_place, is_path, name_for_slot, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot
+from manager.data.plan import members
 from manager.data.plan.state import Plan, Planned
-from manager.data.volumesets import count_last_members, has_only_outdated_members
 from manager.labels import disposable
 from manager.labels.definitions import is_replicated, volume_policy
 
@@ -16,10 +16,9 @@ def check(plan: Plan, service: Planned) -> None:
     labels = service.spec.labels
     if plan.request.is_restore or volume_policy(labels) == PREFER:
         return
-    if is_replicated(labels) and not plan.request.counts:
-        _check_outdated_members(plan, service)
+    members.check(plan, service)
     # Any member of a replicated service can fill the others.
-    slots = slots_of(service.replicas if is_replicated(labels) else 1)
+    slots = {*service.slots, *service.sets} if is_replicated(labels) else {1}
     for mount in service.mounts:
         name = name_for_slot(mount.place, 1)
         if name in service.earlier_places or disposable.covers_path(labels, mount.target):
@@ -28,24 +27,6 @@ def check(plan: Plan, service: Planned) -> None:
         if not exists and (reason := _describe_loss(plan, name)):
             remedy = "To keep the data, bring it back first, for example with shoal volume restore"
             plan.refuse_unless_allowed([service], f"{describe_place(name)} {reason}", remedy, places=[name])
-
-
-def _check_outdated_members(plan: Plan, service: Planned) -> None:
-    """A file's count of replicas is no consent to continue with outdated data, unlike `shoal scale`."""
-    owners = {name for mount in service.mounts for name in plan.owners_of(name_for_slot(mount.place, 1))}
-    for name in sorted(owners | {service.name}):
-        present = plan.view.service_named(name)
-        if present is None or not is_replicated(present.spec.labels):
-            continue
-        if service.replicas > count_last_members(present) and has_only_outdated_members(plan.view, present):
-            plan.refuse_unless_allowed(
-                [service],
-                "members that were scaled away would return with outdated data, because no later member's data can "
-                "be reached",
-                f"Wait for the node that has it. If that is lost, run shoal scale {name}=0 and shoal volume restore "
-                f"--replace {name}. To use the outdated data, run shoal scale {name}={service.replicas}",
-            )
-            return
 
 
 def _describe_loss(plan: Plan, place: str) -> str:

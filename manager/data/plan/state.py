@@ -19,6 +19,7 @@ from api.types.volumelocations import DataLocation
 from api.types.volumeviews import SwarmVolume
 from manager.data import records
 from manager.data.places import Place, name_for_slot, places_of, replicas_of, slots_of, written_places
+from manager.replication import membersets, scaling
 from manager.store.view import View
 
 
@@ -49,6 +50,17 @@ class Planned:
     places: list[Place]
     mounts: list[RecordedMount]
     """The places that it writes to, and those that it has written and now only reads, as a record has them."""
+    sets: membersets.MemberSets
+    """Of a replicated service: its members' volume sets, also those that it takes over."""
+
+    @cached_property
+    def slots(self) -> Sequence[int]:
+        """The numbers of its replicas. Those of members come from their sets."""
+        numbers = slots_of(self.replicas)
+        if not self.sets:
+            return numbers
+        returning = scaling.return_order(self.before or Service(id="", spec=self.spec), self.sets, ())
+        return list(dict.fromkeys([*returning, *numbers]))[: len(numbers)]
 
     @property
     def name(self) -> str:
@@ -123,7 +135,8 @@ class Plan:
         record = self.records.get(spec.name) or (before.data if before is not None else None) or DataRecord()
         written = self._written_mounts(spec, before, record)
         mounts = records.mounts_of(spec, [*written, *_moved_mounts(spec, written)])
-        return Planned(data_service, spec, before, replicas, homes, record, places_of(spec), mounts)
+        sets = membersets.find(self.view, Service(id="", spec=spec), leaving=self.request.leaving)
+        return Planned(data_service, spec, before, replicas, homes, record, places_of(spec), mounts, sets)
 
     def _written_mounts(self, spec: ServiceSpec, before: Service | None, record: DataRecord) -> list[RecordedMount]:
         """Return the mounts at whose paths the service has written, also under an earlier name."""

@@ -6,7 +6,7 @@ import posixpath
 
 from api.types.datarecords import RecordedMount
 from manager.data import records
-from manager.data.places import describe_place, name_for_slot, slots_of
+from manager.data.places import describe_place, name_for_slot
 from manager.data.plan import copies, datacopy
 from manager.data.plan.predecessors import Predecessor
 from manager.data.plan.state import Plan, Planned
@@ -80,7 +80,7 @@ class Check:
         plan = self._plan
         first = name_for_slot(earlier.place, 1)
         # The nodes are asked only about the subpath of the first replica.
-        others = {name_for_slot(earlier.place, slot) for slot in slots_of(self._service.replicas)} - {first}
+        others = {name_for_slot(earlier.place, slot) for slot in self._service.slots} - {first}
         if has_files(plan, first, earlier.subpath or "") or any(map(plan.has_data, others)):
             return True
         return bool(copies.silent_nodes(plan, first)) or plan.identity(first) in plan.written_by_jobs

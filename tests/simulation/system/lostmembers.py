@@ -130,7 +130,7 @@ async def a_member_that_was_scaled_away_is_not_offered_as_a_survivor(user):
     await world.sleep(60)
     await remove_host(user, members(world)[1].host)
     status = " ".join((await shoal(world, "status", NAME)).split())
-    assert "volume adopt" not in status, status
+    assert "still has its data" not in status, status
     assert "volume restore" in status, status
     assert not members(world)
 
@@ -170,11 +170,11 @@ async def a_rollback_to_outdated_members_is_refused_until_the_user_scales_up(use
     await deploy(user, WEB, replace(MEMBERS, replicas=1, setting=2))
     await remove_host(user, members(world)[1].host)
     refusal = " ".join((await shoal(world, "rollback", "shop", status=1)).split())
-    assert f"To use the outdated data, run shoal scale {NAME}=3" in refusal, refusal
+    assert f"without the later writes, run shoal volume adopt {NAME}" in refusal, refusal
     assert not members(world)
 
     await world.add_host("w4")
-    await shoal(world, "scale", f"{NAME}=3")
+    assert "goes on with the outdated data of member 2" in await shoal(world, "scale", f"{NAME}=3")
     await shoal(world, "rollback", "shop")
     assert read_rows(world) == {1: "", 2: "rows of 2", 3: "rows of 3"}
 
@@ -351,24 +351,14 @@ async def a_renamed_service_continues_with_the_member_that_has_remained(user):
     assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
 
 
-async def rename_with_members(user, count):
-    """Returns the slots that have rows afterwards."""
-    world, renamed = user.world, replace(MEMBERS, name="store", replicas=count)
+@case
+async def a_rename_with_more_members_gives_each_one_its_volume(user):
+    world, renamed = user.world, replace(MEMBERS, name="store", replicas=2)
     await start_hosts(user, await keep_only_the_third_member(user))
     await deploy(user, WEB, renamed)
-    containers = world.containers(renamed.full_name)
-    assert len({container.host.name for container in containers}) == count
-    return [int(container.slot) for container in containers if rows_path(container).exists()]
-
-
-@case
-async def a_rename_with_two_members_gives_the_remaining_volume_to_the_first(user):
-    assert await rename_with_members(user, 2) == [1]
-
-
-@case
-async def a_rename_with_three_members_gives_the_remaining_volume_to_the_third(user):
-    assert await rename_with_members(user, 3) == [3]
+    containers = sorted(world.containers(renamed.full_name), key=lambda container: container.started_ns)
+    rows = [(container.slot, rows_path(container).read_text()) for container in containers]
+    assert rows == [("3", "later rows of 3"), ("1", "rows of 1")]
 
 
 @case
@@ -383,20 +373,27 @@ async def a_removed_service_returns_with_the_second_member_if_only_that_has_rema
     write_rows(world, "later rows")
     await shoal(world, "rm", "shop")
     await deploy(user, WEB, replace(MEMBERS, replicas=1))
-    assert read_rows(world) == {1: "later rows of 2"}
+    assert read_rows(world) == {2: "later rows of 2"}
 
 
 @case
-async def a_member_that_was_set_aside_can_be_adopted(user):
+async def adopting_an_outdated_member_sets_the_newer_volume_aside(user):
     world = user.world
     lost = await keep_only_the_third_member(user)
     await start_hosts(user, lost)
-    await remove_host(user, members(world)[3].host)
-    (copy,) = lost[0].volume_names()
-    await shoal(world, "scale", f"{NAME}=0")
-    await shoal(world, "volume", "adopt", NAME, lost[0].name, "--slot=3", f"--copy={copy}")
-    await shoal(world, "scale", f"{NAME}=2")
-    assert sorted(read_rows(world).values()) == ["", "rows of 1"]
+    last = members(world)[3].host
+    user.power_off(last)
+    await world.sleep(lastingfaults.NOTICED_S)
+    adopt = ("volume", "adopt", NAME, lost[0].name, "--slot=1")
+    assert "would go on with the outdated data" in await shoal(world, *adopt, "--dry-run")
+    await world.sleep(20)
+    assert not members(world)
+    await shoal(world, *adopt)
+    await start_hosts(user, [last])
+    assert read_rows(world) == {1: "rows of 1"}
+    await shoal(world, "scale", f"{NAME}=3")
+    assert read_rows(world) == {1: "rows of 1", 2: "rows of 2", 3: ""}
+    assert read_all_rows(last) == {"later rows of 3"}
 
 
 @case
@@ -406,20 +403,20 @@ async def a_removed_service_returns_with_the_member_that_has_remained(user):
     await shoal(world, "rm", "shop")
     await start_hosts(user, lost)
     await deploy(user, WEB, replace(MEMBERS, replicas=2))
-    assert read_rows(world) == {1: "later rows of 3", 2: ""}
+    assert read_rows(world) == {1: "rows of 1", 3: "later rows of 3"}
     await shoal(world, "scale", f"{NAME}=3")
-    assert sorted(read_rows(world).values()) == ["", "", "later rows of 3"]
+    assert read_rows(world) == {1: "rows of 1", 2: "rows of 2", 3: "later rows of 3"}
     assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
 
 
 @case
-async def members_that_were_passed_over_start_empty_and_others_return_with_their_data(user):
+async def members_that_were_scaled_away_return_to_their_volumes(user):
     world = user.world
     lost = await keep_only_the_third_member(user)
     await shoal(world, "scale", f"{NAME}=0")
     await world.docker("service", "scale", "--detach", f"{NAME}=3")
     await start_hosts(user, lost)
-    assert read_rows(world) == {1: "", 2: "", 3: "later rows of 3"}
+    assert read_rows(world) == {1: "rows of 1", 2: "rows of 2", 3: "later rows of 3"}
     assert [read_all_rows(host) for host in lost] == [{"rows of 1"}, {"rows of 2"}]
 
     write_rows(world, "last rows")

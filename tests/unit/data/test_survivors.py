@@ -9,13 +9,13 @@ from api.errors import Conflict
 from api.types.labelstate import SlotStatus
 from api.types.objects import Service
 from api.types.volumeidentity import Claim, EmptyStart
-from api.types.volumelocations import LOCATION_LABEL, DataLocation, location_id
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, TransferKind, VolumeSet
 from manager.data.homes import removal_order
-from manager.data.volumesets import find_placement, find_set, recovery_commands
-from manager.replication.seeds import explain_wait, find_empty_start, with_seed
-from manager.volumes.replicated import find_set_to_give_up, plan_outdated_member
+from manager.data.volumesets import find_placement, recovery_commands
+from manager.replication import membersets, scaling
+from manager.replication.seeds import find_empty_start, with_seed
+from manager.volumes.replicated import find_set_to_give_up
 from tests.unit.manager import make
 from tests.unit.manager.test_site import view_of
 
@@ -102,11 +102,11 @@ def test_after_a_restore_the_tasks_of_the_other_members_start_empty():
 def test_a_replacement_spares_the_volumes_of_all_other_members():
     view = swarm({2: "gone", 3: "n3"}, [3], slots={1: SlotStatus(empty_start=EmptyStart(since=5, lost_set="v1"))})
     (service,) = view.all(Service)
-    assert find_empty_start(view, service, 1) == EmptyStart(since=5, lost_set="v1", other_sets=["v2", "v3"])
+    assert find_empty_start(view, service, 1) == EmptyStart(since=5, lost_set="v1", other_sets=["v2", "v3"], group="v2")
 
 
 @pytest.mark.parametrize(
-    ("homes", "expected"), [({}, None), ({4: "n1"}, None), ({2: "gone"}, EmptyStart(since=0, other_sets=["v2"]))]
+    ("homes", "expected"), [({}, None), ({2: "gone"}, EmptyStart(since=0, other_sets=["v2"], group="v2"))]
 )
 def test_a_first_member_that_gets_its_node_late_spares_the_volumes_of_the_others(homes, expected):
     view = swarm(homes, [])
@@ -117,30 +117,6 @@ def test_a_first_member_that_gets_its_node_late_spares_the_volumes_of_the_others
 @pytest.mark.parametrize(("replicas", "running", "kept"), [(1, {3}, [3]), (2, {2, 3}, [2, 1]), (1, set(), [1])])
 def test_scaling_down_keeps_the_first_members_unless_none_of_them_runs(replicas, running, kept):
     slots = {slot: SlotStatus(home="n1") for slot in (1, 2, 3)}
-    (service,) = swarm({}, [], slots=slots, replicas=replicas).all(Service)
-    assert removal_order(service, slots, {"n1"}, running)[-replicas:] == kept
-
-
-@pytest.mark.parametrize(("kept", "serving", "expected"), [(3, [3], True), (3, [], False), (1, [1], False)])
-def test_a_scaled_away_member_is_set_aside_only_beside_a_serving_one(kept, serving, expected):
-    slots = {slot: SlotStatus(removed_at=0 if slot == kept else 5) for slot in (1, 2, 3)}
-    view = swarm({2: "n1", kept: "n3"}, serving, slots=slots, replicas=1)
-    assert (plan_outdated_member(view, view.get(VolumeSet, "v2"), now=10**18) is not None) is expected
-
-
-def test_a_member_that_waits_for_a_slot_which_the_service_lacks_names_the_command():
-    view = swarm({4: "n1"}, [])
+    view = swarm(dict.fromkeys(slots, "n1"), [], slots=slots, replicas=replicas)
     (service,) = view.all(Service)
-    assert explain_wait(view, service, make.task(service, 1)).endswith("Run shoal scale web=4")
-
-
-@pytest.mark.parametrize(("earlier_slot", "expected"), [(3, [3]), (4, [1])])
-def test_only_one_member_of_a_renamed_service_finds_the_only_volume(earlier_slot, expected):
-    """The scheduler may place the members before any of them has joined the set."""
-    location = DataLocation(id=location_id("", "data"), stack="", name="data", node_id="n1", shared=True)
-    left = VolumeSet(id="v", members=[Member(service="old", slot=earlier_slot)], volumes=["data"], node_id="n1")
-    (service,) = swarm({}, []).all(Service)
-    service = replace(service, spec=replace(service.spec, labels=service.spec.labels | {LOCATION_LABEL: "data"}))
-    view = view_of(service, make.node("n1"), location, left)
-    found = [slot for slot in (1, 2, 3) if find_set(view, [left], service, slot, ["data"], home="")]
-    assert found == expected
+    assert scaling.removal_order(service, membersets.find(view, service), [3, 2, 1], running)[-replicas:] == kept

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from api.errors import Conflict
-from api.types.volumeidentity import OLD_COPY_LABEL, Claim, EmptyStart
+from api.types.volumeidentity import OLD_COPY_LABEL, Claim, EmptyStart, Membership
 from api.types.volumeorders import SetAsideOrder
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import Member
@@ -64,3 +64,13 @@ def test_an_outdated_order_does_not_set_the_current_volume_aside():
     order = SetAsideOrder(id="order", volumes=["data"], generation=5)
     assert is_old(claimed_at(4), order)
     assert not is_old(claimed_at(5), order), "the current volume counts as an old copy"
+
+
+@pytest.mark.parametrize(("group", "is_set_aside"), [("ours", True), ("theirs", False)])
+async def test_a_replacement_recognizes_a_volume_from_before_a_rename(store, group, is_set_aside):
+    await store.ensure("data", "", {}, {})
+    (record,) = store.all()
+    owner = Member(service="earlier", slot=1)
+    await store.set_claim(record, Claim(set_id="old", members=[owner], membership=Membership(group=group, owner=owner)))
+    await store.set_aside_replaced("data", "db", EmptyStart(since=5, group="ours"))
+    assert [record.name.startswith("data.old-member-") for record in store.all()] == [is_set_aside]

@@ -347,7 +347,7 @@ class VolumeStore:
                 f"volume {name} on node {socket.gethostname()} has the data of another member, so this one needs "
                 "another node"
             )
-        if not start.replaces(record.claim) or not any(member.service == service for member in record.claim.members):
+        if not start.replaces(record.claim) or not start.is_of_group(record.claim, service):
             return
         self.check_mount(record)  # the leader may have ordered a rename too
         old = VolumeRecord(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.rules.specparts import constraints_of
 from api.types.labels import PREFER, VOLUMES
 from api.types.objects import Node
-from manager.data.places import describe_place, is_path, name_for_slot, slots_of
+from manager.data.places import describe_place, is_path, name_for_slot
 from manager.data.plan import copies
 from manager.data.plan.copies import host_directories_of, local_volumes_of
 from manager.data.plan.placement import conflicts
@@ -50,6 +50,9 @@ def find_groups(choices: Choices) -> list[list[Planned]]:
 
 def assign_group(choices: Choices, group: list[Planned]) -> None:
     plan = choices.plan
+    if members := [service for service in group if _is_placed_by_sets(choices, service)]:
+        _assign_members(choices, members, [service for service in group if service not in members])
+        return
     has_project = any(service.given.project_paths for service in group)
     together = has_project or (len(group) > 1 and not all(has_move_policy(service.spec.labels) for service in group))
     needs = _needs(choices, group)
@@ -84,6 +87,44 @@ def assign_group(choices: Choices, group: list[Planned]) -> None:
             choices.locate(service, node)
         if service.given.project_paths and node != choices.this_node:
             _check_other_project(choices, service, node)
+
+
+def _is_placed_by_sets(choices: Choices, service: Planned) -> bool:
+    """Whether it is a replicated service whose members' sets have all the data that it needs."""
+    if not service.sets or service.given.project_paths or host_directories_of(service):
+        return False
+    # A member without a set starts empty, whatever an earlier one has left under its name.
+    for number in service.sets.keys() & set(service.slots):
+        names = {name_for_slot(place.name, number) for place in service.places} & set(local_volumes_of(service))
+        gained = names - set(service.sets[number].volume_set.volumes) - service.earlier_places
+        if any(map(choices.plan.copies_of, gained)):
+            return False
+    return True
+
+
+def _assign_members(choices: Choices, members: Sequence[Planned], sidecars: list[Planned]) -> None:
+    """The scheduler takes each member to its set. Only the other services on these volumes need a location."""
+    plan = choices.plan
+    for service in members:
+        if sidecars and (present := choices.present_location(service)) is not None:
+            choices.locate(service, present.node_id)  # so that an unchanged file changes no label
+        if service.before is None and service.replicas:
+            for number in sorted(service.sets.keys() & set(service.slots)):
+                node = plan.node_names([service.sets[number].volume_set.node_id])
+                plan.result.lines.append(f"run {service.name}.{number} on {node}, which has that member's volumes")
+    first = members[0]
+    sets = [first.sets[number].volume_set for number in (*first.slots, *first.sets) if number in first.sets]
+    for sidecar in sidecars:
+        names = set(local_volumes_of(sidecar))
+        nodes = [volume_set.node_id for volume_set in sets if not names.isdisjoint(volume_set.volumes)]
+        eligible = [node for node in nodes if node in choices.eligible_nodes([sidecar])]
+        if (present := choices.present_location(sidecar)) is not None:
+            choices.locate(sidecar, present.node_id)
+        elif eligible and not sidecar.homes and sidecar.replicas <= 1 and not constraints_of(sidecar.spec):
+            plan.result.lines.append(f"run {sidecar.name} on {plan.node_names(eligible[:1])}, beside {first.name}")
+            choices.locate(sidecar, eligible[0])
+    if sidecars:
+        assign_group(choices, sidecars)  # their other data may be elsewhere
 
 
 def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
@@ -121,7 +162,7 @@ def _read_only_volumes(service: Planned) -> set[str]:
     places = (
         [] if volume_policy(service.spec.labels) else [name for name in service.read_only_data if not is_path(name)]
     )
-    return {name_for_slot(name, slot) for name in places for slot in slots_of(service.replicas)}
+    return {name_for_slot(name, slot) for name in places for slot in service.slots}
 
 
 def _has_its_data(choices: Choices, service: Planned, needs: Mapping[str, set[str]]) -> bool:

@@ -1,0 +1,143 @@
+"""Fixed cases in which some members of a replicated service have older data than others.
+`python -m tests.simulation.system.outdatedmembers CASE` plays one, in a process of its own."""
+
+from __future__ import annotations
+
+import re
+import sys
+from dataclasses import replace
+
+from msgspec import structs
+
+from api.types.volumesets import VolumeSet
+from manager.store.transitions import Component
+from tests.simulation.system import lastingfaults
+from tests.simulation.system.cases import play_case
+from tests.simulation.system.degraded import SEED_WITH_A_WORKER, start_with
+from tests.simulation.system.lostmembers import deploy, start_on_three_workers
+from tests.simulation.system.membersteps import MEMBERS, NAME, WEB, members, read_rows, rows_path, shoal, write_rows
+from tests.simulation.system.project import PER_SLOT, Service
+
+CASES = {}
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
+
+
+async def crash(world, *slots):
+    world.crashing_slots.setdefault(NAME, set()).update(map(str, slots))
+    for slot in slots:
+        world.kill(members(world)[slot])
+    await world.sleep(10)
+
+
+async def scale_down_to_the_third_member(user, service):
+    world = user.world
+    await start_with(user, WEB, service)
+    write_rows(world, "rows")
+    await crash(world, 1, 2)
+    await shoal(world, "scale", f"{NAME}=1")
+    world.crashing_slots.clear()
+    write_rows(world, "later rows")
+
+
+def rows_of(world, service):
+    return {int(container.slot): rows_path(container).read_text() for container in world.containers(service.full_name)}
+
+
+@case
+async def a_rename_keeps_the_slot_in_the_name_of_the_volume(user):
+    service = replace(MEMBERS, volume=PER_SLOT)
+    await scale_down_to_the_third_member(user, service)
+    renamed = replace(service, name="store", replicas=1)
+    assert "outdated volume shop_part-1" in await deploy(user, WEB, replace(renamed, replicated=False), status=1)
+    assert "is in volume shop_part-3" in await deploy(user, WEB, replace(renamed, volume="other"), status=1)
+    assert "run shop_store.3 on" in await deploy(user, WEB, renamed)
+    assert rows_of(user.world, renamed) == {3: "later rows of 3"}
+
+
+@case
+async def a_sidecar_starts_beside_the_member_that_has_remained(user):
+    world, sidecar = user.world, Service("side", "worker", volume="data")
+    await scale_down_to_the_third_member(user, MEMBERS)
+    await shoal(world, "rm", "shop")
+    await deploy(user, WEB, replace(MEMBERS, replicas=1), sidecar)
+    assert read_rows(world) == {3: "later rows of 3"}
+    assert rows_of(world, sidecar) == {1: "later rows of 3"}
+    before = set(world.containers())
+    await deploy(user, WEB, MEMBERS, sidecar)
+    assert before < set(world.containers())
+
+
+@case
+async def a_removed_service_waits_for_its_last_member_until_another_is_adopted(user):
+    world = user.world
+    await start_on_three_workers(user)
+    await shoal(world, "scale", f"{NAME}=1")
+    user.power_off(members(world)[1].host)
+    await world.sleep(lastingfaults.NOTICED_S)
+    await shoal(world, "rm", "shop")
+    output = await deploy(user, WEB, replace(MEMBERS, replicas=2), options=["--timeout=40"], status=1)
+    assert not members(world)
+    await shoal(world, *re.search(r"volume adopt \S+ \S+ --slot \d", output)[0].split())
+    await world.sleep(20)
+    assert read_rows(world) == {2: "rows of 2"}
+
+
+@case
+async def members_that_fail_together_do_not_wait_for_the_last_one(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    for slot in (1, 2, 3):
+        await crash(world, slot)
+    world.crashing_slots[NAME] = {"3"}
+    await world.sleep(90)
+    assert set(members(world)) == {1, 2}
+    world.crashing_slots.clear()
+
+
+@case
+async def an_update_repairs_the_current_members_while_an_outdated_one_waits(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    await crash(world, 1)
+    await world.sleep(30)
+    await deploy(user, WEB, replace(MEMBERS, build=2, broken=True, parallelism=0), options=["--detach"])
+    await crash(world, 2, 3)
+    await world.sleep(60)
+    world.crashing_slots.clear()
+    await deploy(user, WEB, replace(MEMBERS, build=3))
+    assert [container.env["BUILD"] for container in members(world).values()] == ["3", "3", "3"]
+
+
+async def drop_memberships(world):
+    """As a leader of release 0.7.0 does with each set that it writes."""
+
+    def change(batch):
+        for volume_set in batch.view.all(VolumeSet):
+            batch.put(structs.replace(volume_set, membership=None))
+
+    leader = world.leader()
+    await leader.daemon.spawn(leader.swarm.manager().store.update(Component.MANAGER, change))
+    await world.sleep(10)
+
+
+@case
+async def the_sets_of_release_0_7_0_get_their_memberships_without_a_restart(user):
+    world = user.world
+    await scale_down_to_the_third_member(user, MEMBERS)
+    before = world.containers()
+    await drop_memberships(world)
+    assert world.containers() == before
+    await shoal(world, "scale", f"{NAME}=0")
+    await drop_memberships(world)
+    await shoal(world, "rm", "shop")
+    await deploy(user, WEB, replace(MEMBERS, replicas=1))
+    assert read_rows(world) == {3: "later rows of 3"}
+    assert members(world)[3].hostname == "shop-db-3"
+
+
+if __name__ == "__main__":
+    sys.exit(play_case(CASES[sys.argv[1]], SEED_WITH_A_WORKER))
