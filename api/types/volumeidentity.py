@@ -38,6 +38,8 @@ class Membership(Record, frozen=True, kw_only=True):
     """Since when other members have served without this one; 0 if none has."""
     is_outdated: bool = False
     """It may lack acknowledged writes, so it starts only after a member that has them."""
+    was_in_last_majority: bool = False
+    """It is outdated, but only a minority of the members has served without it."""
     given_up_at: int = 0
     """When the group last gave up a set. An older volume of the group that has no set is no member any more."""
 

@@ -34,7 +34,7 @@ def readmit(view: View, recovered: VolumeSet, claim: Claim) -> VolumeSet | None:
         return None
     # Its claim is from before the loss of its host, and so does not show that the others have gone on.
     owner = Member(service=latest.owner.service, slot=number)
-    membership = replace(latest, owner=owner, left_at=claim.epoch, is_outdated=True)
+    membership = replace(latest, owner=owner, left_at=claim.epoch, is_outdated=True, was_in_last_majority=False)
     return replace(recovered, members=[owner], membership=membership)
 
 

@@ -74,10 +74,12 @@ def _update_group(
         owner = Member(service=service.spec.name, slot=number)
         membership = replace(own[number].membership, owner=owner, given_up_at=given_up_at)
         if number in serving:
-            membership = replace(membership, left_at=0, is_outdated=False)
+            membership = replace(membership, left_at=0, is_outdated=False, was_in_last_majority=False)
         elif serving and number not in running:
             is_certain = bool(membership.left_at) and now - membership.left_at >= CERTAIN_NS
-            membership = _left_behind(membership, now, is_outdated=is_certain or number not in present)
+            is_outdated = is_certain or number not in present
+            by_minority = number in present and len(serving) < members.majority_size(service.spec)
+            membership = _left_behind(membership, now, is_outdated=is_outdated, by_minority=by_minority)
         yield own[number].volume_set.id, membership
     if serving:
         yield from _update_excluded_sets(view, own, sets, now)
@@ -109,5 +111,11 @@ def _update_excluded_sets(
             yield other.id, _left_behind(other.membership, now, is_outdated=True)
 
 
-def _left_behind(membership: Membership, now: int, *, is_outdated: bool) -> Membership:
-    return replace(membership, left_at=membership.left_at or now, is_outdated=membership.is_outdated or is_outdated)
+def _left_behind(membership: Membership, now: int, *, is_outdated: bool, by_minority: bool = False) -> Membership:
+    was_in_last_majority = membership.was_in_last_majority if membership.is_outdated else is_outdated
+    return replace(
+        membership,
+        left_at=membership.left_at or now,
+        is_outdated=membership.is_outdated or is_outdated,
+        was_in_last_majority=was_in_last_majority and by_minority,
+    )

@@ -5,12 +5,16 @@ Otherwise they could form a cluster of their own, and outvote the one that has t
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from msgspec.structs import replace
 
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import StartChecks
+from api.types.swarm import ServiceSpec
 from api.types.volumeidentity import EmptyStart
-from manager.replication import membersets
+from manager.replication import members, membersets
+from manager.replication.firstrecords import NEVER_SERVED
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
@@ -57,6 +61,9 @@ def explain_wait(view: View, service: Service, task: Task) -> str:
         # The earlier version of a single replica may know nothing of replication.
         if len(sets) > 1 or specs_equal(other.spec, service.spec.task_template):
             return ""
+    present = [number for number, slot in service.slots.items() if not slot.removed_at]
+    if task.slot in find_returning_majority(service.spec, sets, present):
+        return ""
     advice = membersets.describe_fallback(service.spec.name, sets)
     if not current:
         return f"no member has the current data. {advice}"
@@ -67,6 +74,22 @@ def explain_wait(view: View, service: Service, task: Task) -> str:
     if any(sets[number].is_reachable and number not in failed for number in current):
         return reason
     return f"{reason}. {advice}"
+
+
+def find_returning_majority(spec: ServiceSpec, sets: membersets.MemberSets, slots: Collection[int]) -> set[int]:
+    """Returns the outdated members that may start together although no current one can be reached.
+
+    A member that has lost its majority can still pass its health check, but acknowledges no write. So a member of the
+    last majority has all the data, unless `shoal.min-available` says that the program works with fewer members.
+    """
+    if members.min_serving(spec) < members.majority_size(spec):
+        return set()
+    reachable = {number: member.membership for number, member in sets.items() if member.is_reachable}
+    if not all(membership.is_outdated for membership in reachable.values()):
+        return set()
+    returning = {number for number in slots if number in reachable and reachable[number].left_at != NEVER_SERVED}
+    is_majority = len(returning) > max(len(slots) // 2, 1)
+    return returning if is_majority and any(reachable[number].was_in_last_majority for number in returning) else set()
 
 
 def list_started_current(view: View, service: Service, sets: membersets.MemberSets) -> list[Task]:

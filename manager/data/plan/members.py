@@ -11,7 +11,7 @@ from manager.data.places import name_for_slot, replicas_of
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import is_replicated
-from manager.replication import membersets
+from manager.replication import membersets, seeds
 
 
 def check(plan: Plan, service: Planned) -> None:
@@ -56,6 +56,8 @@ def _adds_waiting_members(service: Planned) -> bool:
         return False
     current = {number for number, member in service.sets.items() if member.is_current}
     if not service.sets or not service.replicas or current.issuperset(service.slots):
+        return False
+    if seeds.find_returning_majority(service.spec, service.sets, service.slots):
         return False
     return not any(service.sets[number].is_reachable for number in current)
 

@@ -57,7 +57,7 @@ async def start_members(user, rng):
     for name in MANAGERS:
         await world.docker("node", "update", "--availability", "pause", name)
     service = Service("db", "member", replicated=True, starts=behaviors.QUICKLY, backed_up=rng.random() < 0.5)
-    service = replace(service, replicas=rng.choice([2, 3, 3]), volume=rng.choice(["data", PER_SLOT]))
+    service = replace(service, replicas=rng.choice([2, 3, 3]), volume=rng.choice(["data", PER_SLOT]), works_alone=True)
     user.cluster = Cluster(world, service)
     command = await _deploy(user.cluster)
     assert command.status == 0, command.output

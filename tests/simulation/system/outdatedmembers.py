@@ -99,6 +99,21 @@ async def members_that_fail_together_do_not_wait_for_the_last_one(user):
 
 
 @case
+async def a_majority_returns_without_the_member_that_was_left_alone(user):
+    world = user.world
+    await start_on_three_workers(user)
+    hosts = [members(world)[slot].host for slot in (1, 2, 3)]
+    for host in hosts:
+        user.power_off(host)
+        await world.sleep(60)
+    for host, expected in zip(hosts, [set(), {1, 2}, {1, 2, 3}], strict=True):
+        await user.end_fault(f"power {host.name}")
+        await world.sleep(60)
+        assert set(members(world)) == expected, f"{set(members(world))} serve instead of {expected}"
+    assert read_rows(world) == {1: "rows of 1", 2: "rows of 2", 3: "rows of 3"}
+
+
+@case
 async def an_update_repairs_the_current_members_while_an_outdated_one_waits(user):
     world = user.world
     await start_with(user, WEB, MEMBERS)

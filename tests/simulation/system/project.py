@@ -111,6 +111,8 @@ class Service:
     host: str = SITE
     in_maintenance: bool = False
     replicated: bool = False
+    works_alone: bool = False
+    """A single member acknowledges writes."""
     hostname: str = ""
 
     @property
@@ -154,6 +156,8 @@ class Service:
             labels |= {"shoal.volumes": "move", "shoal.volumes.standby": "1m"}
         if self.replicated:
             labels["shoal.volumes"] = "replicated"
+        if self.works_alone:
+            labels["shoal.min-available"] = "1"
         if self.exclusive:
             labels["shoal.exclusive"] = "true"
         if self.backed_up:

@@ -87,6 +87,28 @@ def test_an_outdated_member_waits_for_a_current_one():
     assert not explain_wait(make_view(service, sets, [3]), service, task)
 
 
+@pytest.mark.parametrize(
+    ("meanwhile", "labels", "down", "waits"),
+    [
+        (make_service(), {}, {"n3"}, False),
+        (make_service(), {}, set(), True),
+        (make_service(), {}, {"n2", "n3"}, True),
+        (make_service(), {"shoal.min-available": "1"}, {"n3"}, True),
+        (make_service(1, (5, 5, 0)), {}, {"n3"}, True),
+    ],
+    ids=["majority", "the last one can start", "no majority", "works alone", "scaled down"],
+)
+def test_a_majority_does_not_wait_for_the_host_of_a_minority(meanwhile, labels, down, waits):
+    service, sets = make_service(), make_sets()
+    for step, serving in enumerate([[2, 3], [2, 3], [3], [3]]):
+        sets = record(service, sets, serving, NOW + step * memberships.CERTAIN_NS)
+    sets = record(meanwhile, sets, [3], NOW + 4 * memberships.CERTAIN_NS)
+    assert outdated(sets) == {1, 2}
+    service = replace(service, spec=replace(service.spec, labels=service.spec.labels | labels))
+    nodes = [make.node(node.id, state=NodeState.DOWN) if node.id in down else node for node in NODES]
+    assert bool(explain_wait(make_view(service, sets, nodes=nodes), service, make.task(service, 1))) is waits
+
+
 @pytest.mark.parametrize(("read_only", "expected"), [(False, [3, 2, 1]), (True, [])])
 def test_a_new_service_takes_its_slots_from_the_sets_that_it_writes_to(read_only, expected):
     service = make_service(1, (), read_only=read_only)
