@@ -5,7 +5,7 @@ Otherwise they could form a cluster of their own, and outvote the one that has t
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
@@ -74,6 +74,19 @@ def explain_wait(view: View, service: Service, task: Task) -> str:
     if any(sets[number].is_reachable and number not in failed for number in current):
         return reason
     return f"{reason}. {advice}"
+
+
+def awaits_report(view: View, task: Task, is_confirmed: Callable[[str], bool]) -> bool:
+    """Whether the member would rely on tasks that their nodes have not confirmed to this leader. After a power loss,
+    the store still shows them as running, also on a host that does not come back."""
+    service = view.get(Service, task.service_id)
+    if service is None:
+        return False
+    sets = membersets.find(view, service)
+    if not sets or (task.slot in sets and sets[task.slot].is_current):
+        return False
+    sources = list_started_current(view, service, sets)
+    return bool(sources) and not any(is_confirmed(source.node_id) for source in sources)
 
 
 def find_returning_majority(spec: ServiceSpec, sets: membersets.MemberSets, slots: Collection[int]) -> set[int]:

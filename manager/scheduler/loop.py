@@ -16,6 +16,7 @@ from base.taskhealth import isolate_errors
 from manager import fencing
 from manager.data import locations, volumesets
 from manager.pendingtasks import sync_with_service
+from manager.replication import seeds
 from manager.scheduler import restoring
 from manager.scheduler.decide import Decision, decide
 from manager.scheduler.load import Load
@@ -125,6 +126,8 @@ def _find_wait(
         return wait
     if reason := fencing.why_blocked(view, task, nodes, now):
         return order.Wait(reason, Hold.NONE)
+    if seeds.awaits_report(view, task, is_confirmed):
+        return order.Wait("waiting for a report from a member that has the data", Hold.NONE, ends_unannounced=True)
     placement = volumesets.find_placement(view, task)
     return order.Wait(placement.reason, placement.hold) if placement.reason else None
 

@@ -17,6 +17,7 @@ from tests.simulation.system.degraded import SEED_WITH_A_WORKER, start_with
 from tests.simulation.system.lostmembers import deploy, start_on_three_workers
 from tests.simulation.system.membersteps import MEMBERS, NAME, WEB, members, read_rows, rows_path, shoal, write_rows
 from tests.simulation.system.project import PER_SLOT, Service
+from tests.simulation.system.world import MANAGERS
 
 CASES = {}
 
@@ -111,6 +112,26 @@ async def a_majority_returns_without_the_member_that_was_left_alone(user):
         await world.sleep(60)
         assert set(members(world)) == expected, f"{set(members(world))} serve instead of {expected}"
     assert read_rows(world) == {1: "rows of 1", 2: "rows of 2", 3: "rows of 3"}
+
+
+@case
+async def a_new_leader_starts_no_outdated_member_beside_a_dead_one(user):
+    world = user.world
+    await start_on_three_workers(user)
+    await shoal(world, "scale", f"{NAME}=2")
+    outdated, current = (members(world)[slot].host for slot in (1, 2))
+    user.power_off(outdated)
+    await world.sleep(60)
+    for name in (current.name, *MANAGERS):
+        user.power_off(world.hosts[name])
+    await world.sleep(60)
+    for name in (*MANAGERS, outdated.name):
+        await user.end_fault(f"power {name}")
+    await world.sleep(60)
+    assert not members(world), "the outdated member serves alone"
+    await user.end_fault(f"power {current.name}")
+    await world.sleep(60)
+    assert read_rows(world) == {1: "rows of 1", 2: "rows of 2"}
 
 
 @case

@@ -17,7 +17,7 @@ from api.types.volumesets import OldCopyKind, TransferKind, VolumeSet
 from manager.data.volumesets import find_set
 from manager.replication import claims, membersets, memberships, scaling
 from manager.replication.firstrecords import NEVER_SERVED
-from manager.replication.seeds import explain_wait
+from manager.replication.seeds import awaits_report, explain_wait
 from manager.volumes.problems import find_volume_problems
 from manager.volumes.replicated import plan_fallback, separate_members
 from tests.unit.manager import make
@@ -107,6 +107,13 @@ def test_a_majority_does_not_wait_for_the_host_of_a_minority(meanwhile, labels, 
     service = replace(service, spec=replace(service.spec, labels=service.spec.labels | labels))
     nodes = [make.node(node.id, state=NodeState.DOWN) if node.id in down else node for node in NODES]
     assert bool(explain_wait(make_view(service, sets, nodes=nodes), service, make.task(service, 1))) is waits
+
+
+@pytest.mark.parametrize(("slot", "confirmed", "waits"), [(1, {"n1"}, True), (1, {"n3"}, False), (2, set(), False)])
+def test_an_outdated_member_relies_only_on_a_task_that_its_node_has_confirmed(slot, confirmed, waits):
+    service = make_service()
+    view = make_view(service, make_sets((5, 0, 0)), [3])
+    assert awaits_report(view, make.task(service, slot), lambda node_id: node_id in confirmed) is waits
 
 
 @pytest.mark.parametrize(("read_only", "expected"), [(False, [3, 2, 1]), (True, [])])
