@@ -17,6 +17,8 @@ REPOSITORY = "s3:s3.example.com/backups"
 PERIOD_S = 60
 """Of the job and of backups."""
 ANONYMOUS = "(anonymous)"
+PER_SLOT = "part"
+"""The key of a volume whose name has the task's slot."""
 EXTERNAL = "external-"
 """Precedes the name of an external volume in its key."""
 
@@ -109,6 +111,8 @@ class Service:
     host: str = SITE
     in_maintenance: bool = False
     replicated: bool = False
+    works_alone: bool = False
+    """A single member acknowledges writes."""
     hostname: str = ""
 
     @property
@@ -152,6 +156,8 @@ class Service:
             labels |= {"shoal.volumes": "move", "shoal.volumes.standby": "1m"}
         if self.replicated:
             labels["shoal.volumes"] = "replicated"
+        if self.works_alone:
+            labels["shoal.min-available"] = "1"
         if self.exclusive:
             labels["shoal.exclusive"] = "true"
         if self.backed_up:
@@ -272,7 +278,7 @@ def _dependency_entry(service):
 def _volume_entry(key):
     if key.startswith(EXTERNAL):
         return {"name": key.removeprefix(EXTERNAL), "external": True}
-    return {"name": f"{STACK}_{key}"}
+    return {"name": f"{STACK}_{key}" + ("-{{.Task.Slot}}" if key == PER_SLOT else "")}
 
 
 def _bind_entry(source, target):
