@@ -137,6 +137,7 @@ class _Import:
         uses = None if self._args.paths and self._history.has_values else self._find_uses(local)
         self._report(layout)
         self._report_copied(uses or {})
+        output.warn(*checkout.describe_private_configs(config))
         return ValuesBody(values=self._values, env_files=self._env_files, layout=layout, uses=uses)
 
     def confirm_additions(self) -> None:

@@ -176,6 +176,27 @@ def test_a_tracked_file_with_hidden_changes_is_stored_by_its_name(ann):
     assert "nothing would change" in ann.deploy("--dry-run")
 
 
+def test_the_plan_names_an_older_stored_file_and_an_untracked_config(ann):
+    def files(name):
+        top = f"secrets: {{key: {{file: {name}.key}}}}\nconfigs: {{a: {{file: a.conf}}, b: {{file: b.conf}}}}"
+        return compose(f"env_file: {name}.env, secrets: [key], configs: [a, b]", top)
+
+    ann.commit(files("old") | {"a.conf": "tracked", ".gitignore": "*.env\n*.key\nb.conf"})
+    ann.write({"old.env": "KEY=revoked\n", "old.key": "revoked", "b.conf": "private"})
+    assert "b.conf: git does not track" in ann.env("import")
+    ann.deploy()
+    bob = ann.clone("bob")
+    bob.write({"b.conf": "local"})
+    ann.commit(files("new"))
+    ann.write({"new.env": "KEY=rotated\n", "new.key": "rotated"})
+    ann.env("import", "new.env", "new.key")
+    assert "may be revoked" not in ann.deploy()
+    output = bob.deploy("--dry-run")
+    assert "gets the stored old.env, old.key in place of new.env, new.key" in output
+    assert ("a.conf" in output, "b.conf: git does not track" in output) == (False, True)
+    assert "returns to old.env" in follow(ann, ".", "rollback", "shop", "1", "--dry-run")
+
+
 def test_a_first_import_takes_the_files_of_the_live_revision(ann):
     ann.commit(compose("cap_add: [SYS_ADMIN]") | {"prod.yaml": "services: {web: {cap_add: !reset []}}"})
     ann.write({".env": "COMPOSE_FILE=compose.yaml:prod.yaml\n"})

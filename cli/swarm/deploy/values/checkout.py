@@ -96,6 +96,20 @@ class Checkout:
         outside = [path for path in dict.fromkeys(paths) if self.name_of(path) is None]
         return [path for path in outside if not git.find_tracked(path.parent, [path.name])]
 
+    def describe_private_configs(self, config: Mapping[str, Any]) -> Iterator[str]:
+        """A config's file is not stored, because a generated one must still change with each deployment."""
+        stored = {*self.env_files(), *list_secret_files(config)}
+        declared = [Path(entry["file"]) for entry in config.get("configs", {}).values() if (entry or {}).get("file")]
+        paths = [path for path in declared if path not in stored]
+        # Without a repository, every file would count as private.
+        if not paths or not git.list_tracked(self.root):
+            return
+        for name in (*self.find_private(paths).values(), *self.find_private_outside(paths)):
+            yield (
+                f"{name}: git does not track this config, so it comes from this machine. To store it, declare it under "
+                "secrets"
+            )
+
     def is_mounted(self, path: Path, config: Mapping[str, Any]) -> bool:
         """Whether a service mounts this file of the project, or a directory of the project that has it."""
         sources = [source for source in list_mounted_paths(config) if source.is_relative_to(self.root)]

@@ -62,6 +62,7 @@ class Reader:
         self.project, self.config = self.checkout.load(args.services)
         self._note_ignored(local)
         self._note_outside()
+        self.notes += self.checkout.describe_private_configs(self.config)
         self._note_flags(args)
 
     @property
@@ -167,6 +168,7 @@ class Reader:
                 "stored value, and docker service inspect the live one",
             )
         self._note_pending(history, uses)
+        self.notes += renames.describe_older_files(self.stored, uses)
         return uses
 
     def _compare_copies(

@@ -7,10 +7,10 @@ local copy. Only the user knows whether both names mean one file, so nothing is 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from difflib import SequenceMatcher
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
 from api.types.values import ServiceUses
@@ -19,6 +19,9 @@ from cli.swarm.common import envfiles, git
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.values.checkout import Checkout
 from cli.swarm.deploy.values.requests import format_command
+from cli.swarm.deploy.values.stored import Stored
+
+PULL: Final = "If your clone is outdated, run git pull first"
 
 
 class Replacement(NamedTuple):
@@ -126,6 +129,7 @@ def refuse_replacements(checkout: Checkout, replacements: Iterable[Replacement],
         return
     lines = ["nothing was changed, because the project names private files in place of stored ones:"]
     lines += [f"  {os.path.relpath(new, checkout.root)} in place of {old}" for old, new in found]
+    lines.append(PULL)
     if outside := [new for _, new in found if checkout.name_of(new) is None]:
         lines.append(_advise_root(checkout, outside))
     else:
@@ -136,8 +140,26 @@ def refuse_replacements(checkout: Checkout, replacements: Iterable[Replacement],
                 lines.append(f"If {old} was renamed, keep its values: {move}")
         paths = dict.fromkeys(os.path.relpath(new) for _, new in found)
         lines.append(f"To store the local values instead, run {checkout.format_import(paths)}")
+        lines.append("Remove a replaced file with shoal env unset after that, so that no older clone can deploy it")
     lines.append("To drop a stored file, deploy once without the other one")
     raise InvalidArgument("\n".join(lines))
+
+
+def describe_older_files(stored: Stored, uses: Mapping[str, ServiceUses]) -> Iterator[str]:
+    """A renamed file that was imported under its new name stays stored under the old one too, and an outdated clone
+    names that. It is no refusal, because a service may switch between two stored files on purpose."""
+    changed_at: dict[str, int] = {}
+    for value in stored.latest.values():
+        changed_at[value.file] = max(changed_at.get(value.file, 0), value.time)
+    for name in sorted(uses.keys() & stored.uses.keys()):
+        live, planned = stored.uses[name].read_files, uses[name].read_files
+        dropped = sorted(live - planned)
+        newest = max((changed_at.get(file, 0) for file in dropped), default=0)
+        if older := [file for file in sorted(planned - live) if changed_at.get(file, newest) < newest]:
+            yield (
+                f"{name}: gets the stored {', '.join(older)} in place of {', '.join(dropped)}. Those values are older, "
+                f"and may be revoked. {PULL}"
+            )
 
 
 def _advise_root(checkout: Checkout, outside: Sequence[Path]) -> str:
