@@ -109,3 +109,25 @@ async def test_a_refusal_in_plain_text_is_quoted(registries: Registries, registr
         registry.fault = lambda *_: web.Response(status=401, headers=challenge)
         with pytest.raises(ShoalError, match=r'403: "quota used up x{1,200}"'):
             await registries.pull_tags(f"{registry.host}/app", "latest", None, lambda _: None)
+
+
+@pytest.mark.parametrize("way", ["image", "redirect", "realm", "redirected realm"])
+async def test_the_page_of_another_server_is_not_quoted(registries: Registries, registry: RegistryServer, way):
+    async def refuse(_):
+        return web.Response(status=403, text="internal page")
+
+    def lead_there(request, _):
+        if way == "redirect" or request.path == "/v2/app/manifests/moved":
+            return web.Response(status=307, headers={"Location": str(page)})
+        realm = page.with_host("localhost") if way == "realm" else f"http://{registry.host}/v2/app/manifests/moved"
+        return web.Response(status=401, headers={"WWW-Authenticate": f'Bearer realm="{realm}"'})
+
+    app = web.Application()
+    app.router.add_get("/{path:.*}", refuse)
+    async with TestServer(app) as other:
+        page = other.make_url("/page")
+        registry.fault = lead_there
+        host = page.authority if way == "image" else registry.host
+        with pytest.raises(ShoalError, match="status: 403") as raised:
+            await registries.pull_tags(f"{host}/app", "latest", None, lambda _: None)
+    assert "internal page" not in raised.value.message

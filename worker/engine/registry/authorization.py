@@ -26,11 +26,12 @@ class Authorization:
     """The `Authorization` headers of a session with a registry."""
 
     def __init__(
-        self, auth: AuthConfig | None, scopes: Scopes, *, encrypted: bool, renamed: Sequence[str] = ()
+        self, auth: AuthConfig | None, scopes: Scopes, *, host: str | None, encrypted: bool, renamed: Sequence[str] = ()
     ) -> None:
         """`scopes`: rights for all requests of the session; none for a login to the whole registry. `encrypted`: the
         registry has TLS, so credentials go to no token service without TLS. `renamed`: the scopes by the names
-        of a registry to which another has redirected, which are asked for too."""
+        of a registry to which another has redirected, which are asked for too. `host`: the registry's."""
+        self._host = host
         self._renamed = tuple(renamed)
         self._auth = auth
         self._scopes = scopes
@@ -83,7 +84,10 @@ class Authorization:
         try:
             async with self._request_token(session, tls, realm, fields.get("service", ""), scopes) as response:
                 if response.status >= 400:
-                    error = await error_of(response)
+                    # A registry can name, or redirect to, a server that only this node reaches. Whoever chooses an
+                    # image or reads a task's error must not get that server's pages.
+                    is_own_service = realm.host == self._host and not response.history
+                    error = await error_of(response, may_quote=is_own_service)
                     raise Unauthorized(f"unauthorized: {error.message}") if response.status in (401, 403) else error
                 body = decode_json(await small_body(response, limits.MANIFEST_MAX, "token"), object)
         except (aiohttp.ClientError, TimeoutError, ValueError) as failure:

@@ -86,7 +86,9 @@ class Repository:
         self._scopes: Scopes = (f"repository:{path}:{actions}",) if path else ()
         """The rights for requests without rights of their own."""
         own = None if endpoint.mirror or auth is None or auth.is_empty() else auth
-        self.authorization = Authorization(own, self._scopes, encrypted=endpoint.base.scheme == "https")
+        self.authorization = Authorization(
+            own, self._scopes, host=endpoint.base.host, encrypted=endpoint.base.scheme == "https"
+        )
         self._own_login = own
         self._redirected: dict[URL, Authorization] = {}
         """By origin, for the registries to which this one redirects."""
@@ -187,7 +189,9 @@ class Repository:
         if scheme != "bearer" and login is None:
             return None
         # The repository can have another name there.
-        authorization = Authorization(login, self._scopes, encrypted=encrypted, renamed=fields.get("scope", "").split())
+        authorization = Authorization(
+            login, self._scopes, host=url.host, encrypted=encrypted, renamed=fields.get("scope", "").split()
+        )
         self._redirected[url.origin()] = authorization
         return authorization
 

@@ -71,10 +71,13 @@ async def small_body(response: aiohttp.ClientResponse, size_max: int, what: str)
     return bytes(raw)
 
 
-async def error_of(response: aiohttp.ClientResponse) -> RegistryError:
-    """The registry's own words, as Docker prints them: `manifest unknown: manifest unknown`."""
+async def error_of(response: aiohttp.ClientResponse, *, may_quote: bool = False) -> RegistryError:
+    """The registry's own words, as Docker prints them: `manifest unknown: manifest unknown`.
+
+    `may_quote`: also show the start of a body that is not in a registry's format.
+    """
     wait_s = wait_of(response.headers.get("Retry-After", ""), datetime.now(UTC))
-    code, message = await _read_reason(response)
+    code, message = await _read_reason(response, may_quote=may_quote)
     if response.status == 429:
         # Unlike a limit for bursts, one for hours is not worth another attempt.
         if exhausted := _NONE_REMAINING.fullmatch(response.headers.get("RateLimit-Remaining", "")):
@@ -85,7 +88,7 @@ async def error_of(response: aiohttp.ClientResponse) -> RegistryError:
     return RegistryError(response.status, code, message, wait_s)
 
 
-async def _read_reason(response: aiohttp.ClientResponse) -> tuple[str, str]:
+async def _read_reason(response: aiohttp.ClientResponse, *, may_quote: bool) -> tuple[str, str]:
     """The code and the message of an error."""
     raw = b""
     try:
@@ -97,8 +100,7 @@ async def _read_reason(response: aiohttp.ClientResponse) -> tuple[str, str]:
         return str(first.get("code", "")).lower().replace("_", " "), str(first.get("message", ""))
     except (aiohttp.ClientError, msgspec.DecodeError, LookupError, TypeError, AttributeError):
         message = f"received unexpected HTTP status: {response.status}"
-        # Token services and proxies also give their reasons as text or HTML.
-        if excerpt := _make_excerpt(raw):
+        if may_quote and (excerpt := _make_excerpt(raw)):
             message += f': "{excerpt}"'
         return "", message
 
