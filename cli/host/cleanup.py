@@ -11,6 +11,7 @@ import os
 import re
 import shutil
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -39,11 +40,13 @@ NOTES = "forwarding."
 _DAEMON_TABLE = re.compile(r"shoal_[0-9a-f]{8}")
 _SHARED_TABLES = (wireguard.TABLE, esp.FENCE, floating.TABLE)
 """Their names do not tell which daemon has made them."""
+_FOR_REINSTALLATION = ("p", "plugins", "late")
+"""In the exec-root: the monitors and sockets of plugins, which keep running, and records that a full disk refused."""
 
 
 def main() -> int:
     """For the package's removal, after the daemon has stopped."""
-    if not release_host(load_settings()):
+    if not release_host(load_settings(), keep=_FOR_REINSTALLATION):
         sys.stderr.write("Shoal's containers still run, so their links and firewall rules stay until the next boot\n")
     return 0
 
@@ -84,13 +87,17 @@ def containers_run(config: Config) -> bool:
     )
 
 
-def release_host(config: Config) -> bool:
-    """Remove what a stopped daemon has left, except its data. False if containers run, which keep what they need."""
+def release_host(config: Config, keep: Collection[str] = ()) -> bool:
+    """Remove what a stopped daemon has left, except its data. False if containers run, which keep what they need.
+
+    `keep`: names in the exec-root.
+    """
     # The proxy outlives the daemon and the last task, with its ports and private keys.
     asyncio.run(http_proxy.remove(config.exec_root / "http"))
     if containers_run(config):
         return False
     _clear_host(config)
+    _empty_directory(config.exec_root, NOTES, keep)
     return True
 
 
@@ -124,7 +131,6 @@ def _clear_host(config: Config) -> None:
             for path, _, _ in os.walk(parent, topdown=False):
                 with suppress(OSError):  # another daemon uses it
                     os.rmdir(path)
-    _empty_directory(config.exec_root, NOTES)
 
 
 def remove_data(config: Config) -> None:
@@ -134,10 +140,10 @@ def remove_data(config: Config) -> None:
         config.data_root.rmdir()
 
 
-def _empty_directory(directory: Path, skip_prefix: str = "\0") -> None:
+def _empty_directory(directory: Path, skip_prefix: str = "\0", keep: Collection[str] = ()) -> None:
     if directory.is_dir():
         for entry in list(directory.iterdir()):
-            if entry.name.startswith(skip_prefix):
+            if entry.name.startswith(skip_prefix) or entry.name in keep:
                 continue
             if entry.is_dir() and not entry.is_symlink():
                 shutil.rmtree(entry)
