@@ -27,12 +27,14 @@ for name in haproxy rsync bubblewrap restic openssh-client wireguard-tools busyb
     ca-certificates docker-cli docker.io; do
     if grep -qx $name new; then apt-mark auto $name >&2; fi
 done
+# Purging docker.io can delete /var/lib/docker. The trial never starts dockerd, so anything there is the user's.
+if grep -qx docker.io new && [ -n "$(ls -A /var/lib/docker 2>/dev/null)" ]; then apt-mark manual docker.io >&2; fi
 if grep -qx busybox packages && grep -qx busybox-static new; then apt install --no-install-recommends busybox; fi
 unneeded=$(apt-get --simulate -o APT::AutoRemove::SuggestsImportant=false autoremove |
     awk '$1 == "Remv" {{ print $2 }}' | sort | comm -12 new -)
 # dpkg, unlike apt, refuses to take other packages along.
 [ -z "$unneeded" ] || dpkg --purge $unneeded >&2
-if grep -qx docker.io new; then systemctl unmask docker.service docker.socket; fi
+if grep -qx docker.io new && ! list_new | grep -qx docker.io; then systemctl unmask docker.service docker.socket; fi
 list_new
 """
 _REMOVE_REST = f"""

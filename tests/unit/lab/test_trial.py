@@ -10,8 +10,8 @@ import pytest
 
 from api.errors import Conflict, Upstream
 from lab.guide import FIRST_GUIDE, adapt_commands
-from lab.trial.hosts import System, require_unused
-from lab.trial.removal import list_other_objects, plan_ufw_commands
+from lab.trial.hosts import RECORD, System, require_unused
+from lab.trial.removal import _REMOVE_PACKAGES, list_other_objects, plan_ufw_commands
 from lab.trial.report import Report
 from lab.trial.runner import Step, run_steps
 from lab.trial.shell import Shell
@@ -115,3 +115,23 @@ def test_the_removal_keeps_the_ufw_rules_of_the_user():
         """ufw limit 443/tcp comment 'ann'"'"'s $site'""",
         "ufw delete allow 80/tcp",
     ]
+
+
+@pytest.mark.parametrize("has_volumes", [False, True])
+def test_the_removal_does_not_purge_a_docker_with_data(tmp_path, has_volumes):
+    shell = Shell(tmp_path)
+    programs = {
+        "dpkg-query": "[ -e purged ] || echo installed docker.io",
+        "apt-mark": "echo $1 >mark",
+        "apt-get": "! grep -q auto mark || echo Remv docker.io",
+        "dpkg": "touch purged",
+        "systemctl": "touch unmasked",
+    }
+    for name, script in programs.items():
+        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "packages").touch()
+    (tmp_path / ("data/volumes" if has_volumes else "data")).mkdir(parents=True)
+    left = shell.run(_REMOVE_PACKAGES.replace(RECORD, '"$TRIAL"').replace("/var/lib/docker", "data"))
+    assert left.split() == (["docker.io"] if has_volumes else [])
+    assert (tmp_path / "unmasked").exists() != has_volumes
