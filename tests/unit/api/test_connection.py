@@ -60,9 +60,10 @@ async def _echo(request: web.Request) -> web.StreamResponse:
 
 async def test_a_hijack_right_behind_another_request(tmp_path: Path) -> None:
     """Sent before the first one is answered: it still takes the connection over, with the bytes behind it."""
-    started = asyncio.Event()
+    entered, started = asyncio.Event(), asyncio.Event()
 
     async def slow(request: web.Request) -> web.Response:
+        entered.set()
         await started.wait()
         return empty_response()
 
@@ -75,7 +76,7 @@ async def test_a_hijack_right_behind_another_request(tmp_path: Path) -> None:
     try:
         reader, writer = await asyncio.open_unix_connection(tmp_path / "s")
         writer.write(b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
-        await asyncio.sleep(0.01)
+        await entered.wait()
         upgrade = b"Connection: Upgrade\r\nUpgrade: tcp\r\n"
         writer.write(b"POST /containers/c/attach HTTP/1.1\r\nHost: x\r\n" + upgrade + b"\r\nearly")
         await asyncio.sleep(0.01)
