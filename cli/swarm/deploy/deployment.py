@@ -200,7 +200,11 @@ class Deployment:
                 lines += [output.make_printable(f"{name} is broken: {state}") for name, state in broken.items()]
                 lines += self._recovery.restore_some(failed, before, inherited.returning)
         if site is not None and isinstance(error, SiteBroken) and (atomic or error.returning):
-            lines += map(output.make_printable, site.describe_still_broken())
+            still_broken = site.describe_still_broken()
+            if still_broken and not atomic and (others := site.find_other_servers(error.returning)):
+                lines += self._recovery.restore_some(failed, before, others)
+                still_broken = site.describe_still_broken()
+            lines += map(output.make_printable, still_broken)
         if not atomic:
             lines += leftstate.describe_kept(self._client, failed)
         lines += self.restore_values(failed)

@@ -457,10 +457,22 @@ async def the_next_deployment_gives_the_verdict_of_an_interrupted_one(user):
 
 
 @case
+async def a_backend_with_uploads_and_without_depends_on_is_rolled_back_but_no_worker(user):
+    web, api = replace(WEB, calls="api", check_interval="1s"), replace(API, volume="uploads", order="start-first")
+    await start_with(user, web, api, WORKER)
+    broken = replace(api, setting=2, fails=visitors.WITH_500)
+    output = await deploy(user, replace(web, setting=2), broken, replace(WORKER, setting=2), status=1)
+    assert "still broken" not in output, output
+    assert request(user.world) == 200
+    assert [serving_settings(user.world, service) for service in (web, api, WORKER)] == [{"1"}, {"1"}, {"2"}]
+
+
+@case
 async def a_retry_fails_while_the_site_is_still_broken_but_another_change_passes(user):
     web = replace(WEB, calls="api", check_interval="1s")
-    await start_with(user, web, API, WORKER)
-    services = replace(web, setting=2), replace(API, setting=2, fails=visitors.WITH_500)
+    api = replace(API, volume="uploads")  # so it is not rolled back
+    await start_with(user, web, api, WORKER)
+    services = replace(web, setting=2), replace(api, setting=2, fails=visitors.WITH_500)
     for _ in range(2):
         output = await deploy(user, *services, WORKER, status=1)
         assert f"{URL} is still broken" in output, output

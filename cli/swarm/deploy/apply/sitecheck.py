@@ -141,6 +141,13 @@ class SiteCheck:
             pass  # the report of the failure matters more
         return []
 
+    def find_other_servers(self, returned: Collection[str]) -> set[str]:
+        """Returns the services to roll back if these were not the cause. Many files lack `depends_on`, and any service
+        that listens may be called."""
+        changes = self._changes
+        possible = verdict.choose_returning((), self._suspects, changes.stack, changes.current.keys(), ())
+        return (possible & self._has_listened) - changes.left_starting - set(returned)
+
     def find_inherited_failure(self) -> SiteBroken | None:
         """After a failed rollout: the verdict on the interrupted deployments. Only their services return."""
         try:
@@ -211,8 +218,9 @@ class SiteCheck:
         returning = verdict.choose_returning(
             owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names, redirecting
         )
+        servers = self._has_listened & self._suspects.keys()
         # Behind nginx, the cause is in the log of the changed service, which has no address of its own.
-        for name in sorted({address.service for address in broken} | returning):
+        for name in sorted({address.service for address in broken} | returning | servers):
             if log := self._read_log(name):
                 lines += [f"{name}: its last output", *(f"  {line}" for line in log)]
         lines.append(f"If that is intended, pass {ALLOW_BROKEN}")
@@ -228,7 +236,8 @@ class SiteCheck:
         tasks = call_with_retries(partial(tasks_of, self._client, service.id)) if service is not None else []
         # An old task may still be stopping.
         running = [task for task in tasks if task.status.state == task.desired_state == "running"]
-        return read_log(self._client, running[-1]) if running else []
+        shown = running or [task for task in tasks if task.status.state == "failed"]
+        return read_log(self._client, shown[-1]) if shown else []
 
     def _try_services(
         self, services: Collection[Deployed], http_targets: Mapping[str, Sequence[int]] | None = None

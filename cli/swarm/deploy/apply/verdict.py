@@ -201,8 +201,10 @@ def choose_returning(
 
 
 def _may_have_upgraded_data(spec: ServiceSpec) -> bool:
-    """The old version of a database may damage such files, and nothing shows that the new one is the cause."""
-    return has_writable_data(mounts_of(spec))
+    """The old version of a database may damage such files, and nothing shows that the new one is the cause. With
+    `start-first`, the user has stated that both versions can use them at once."""
+    starts_first = spec.update_config is not None and spec.update_config.order == "start-first"
+    return has_writable_data(mounts_of(spec)) and not starts_first
 
 
 def _rolls_back(spec: ServiceSpec) -> bool:
