@@ -20,7 +20,7 @@ from manager.data.membership import services_of, tasks_on_source
 from manager.data.places import replicas_of
 from manager.data.volumesets import arguments_for, describe_loss, recovery_commands
 from manager.labels import volumelabels as labels
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import is_replicated, volume_policy
 from manager.spec.checks import problem_key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby, transfers
@@ -188,6 +188,8 @@ def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterat
         if copy.name not in volume_set.volumes:
             hint += f" --copy {copy.name}"
         hint += " makes it the current data"
+        if is_replicated(service.spec.labels):
+            hint = f"after shoal scale {service.spec.name}=0, {hint}, without any later writes"
         if is_intact(view, volume_set) and volume_set.identities:
             hint += f". If the service has the right data, run on {node}: docker volume rm {copy.name}"
         yield (

@@ -150,7 +150,21 @@ def restores_all_members(view: View, service: Service, request: TransferRequest)
     """The restore of a site has no other members' data to replace."""
     site_restore = view.site_restore()
     is_held = site_restore is not None and service.id in site_restore.held
-    return _brings_other_data(request) and is_replicated(service.spec.labels) and not is_held
+    if not is_replicated(service.spec.labels) or is_held:
+        return False
+    return _brings_other_data(request) or _replaces_only_source(view, service, request)
+
+
+def _replaces_only_source(view: View, service: Service, request: TransferRequest) -> bool:
+    """Whether a member adopts another node's volume in place of its intact one, and no other member runs that could
+    bring it up to date. That is a restore too, whatever the volume's name."""
+    sets = membersets.find(view, service)
+    own = sets.get(request.slot)
+    if not request.adopts or own is None or own.is_lost or len(sets) == 1:
+        return False
+    if own.volume_set.node_id == find_node(view, request.node).id:
+        return False
+    return all(task.slot == request.slot for task in seeds.list_started_current(view, service, sets))
 
 
 def plan_restore_of_removed(

@@ -15,7 +15,7 @@ from manager.data.homes import removal_order
 from manager.data.volumesets import find_placement, recovery_commands
 from manager.replication import membersets, scaling
 from manager.replication.seeds import find_empty_start, with_seed
-from manager.volumes.replicated import find_set_to_give_up
+from manager.volumes.replicated import find_set_to_give_up, restores_all_members
 from tests.unit.manager import make
 from tests.unit.manager.test_site import view_of
 
@@ -47,6 +47,21 @@ def test_no_second_member_starts_empty_too_early(first):
 
 def test_the_next_member_starts_empty_once_the_others_serve():
     assert find_set_to_give_up(swarm({1: "n1", 2: "gone", 3: "n3"}, [1, 3]), ADOPT_3).id == "v2"
+
+
+@pytest.mark.parametrize(
+    ("home", "serving", "is_restore"),
+    [
+        ("n2", [3], True),
+        ("n2", [], True),
+        pytest.param("n2", [1, 3], False, id="another member brings it up to date"),
+        pytest.param("n3", [3], False, id="its own volume"),
+        pytest.param("gone", [], False, id="its host has joined again"),
+    ],
+)
+def test_the_adoption_of_another_nodes_volume_is_a_restore_unless_it_only_repairs(home, serving, is_restore):
+    view = swarm({1: "n1", 3: home}, serving, make.node("n2"))
+    assert restores_all_members(view, view.get(Service, "svc"), ADOPT_3) == is_restore
 
 
 def advice(view):
