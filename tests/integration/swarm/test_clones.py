@@ -197,6 +197,23 @@ def test_the_plan_names_an_older_stored_file_and_an_untracked_config(ann):
     assert "returns to old.env" in follow(ann, ".", "rollback", "shop", "1", "--dry-run")
 
 
+def test_the_plan_names_stored_files_that_are_renamed_with_their_service(ann):
+    keys = "env_file: [{path: opt.env, required: false}], volumes: ['./conf:/conf:ro']"
+    ann.commit(compose(keys) | {"conf/index.html": "page", "etc/index.html": "page"})
+    ann.write({"opt.env": "KEY=one\n", "conf/tls.key": "key"})
+    ann.env("import")
+    ann.env("import", "conf/tls.key")
+    ann.deploy()
+    bob = ann.clone("bob")
+    bob.replace("compose.yaml", "web:", "app:")
+    assert "lose the stored" not in bob.deploy("--prune", "--dry-run")
+    bob.replace("compose.yaml", "opt.env", "extra.env")
+    bob.replace("compose.yaml", "./conf:", "./etc:")
+    output = bob.deploy("--prune", "--dry-run")
+    assert "lose the stored opt.env" in output
+    assert "lose the stored conf/tls.key" in output
+
+
 def test_a_first_import_takes_the_files_of_the_live_revision(ann):
     ann.commit(compose("cap_add: [SYS_ADMIN]") | {"prod.yaml": "services: {web: {cap_add: !reset []}}"})
     ann.write({".env": "COMPOSE_FILE=compose.yaml:prod.yaml\n"})

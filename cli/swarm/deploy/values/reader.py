@@ -169,6 +169,7 @@ class Reader:
             )
         self._note_pending(history, uses)
         self.notes += renames.describe_older_files(self.stored, uses)
+        self.notes += renames.describe_unused_files(self.checkout, stack, uses)
         return uses
 
     def _compare_copies(

@@ -16,7 +16,7 @@ from api.errors import InvalidArgument
 from api.types.values import ServiceUses
 from cli import output
 from cli.swarm.common import envfiles, git
-from cli.swarm.deploy.model import service_name
+from cli.swarm.deploy.model import Stack, service_name
 from cli.swarm.deploy.values.checkout import Checkout
 from cli.swarm.deploy.values.requests import format_command
 from cli.swarm.deploy.values.stored import Stored
@@ -160,6 +160,23 @@ def describe_older_files(stored: Stored, uses: Mapping[str, ServiceUses]) -> Ite
                 f"{name}: gets the stored {', '.join(older)} in place of {', '.join(dropped)}. Those values are older, "
                 f"and may be revoked. {PULL}"
             )
+
+
+def describe_unused_files(checkout: Checkout, stack: Stack, uses: Mapping[str, ServiceUses]) -> Iterator[str]:
+    """Compares whole stacks, so it also names a file whose service or mount was renamed together with it."""
+    stored = checkout.stored
+    planned = [*uses.values(), *(stored.uses.get(spec.name, ServiceUses()) for spec in stack.unselected)]
+    for file in sorted(_list_files(stored.uses.values()) - _list_files(planned) - _list_named(checkout)):
+        if stored.content_of(file):
+            move = format_command("mv", checkout.stack, file, "NEW")
+            yield f"the services lose the stored {file}. If it was renamed, keep it with {move}"
+
+
+def _list_files(services: Iterable[ServiceUses]) -> set[str]:
+    files: set[str] = set()
+    for uses in services:
+        files.update(uses.read_files, *(copy.untracked.values() for copy in uses.copies))
+    return files
 
 
 def _advise_root(checkout: Checkout, outside: Sequence[Path]) -> str:

@@ -61,7 +61,7 @@ def list_recorded_files(stack: str, layout: Layout, root: Path) -> list[str]:
             move = format_command("mv", stack, file, _suggest_new_name(file, layout, root))
             raise InvalidArgument(
                 f"nothing was changed: {stack} is deployed from {', '.join(layout.files)}, and {root / file} is "
-                f"missing. If it has moved, run {move}. To record other files, run "
+                f"missing. If it has moved, and your clone is up to date, run {move}. To record other files, run "
                 f"{format_command('import', stack, '-f', 'FILE')}"
             )
         if not (root / file).resolve().is_relative_to(root.resolve()) and layout.certificate:
