@@ -151,12 +151,10 @@ class Monitor:
         reported = during or still_open
         if receiver.type == "webhook":
             return bool(reported)
-        if reported:
-            since_s = min(outage.began_s, reported[0].time_s - LOOK_S)
-        else:
-            # The webhook may be down. An earlier message to the chat counts only if it left this fault open.
-            named = [message for message in receiver.messages if re.search(outage.words, message.news)]
-            if named and not named[-1].is_resolution:
-                return True
-            since_s = outage.began_s - LOOK_S
+        # An earlier message to the chat counts only if it left this fault open. The webhook may be down, or may have
+        # just got a further message that is still on its way to the chat.
+        named = [message for message in receiver.messages if re.search(outage.words, message.news)]
+        if named and not named[-1].is_resolution:
+            return True
+        since_s = min(outage.began_s, reported[0].time_s - LOOK_S) if reported else outage.began_s - LOOK_S
         return any(message.time_s >= since_s and not message.is_resolution for message in receiver.messages)
