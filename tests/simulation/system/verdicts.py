@@ -468,6 +468,25 @@ async def a_backend_with_uploads_and_without_depends_on_is_rolled_back_but_no_wo
 
 
 @case
+async def a_site_that_stays_broken_after_an_undone_rename_is_named(user):
+    web = replace(WEB, calls="api", check_interval="1s")
+    await start_with(user, web, API)
+
+    async def lose_the_backends_address():
+        while user.world.containers(API.full_name):
+            await asyncio.sleep(0.5)
+        for container in user.world.containers(web.full_name):
+            container.env["CALLS"] = "an address that no service has"
+
+    user.world.user.spawn(lose_the_backends_address())
+    output = await deploy(user, web, replace(API, name="backend"), status=1)
+    assert f"{URL} is still broken" in output, output
+    assert "restart shop_web" in output, output
+    await user.world.shoal("restart", web.full_name)
+    assert request(user.world) == 200
+
+
+@case
 async def a_retry_fails_while_the_site_is_still_broken_but_another_change_passes(user):
     web = replace(WEB, calls="api", check_interval="1s")
     api = replace(API, volume="uploads")  # so it is not rolled back

@@ -135,11 +135,17 @@ class SiteCheck:
         """After a restoration, which may have left the cause in place."""
         try:
             self.await_verdict(verdict.ERROR_S)
-        except SiteBroken as error:
-            return [f"{name} is still broken: {state}" for name, state in error.addresses.items()]
-        except ShoalError:
-            pass  # the report of the failure matters more
-        return []
+        except ShoalError:  # also because the restoration has removed a service that the verdict asks about
+            broken = self.find_broken()
+        else:
+            return []
+        lines = [f"{address.name} is still broken: {address.state}" for address in broken]
+        # A service that was removed, or has left a network, returns with another virtual IP.
+        for name in sorted({address.service for address in broken if not address.is_program_error}):
+            lines.append(
+                f"If {name} resolves names only at its start, as nginx does, run {output.program} restart {name}"
+            )
+        return lines
 
     def find_other_servers(self, returned: Collection[str]) -> set[str]:
         """Returns the services to roll back if these were not the cause. Many files lack `depends_on`, and any service
