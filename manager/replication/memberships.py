@@ -34,7 +34,24 @@ def record(view: View, services: Sequence[Service], sets: Sequence[VolumeSet], n
         if own:
             for set_id, membership in _update_group(view, service, own, list(by_id.values()), now):
                 by_id[set_id] = replace(by_id[set_id], membership=membership)
-    return list(by_id.values())
+    return _restart_empty_groups(list(by_id.values()))
+
+
+def without_data(membership: Membership) -> Membership:
+    """After the user has removed a member's volume. It has to copy the data again, as a new member does."""
+    return replace(membership, left_at=NEVER_SERVED, is_outdated=True, was_in_last_majority=False)
+
+
+def _restart_empty_groups(sets: Sequence[VolumeSet]) -> list[VolumeSet]:
+    """To remove the volumes of all members is the choice to start empty, so none of them waits."""
+    recorded = [volume_set.membership for volume_set in sets if volume_set.membership is not None]
+    with_data = {membership.group for membership in recorded if membership.left_at != NEVER_SERVED}
+    return [
+        volume_set
+        if volume_set.membership is None or volume_set.membership.group in with_data
+        else replace(volume_set, membership=replace(volume_set.membership, left_at=0, is_outdated=False))
+        for volume_set in sets
+    ]
 
 
 def _without_ended_membership(view: View, volume_set: VolumeSet) -> VolumeSet:

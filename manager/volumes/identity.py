@@ -24,6 +24,7 @@ from manager.data.places import SLOTS_MAX
 from manager.data.records import is_remembered
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.replication import claims as member_claims
+from manager.replication import memberships
 from manager.store.view import View
 from manager.volumes import transfers
 from manager.volumes.targets import is_ready
@@ -78,6 +79,8 @@ def verify_identities(view: View, volume_set: VolumeSet, inventories: Inventorie
         reported, expected = inventory.volumes.get(name), volume_set.identities.get(name)
         identity = reported.identity if reported is not None else None
         wrong = describe_mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
+        if volume_set.membership is not None and identity != expected and expected in inventory.removed.get(name, ()):
+            volume_set = replace(volume_set, membership=memberships.without_data(volume_set.membership))
         # Services with `prefer` run without their data rather than wait, so they get a notice only.
         if wrong and falls_back and identity is not None:
             notice = f"volume {name} {wrong} on node {view.node_name(volume_set.node_id)}, and the task uses it anyway"

@@ -21,6 +21,7 @@ from manager.data.places import replicas_of
 from manager.data.volumesets import arguments_for, describe_loss, recovery_commands
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import is_replicated, volume_policy
+from manager.replication import membersets
 from manager.spec.checks import problem_key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby, transfers
@@ -184,7 +185,13 @@ def _find_warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterato
 def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
     for copy in volume_set.other_copies:
         node = view.node_name(copy.node_id)
-        hint = f"shoal volume adopt {arguments_for(volume_set, service)} {node}"
+        # A node takes only one member.
+        residents = [one.volume_set for one in membersets.find(view, service).values()]
+        adopter = next(
+            (other for other in residents if (other.node_id, other.volumes) == (copy.node_id, volume_set.volumes)),
+            volume_set,
+        )
+        hint = f"shoal volume adopt {arguments_for(adopter, service)} {node}"
         if copy.name not in volume_set.volumes:
             hint += f" --copy {copy.name}"
         hint += " makes it the current data"

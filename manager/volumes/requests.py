@@ -174,7 +174,9 @@ def _name_conflict(view: View, volume_set: VolumeSet, other: VolumeSet, *, is_fa
     exists = view.service_named(owner.service) is not None
     removal = f"save what you need of that data, run docker volume rm {' '.join(shared)} on {node}, and try again"
     hints = [] if is_failover else ["Use another node"]
-    if not targets.is_in_use(view, other):
+    if exists and other.is_replicated:  # a stopped member keeps its node, and may have the newest data
+        hints.append(f"For this node, pass --slot {owner.slot}")
+    elif not targets.is_in_use(view, other):
         hints.append(f"That replica no longer exists. To use this node, {removal}")
     has_standby = other.standby is not None and bool(other.standby.node_id)
     if is_failover and exists and (targets.is_in_use(view, other) or has_standby):

@@ -148,6 +148,58 @@ async def an_update_repairs_the_current_members_while_an_outdated_one_waits(user
     assert [container.env["BUILD"] for container in members(world).values()] == ["3", "3", "3"]
 
 
+async def remove_volumes(world, *hosts):
+    await shoal(world, "rm", "shop")
+    await world.sleep(20)
+    for host in hosts:
+        await host.daemon.spawn(host.engine.volumes.remove("shop_data"))
+    await world.sleep(20)
+
+
+@case
+async def a_member_whose_volume_was_removed_does_not_serve_in_place_of_the_others(user):
+    world = user.world
+    await start_on_three_workers(user)
+    first, second, third = (members(world)[slot].host for slot in (1, 2, 3))
+    await remove_volumes(world, first)
+    await deploy(user, WEB, replace(MEMBERS, replicas=1))
+    assert read_rows(world) == {2: "rows of 2"}
+    # Without the only current volume, older data serves only when the user chooses it.
+    await remove_volumes(world, second)
+    await deploy(user, WEB, replace(MEMBERS, replicas=1), options=["--timeout=40"], status=1)
+    await shoal(world, "volume", "adopt", NAME, third.name, "--slot=3")
+    await world.sleep(20)
+    assert read_rows(world) == {3: "rows of 3"}
+    await remove_volumes(world, third)
+    await deploy(user, WEB, MEMBERS)
+    assert read_rows(world) == {1: "", 2: "", 3: ""}
+
+
+@case
+async def a_stopped_member_whose_volume_was_removed_returns_last(user):
+    world = user.world
+    await start_on_three_workers(user)
+    hosts = [members(world)[slot].host for slot in (1, 2, 3)]
+
+    async def restart_without_volumes(removed, replicas):
+        await shoal(world, "scale", f"{NAME}=0")
+        await world.sleep(20)
+        for host in removed:
+            await host.daemon.spawn(host.engine.volumes.remove("shop_data"))
+        await world.sleep(20)
+        await shoal(world, "scale", f"{NAME}={replicas}")
+
+    await restart_without_volumes(hosts[:1], 1)
+    assert read_rows(world) == {2: "rows of 2"}
+    await shoal(world, "scale", f"{NAME}=0")
+    await world.sleep(20)
+    refusal = await shoal(world, "volume", "adopt", NAME, hosts[1].name, "--slot=3", status=1)
+    assert "pass --slot 2" in refusal, refusal
+    assert "docker volume rm" not in refusal
+    await restart_without_volumes(hosts[1:], 3)
+    assert read_rows(world) == {1: "", 2: "", 3: ""}
+
+
 async def drop_memberships(world):
     """As a leader of release 0.7.0 does with each set that it writes."""
 
