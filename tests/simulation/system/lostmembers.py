@@ -321,9 +321,10 @@ async def keep_only_the_third_member(user):
     world = user.world
     await start_on_three_workers(user)
     lost = [members(world)[slot].host for slot in (1, 2)]
-    for host in lost:
+    # Of hosts that fail together, the heartbeats decide which one counts as newer. The cases need it to be the first.
+    for host in reversed(lost):
         user.power_off(host)
-    await world.sleep(lastingfaults.NOTICED_S)
+        await world.sleep(lastingfaults.NOTICED_S)
     await shoal(world, "scale", f"{NAME}=1")
     await world.sleep(60)
     write_rows(world, "later rows")
