@@ -41,7 +41,7 @@ def make_parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(required=True, dest="what")
     previous = commands.add_parser("previous", help="containers, builds, services and traffic, beside the last release")
     previous.add_argument("--turns", type=positive, default=20, help="of each version (default 20)")
-    groups = ["engine", "services", "cluster"]
+    groups = ["engine", "services", "deployment", "cluster"]
     previous.add_argument("--parts", nargs="+", choices=[*groups, "proxy"], default=groups)
     failover = commands.add_parser("failover", help="from the death of the leader to the next write")
     failover.add_argument("--runs", type=int, default=10, help="deaths per engine (default 10)")

@@ -17,7 +17,7 @@ import pytest
 
 from benchmarks.engine import Client
 from benchmarks.growth import Swarm
-from benchmarks.previous import cluster, engine, services
+from benchmarks.previous import cluster, deployment, engine, services
 from benchmarks.results import keep, summary
 from lab import swarm
 from lab.lab import running
@@ -88,6 +88,12 @@ def _services(programs: Programs, turns: int, files: Path) -> Rows:
         return rows | _in_turns(sites, lambda site, _: services.restart(site, program_of[site]), turns)
 
 
+def _deployment(programs: Programs, turns: int, files: Path) -> Rows:
+    with _sites(programs, workers=0) as sites:
+        program_of = {site: programs[version] for version, site in sites.items()}
+        return _in_turns(sites, lambda site, turn: deployment.update(files, site, program_of[site], turn), turns)
+
+
 def _cluster(programs: Programs, turns: int, files: Path) -> Rows:
     with _sites(programs, workers=1) as sites:
         for site in sites.values():
@@ -106,7 +112,7 @@ def _proxy(programs: Programs, turns: int, files: Path) -> Rows:
         return _in_turns(sites, cluster.https, turns)
 
 
-PARTS = {"engine": _engine, "services": _services, "cluster": _cluster, "proxy": _proxy}
+PARTS = {"engine": _engine, "services": _services, "deployment": _deployment, "cluster": _cluster, "proxy": _proxy}
 
 
 @contextlib.contextmanager
