@@ -35,7 +35,7 @@ class Membership(Record, frozen=True, kw_only=True):
     owner: Member
     """A rename changes its service, but nothing changes its slot."""
     left_at: int = 0
-    """Since when other members have served without this one; 0 if none has."""
+    """Since when other members have served without this one, or it has lacked a volume; otherwise 0."""
     is_outdated: bool = False
     """It may lack acknowledged writes, so it starts only after a member that has them."""
     was_in_last_majority: bool = False

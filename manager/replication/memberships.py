@@ -37,9 +37,17 @@ def record(view: View, services: Sequence[Service], sets: Sequence[VolumeSet], n
     return _restart_empty_groups(list(by_id.values()))
 
 
-def without_data(membership: Membership) -> Membership:
-    """After the user has removed a member's volume. It has to copy the data again, as a new member does."""
-    return replace(membership, left_at=NEVER_SERVED, is_outdated=True, was_in_last_majority=False)
+def after_removal(volume_set: VolumeSet, removed: set[str], now: int) -> VolumeSet:
+    """`removed`: the volumes of the set that the user has just removed."""
+    membership = volume_set.membership
+    if membership is None or not removed:
+        return volume_set
+    if removed.issuperset(volume_set.identities):  # it has to copy the data again, as a new member does
+        membership = replace(membership, left_at=NEVER_SERVED, is_outdated=True, was_in_last_majority=False)
+    else:
+        # The rest may be the only current data, so the member only returns after those that have all their volumes.
+        membership = _left_behind(membership, now, is_outdated=False)
+    return replace(volume_set, membership=membership)
 
 
 def _restart_empty_groups(sets: Sequence[VolumeSet]) -> list[VolumeSet]:

@@ -75,12 +75,13 @@ def verify_identities(view: View, volume_set: VolumeSet, inventories: Inventorie
     services = [service for service, _ in services_of(view, volume_set)]
     falls_back = bool(services) and not any(stays_with_data(service.spec.labels) for service in services)
     identities, missing, mounts = {}, {}, None
+    removed: set[str] = set()
     for name in volume_set.volumes:
         reported, expected = inventory.volumes.get(name), volume_set.identities.get(name)
         identity = reported.identity if reported is not None else None
         wrong = describe_mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
-        if volume_set.membership is not None and identity != expected and expected in inventory.removed.get(name, ()):
-            volume_set = replace(volume_set, membership=memberships.without_data(volume_set.membership))
+        if identity != expected and expected in inventory.removed.get(name, ()):
+            removed.add(name)
         # Services with `prefer` run without their data rather than wait, so they get a notice only.
         if wrong and falls_back and identity is not None:
             notice = f"volume {name} {wrong} on node {view.node_name(volume_set.node_id)}, and the task uses it anyway"
@@ -92,6 +93,7 @@ def verify_identities(view: View, volume_set: VolumeSet, inventories: Inventorie
             identities[name] = identity
         if reported is not None and reported.other_mounts is not None:
             mounts = {**(mounts or {}), **reported.other_mounts}
+    volume_set = memberships.after_removal(volume_set, removed, now)
     if mounts is None:
         mounts = volume_set.other_mounts
     else:

@@ -175,29 +175,43 @@ async def a_member_whose_volume_was_removed_does_not_serve_in_place_of_the_other
     assert read_rows(world) == {1: "", 2: "", 3: ""}
 
 
+async def restart_without_volume(world, volume, hosts, replicas):
+    await shoal(world, "scale", f"{NAME}=0")
+    await world.sleep(20)
+    for host in hosts:
+        await host.daemon.spawn(host.engine.volumes.remove(volume))
+    await world.sleep(20)
+    await shoal(world, "scale", f"{NAME}={replicas}")
+
+
 @case
 async def a_stopped_member_whose_volume_was_removed_returns_last(user):
     world = user.world
     await start_on_three_workers(user)
     hosts = [members(world)[slot].host for slot in (1, 2, 3)]
-
-    async def restart_without_volumes(removed, replicas):
-        await shoal(world, "scale", f"{NAME}=0")
-        await world.sleep(20)
-        for host in removed:
-            await host.daemon.spawn(host.engine.volumes.remove("shop_data"))
-        await world.sleep(20)
-        await shoal(world, "scale", f"{NAME}={replicas}")
-
-    await restart_without_volumes(hosts[:1], 1)
+    await restart_without_volume(world, "shop_data", hosts[:1], 1)
     assert read_rows(world) == {2: "rows of 2"}
     await shoal(world, "scale", f"{NAME}=0")
     await world.sleep(20)
     refusal = await shoal(world, "volume", "adopt", NAME, hosts[1].name, "--slot=3", status=1)
     assert "pass --slot 2" in refusal, refusal
     assert "docker volume rm" not in refusal
-    await restart_without_volumes(hosts[1:], 3)
+    await restart_without_volume(world, "shop_data", hosts[1:], 3)
     assert read_rows(world) == {1: "", 2: "", 3: ""}
+
+
+@case
+async def removing_a_second_volume_everywhere_does_not_make_outdated_members_current(user):
+    world = user.world
+    await start_with(user, WEB, replace(MEMBERS, logs="logs"))
+    write_rows(world, "rows")
+    hosts = [members(world)[slot].host for slot in (1, 2, 3)]
+    await restart_without_volume(world, "shop_data", hosts[:1], 1)
+    assert read_rows(world) == {2: "rows of 2"}
+    write_rows(world, "later rows")
+    await world.sleep(30)
+    await restart_without_volume(world, "shop_logs", hosts, 1)
+    assert read_rows(world) == {2: "later rows of 2"}, read_rows(world)
 
 
 async def drop_memberships(world):

@@ -59,6 +59,8 @@ class Service:
     replicas: int | None = None
     volume: str = ""
     """The key of a volume, or the path of a host directory."""
+    logs: str = ""
+    """The key of a second volume."""
     uploads: str = ""
     """The path of a second host directory."""
     node: str = ""
@@ -206,6 +208,8 @@ class Service:
         elif self.volume:
             source = {} if self.volume == ANONYMOUS else {"source": self.volume}
             entry["volumes"] = [{"type": "volume", **source, "target": DATA_PATH, "volume": {}}]
+        if self.logs:
+            entry["volumes"].append({"type": "volume", "source": self.logs, "target": "/logs", "volume": {}})
         if self.uploads:
             entry.setdefault("volumes", []).append(_bind_entry(self.uploads, "/uploads"))
         if self.has_time_zone:
@@ -248,6 +252,7 @@ class Project:
     def compose_config(self, directory):
         """As `docker compose config --format json` prints it, which is also a valid Compose file."""
         keys = {service.volume for service in self.services if not service.volume.startswith("/")}
+        keys |= {service.logs for service in self.services}
         volumes = sorted(keys - {"", ANONYMOUS})
         entries = {service.name: service.compose_entry(directory, self.services) for service in self.services}
         for service in self.with_role("web") if self.api_key else ():
