@@ -10,11 +10,15 @@ from api.types.swarm import ServiceSpec
 from manager.labels import availability
 
 
+def count_members(spec: ServiceSpec) -> int:
+    replicated = spec.mode.replicated
+    return replicated.replicas if replicated is not None and replicated.replicas is not None else 1
+
+
 def majority_size(spec: ServiceSpec) -> int:
     """Returns how many members keep the program working. Two members could never be updated if both were needed, nor
     could a single one."""
-    replicated = spec.mode.replicated
-    count = replicated.replicas if replicated is not None and replicated.replicas is not None else 1
+    count = count_members(spec)
     return max(count - 1, 0) if count <= 2 else count // 2 + 1
 
 

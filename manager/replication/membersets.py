@@ -19,6 +19,7 @@ from api.types.volumesets import VolumeSet
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import volume_names
 from manager.replication.firstrecords import NEVER_SERVED, derive_membership
+from manager.replication.members import count_members
 from manager.store.view import View
 
 
@@ -107,12 +108,7 @@ def has_active_owner(view: View, volume_set: VolumeSet) -> bool:
     if membership is None or membership.owner not in volume_set.members:
         return False
     service = view.service_named(membership.owner.service)
-    return service is not None and count_members(service) > 0
-
-
-def count_members(service: Service) -> int:
-    replicated = service.spec.mode.replicated
-    return replicated.replicas if replicated is not None and replicated.replicas is not None else 1
+    return service is not None and count_members(service.spec) > 0
 
 
 def _may_continue(view: View, service: Service, number: int, volume_set: VolumeSet) -> bool:

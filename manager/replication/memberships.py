@@ -79,7 +79,7 @@ def _may_own(view: View, service: Service, number: int, volume_set: VolumeSet) -
         return False
     if membership is None or view.service_named(membership.owner.service) is None:
         return True
-    return membersets.count_members(service) > 0 and not membersets.has_active_owner(view, volume_set)
+    return members.count_members(service.spec) > 0 and not membersets.has_active_owner(view, volume_set)
 
 
 def _update_group(
@@ -112,7 +112,7 @@ def _update_group(
 
 def _have_current_data(service: Service, own: MemberSets, serving: set[int], present: set[int]) -> bool:
     """An outdated member has its copy once it serves beside a current one."""
-    if not membersets.count_members(service):
+    if not members.count_members(service.spec):
         return False
     current = {number for number, member in own.items() if member.is_current}
     if not current.isdisjoint(serving):

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from api.types.objects import Service
-from manager.replication.membersets import MemberSets, count_members, newest_first
+from manager.replication.members import count_members
+from manager.replication.membersets import MemberSets, newest_first
 
 
 def removal_order(service: Service, sets: MemberSets, order: Sequence[int], running: Collection[int]) -> list[int]:
@@ -21,7 +22,7 @@ def removal_order(service: Service, sets: MemberSets, order: Sequence[int], runn
             return True, True, number not in running, True, ()
         return not member.is_current, member.is_lost, number not in running, not member.is_reachable, member.age
 
-    kept = order[max(len(order) - count_members(service), 0) :]
+    kept = order[max(len(order) - count_members(service.spec), 0) :]
     if not kept or min(map(rank, kept)) == min(map(rank, order)):
         return list(order)
     return sorted(order, key=rank, reverse=True)
