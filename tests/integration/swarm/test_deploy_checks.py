@@ -153,7 +153,8 @@ def test_the_plan_names_a_new_service_its_first_port_and_its_outage(project):
     before = running(project)
     printed = project.deploy("s")
     assert "its tasks will be replaced" in printed
-    assert "down meanwhile" not in printed
+    assert "s_web is down meanwhile" in printed
+    assert "port 8097 is down" not in printed
     assert running(project) != before
     project.replace("compose.yaml", "note: one", "shaol.http.host: notes.test")
     assert "unknown label shaol.http.host: did you mean shoal.http.host?" in project.deploy("s", status=1)
