@@ -10,11 +10,12 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.rules import templates
+from api.rules.backuplabels import included_binds
 from api.types.datarecords import SLOT
 from api.types.lease import is_exclusive
 from api.types.mountsharing import holds_data, is_anonymous, is_local_volume, is_persistent, place_of
 from api.types.swarm import Mount, ServiceSpec
-from manager.labels.volumelabels import included_binds, is_protected
+from manager.labels.volumelabels import is_protected
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service."""

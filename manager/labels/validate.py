@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from api.rules import httplabels, publishing, runoptions, secretenv, staticfiles
+from api.rules import backuplabels, httplabels, publishing, runoptions, secretenv, staticfiles
 from api.types.labels import AFTER, ASSETS, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.levels import Need
@@ -44,7 +44,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels)),
     ServiceLabel(volumelabels.PREFIX, volumelabels.check),
     ServiceLabel(BACKUP, lambda spec: None),  # checked with the labels above
-    ServiceLabel(volumelabels.BINDS, lambda spec: None),
+    ServiceLabel(backuplabels.BINDS, lambda spec: None),
     ServiceLabel(volumelabels.CHECK, lambda spec: None),
     ServiceLabel(DISPOSABLE, lambda spec: disposable.check(spec.labels)),
     ServiceLabel(SHARE_LABEL, volumelabels.check_sharing),

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
 from api.rules import backups, httplabels, templates
+from api.rules.backuplabels import BINDS, check_mounts, check_volumes, included_binds
 from api.rules.volumenames import bind_name
 from api.types.labels import BACKUP, BACKUP_COMMAND, BACKUP_REPOSITORY, BACKUP_SECRET, REPLICATED, STANDBY, VOLUMES
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
@@ -24,7 +25,6 @@ T = TypeVar("T")
 KEEP_OLD: Final = "shoal.volumes.keep-old"
 MAX_FREEZE: Final = "shoal.volumes.max-freeze"
 KEEP: Final = "shoal.backup.keep"
-BINDS: Final = "shoal.backup.binds"
 CHECK: Final = "shoal.backup.check"
 TIMEZONE: Final = "shoal.backup.timezone"
 ZONE: Final = "shoal.backup.zone"
@@ -51,7 +51,6 @@ _DURATIONS: Final = {
     MAX_FREEZE: (30 * NS, NS, _HOUR_NS, "1s to 1h"),
 }
 """Default, minimum, maximum, and the range in words."""
-_VARYING: Final = (".Node", ".Task.ID", ".Task.Name", ".Service.ID")
 
 
 class BackupPolicy(NamedTuple):
@@ -133,11 +132,6 @@ def volume_names(service: Service, slot: int, template: TaskSpec | None = None) 
         except InvalidArgument:
             continue  # the node rejects such a task
     return sorted(names)
-
-
-def included_binds(labels: Mapping[str, str]) -> list[str]:
-    """The paths in the container whose bind mounts are part of backups."""
-    return [posixpath.normpath(path.strip()) for path in labels.get(BINDS, "").split(",") if path.strip()]
 
 
 def bind_sources(service: Service, slot: int, template: TaskSpec | None = None) -> dict[str, str]:
@@ -243,12 +237,11 @@ def check(spec: ServiceSpec) -> None:
                 raise InvalidArgument(f"label {name}: {labels[name]!r} is not a duration from {words} (example: 5m)")
     if backup_policy(labels) is not None:
         _parse_label(BACKUP_REPOSITORY, backups.refuse_password, labels.get(BACKUP_REPOSITORY, ""))
-        _check_binds(spec)
-        _check_service(spec, BACKUP)
+        check_mounts(spec)
     if is_replicated(labels):
         _check_replicated(spec)
     if has_move_policy(labels):
-        _check_service(spec, f"{VOLUMES}={MOVE}")
+        check_volumes(spec, f"{VOLUMES}={MOVE}")
         if not _is_restarted(spec):
             raise InvalidArgument(
                 f"label {VOLUMES}={MOVE}: a move starts the task again, which the restart condition none, jobs and "
@@ -258,7 +251,7 @@ def check(spec: ServiceSpec) -> None:
 
 def _check_replicated(spec: ServiceSpec) -> None:
     label = f"{VOLUMES}={REPLICATED}"
-    _check_service(spec, label)
+    check_volumes(spec, label)
     if not _is_restarted(spec):
         raise InvalidArgument(f"label {label}: members have to be restarted, so they cannot be jobs or have a schedule")
     if any(
@@ -269,37 +262,6 @@ def _check_replicated(spec: ServiceSpec) -> None:
         raise InvalidArgument(f"label {label}: each member has its own volume. Remove the label {SHARE_LABEL}")
 
 
-def _check_binds(spec: ServiceSpec) -> None:
-    mounts = spec.task_template.container_spec.mounts
-    sources = {posixpath.normpath(mount.target): mount.source for mount in mounts if mount.type == "bind"}
-    for path in included_binds(spec.labels):
-        if path not in sources:
-            raise InvalidArgument(f"label {BINDS}: the service has no bind mount at {path!r} in its container")
-        if is_system_path(sources[path]) or ("{{" in sources[path] and any(name in sources[path] for name in _VARYING)):
-            raise InvalidArgument(f"label {BINDS}: {sources[path]} is not a directory that keeps the service's data")
-
-
 def _is_restarted(spec: ServiceSpec) -> bool:
     policy = spec.task_template.restart_policy
     return not cron.is_labelled(spec.labels) and (policy is None or policy.condition != "none")
-
-
-def _check_service(spec: ServiceSpec, label: str) -> None:
-    if spec.mode.on_each_node or spec.mode.is_job:
-        raise InvalidArgument(f"label {label} works only for replicated services, not in mode {spec.mode.name}")
-    mounts = [mount for mount in spec.task_template.container_spec.mounts if is_local_volume(mount)]
-    if not mounts and not (label == BACKUP and included_binds(spec.labels)):
-        raise InvalidArgument(
-            f"label {label}: the service has no named local volume (example: --mount source=data,target=/data)"
-        )
-    for mount in mounts:
-        driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-        if driver is not None and driver.options:
-            raise InvalidArgument(
-                f"label {label}: volume {mount.source} has driver options, so its data is not in Shoal's data root"
-            )
-        if "{{" in mount.source and any(name in mount.source for name in _VARYING):
-            raise InvalidArgument(
-                f"label {label}: the name of volume {mount.source} changes with the task or its node. "
-                "Use only {{.Task.Slot}} and {{.Service.Name}}"
-            )

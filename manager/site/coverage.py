@@ -10,10 +10,8 @@ import posixpath
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from api.errors import InvalidArgument
-from api.rules import templates
+from api.rules import backuplabels, templates
 from api.rules.volumenames import bind_name
 from api.types.labels import BACKUP
 from api.types.mountsharing import is_local_volume, is_system_path, place_of
@@ -194,9 +192,9 @@ def _without_snapshot(name: str, uses: list[Use]) -> Piece:
 def _add_bind(use: Use) -> str:
     """The hint keeps the directories and the schedule that the service has. The client fills in PATH."""
     labels = use.service.spec.labels
-    paths = ",".join([*volumelabels.included_binds(labels), "PATH"])
+    paths = ",".join([*backuplabels.included_binds(labels), "PATH"])
     action = "set the label" if BACKUP in labels else f"add the labels {BACKUP}=@daily and"
-    return f"{action} {volumelabels.BINDS}={paths} (a single file belongs in a config)"
+    return f"{action} {backuplabels.BINDS}={paths} (a single file belongs in a config)"
 
 
 def _make_uncovered_piece(name: str, uses: list[Use], state: str, hint: str) -> Piece:
@@ -207,19 +205,12 @@ def _make_uncovered_piece(name: str, uses: list[Use], state: str, hint: str) -> 
 
 
 def _is_scheduled(use: Use) -> bool:
-    labels = use.service.spec.labels
-    is_listed = posixpath.normpath(use.mount.target) in volumelabels.included_binds(labels)
-    return BACKUP in labels and (use.mount.type == "volume" or is_listed)
+    return backuplabels.covers_mount(use.service.spec.labels, use.mount)
 
 
 def _can_have_backups(use: Use) -> bool:
     """A hint must not name a label that the managers would refuse."""
-    labels = {BACKUP: "@daily", volumelabels.BINDS: use.mount.target if use.mount.type == "bind" else ""}
-    try:
-        volumelabels.check(replace(use.service.spec, labels=labels))
-    except InvalidArgument:
-        return False
-    return True
+    return backuplabels.can_cover_mount(use.service.spec, use.mount)
 
 
 def _data_mounts(view: View, service: Service) -> list[Mount]:
