@@ -29,7 +29,7 @@ from api.types.volumeviews import SwarmVolume
 from manager.data import records
 from manager.data.locations import location_of
 from manager.data.places import is_path, name_for_slot, replicas_of
-from manager.data.plan import changes, copies, members, replicas, sharing
+from manager.data.plan import changes, copies, members, replicas, sharing, unprotected
 from manager.data.plan.placement.placer import assign_nodes
 from manager.data.plan.state import Plan, Planned, Survey
 from manager.labels.definitions import stays_with_data
@@ -61,6 +61,7 @@ def admit(
     nodes = assign_nodes(plan, this_node)
     changes.check(plan)
     sharing.check(plan, specs if has_file else None, nodes)
+    unprotected.check(plan)
     stored = {}
     for service in plan.services:
         # Such a client sends the present count, which may be from scaling, if its file has none.
