@@ -1,7 +1,7 @@
 """Canary updates (`shoal.canary`): a new task template runs on a few tasks until the user promotes it. Pure.
 
-`Service.canary` holds the last promoted spec for as long as the current one is unpromoted. `previous_spec` is the same
-spec meanwhile, for clients and for leaders that do not know `Service.canary`.
+`Service.canary` holds the last promoted spec for as long as the current one is unpromoted. `previous_spec` is the
+target of a rollback meanwhile: that spec, with the later changes of the labels and of the count.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.rules import httplabels, runoptions, secretenv
-from api.types.labels import CANARY, VOLUMES
+from api.types.labels import CANARY
 from api.types.labelstate import CanaryStatus
 from api.types.objects import Service, Task
 from api.types.swarm import ServiceSpec, UpdateConfig
@@ -28,6 +28,11 @@ _FOR_EVER_NS: Final = 1 << 62
 def promoted_spec(service: Service) -> ServiceSpec | None:
     """The last promoted spec; None if that is the current one."""
     return service.canary.promoted_spec if service.canary is not None else None
+
+
+def rollback_target(service: Service) -> ServiceSpec | None:
+    """The spec from which every rollback of the service starts."""
+    return service.previous_spec or promoted_spec(service)
 
 
 def specs_in_use(service: Service) -> list[ServiceSpec]:
@@ -80,8 +85,10 @@ def status_after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | N
     status = status or CanaryStatus(tokens=add_promotion_token([], service.spec))
     tokens = add_promotion_token(status.tokens, spec)
     promoted = status.promoted_spec or service.spec
-    if _is_promotion(status, service.spec, spec) or specs_equal(spec.task_template, promoted.task_template):
+    if _is_promotion(status, service.spec, spec):
         return CanaryStatus(tokens=tokens)
+    if specs_equal(spec.task_template, promoted.task_template):
+        return CanaryStatus(tokens=tokens, is_self_promoted=status.is_self_promoted)
     if not specs_equal(spec.task_template, service.spec.task_template):
         if not count_of(spec) or _abandons_update(service, spec):
             return CanaryStatus(tokens=tokens)
@@ -102,7 +109,7 @@ def status_after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | N
     if CANARY not in spec.labels and _differs_only_in(CANARY, service.spec, spec):
         return CanaryStatus(tokens=tokens)
     count = status.count if count_of(spec) in (0, count_of(service.spec)) else count_of(spec)
-    return replace(status, promoted_spec=_with_volumes(promoted, service.spec, spec), count=count, tokens=tokens)
+    return replace(status, count=count, tokens=tokens)
 
 
 def _abandons_update(service: Service, spec: ServiceSpec) -> bool:
@@ -117,6 +124,17 @@ def _abandons_update(service: Service, spec: ServiceSpec) -> bool:
 def status_after_end(service: Service) -> CanaryStatus | None:
     """The state after a promotion or a rollback."""
     return None if service.canary is None else CanaryStatus(tokens=service.canary.tokens)
+
+
+def promote_if_completed(service: Service) -> Service:
+    """An update completes before its promotion only if its canaries are all replicas. Nothing is left to try, and a
+    replica that is added later must not get the old version."""
+    status = service.update_status
+    if service.canary is None or service.canary.promoted_spec is None:
+        return service
+    if status is None or status.state != updatestatus.COMPLETED:
+        return service
+    return replace(service, canary=CanaryStatus(tokens=service.canary.tokens, is_self_promoted=True))
 
 
 def _is_promotion(status: CanaryStatus, before: ServiceSpec, after: ServiceSpec) -> bool:
@@ -137,11 +155,3 @@ def _differs_only_in(label: str, before: ServiceSpec, after: ServiceSpec) -> boo
 def add_promotion_token(tokens: list[str], spec: ServiceSpec) -> list[str]:
     token = spec.labels.get(PROMOTE)
     return tokens if token is None else [*(earlier for earlier in tokens if earlier != token), token][-TOKENS_MAX:]
-
-
-def _with_volumes(promoted: ServiceSpec, before: ServiceSpec, after: ServiceSpec) -> ServiceSpec:
-    """A `shoal.volumes` label that is set during a canary survives the rollback, which must not move data."""
-    value = after.labels.get(VOLUMES)
-    if value is None or value == before.labels.get(VOLUMES):
-        return promoted
-    return replace(promoted, labels=promoted.labels | {VOLUMES: value})

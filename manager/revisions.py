@@ -5,12 +5,12 @@ Everything that gives a service a new spec on a user's behalf goes through here,
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
-from api.rules import accesscontrol, constraints, httplabels, publishing, runoptions
+from api.rules import accesscontrol, constraints, httplabels, publishing, rollbacks, runoptions
 from api.rules.references import VERSION_OF
 from api.types.labels import BUILD_KEY
 from api.types.lease import is_exclusive
@@ -27,6 +27,7 @@ from manager.labels import validate
 from manager.labels.canary import PROMOTE, can_have_canary
 from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
+from manager.startup.versions import is_from_compose
 from manager.store.view import View
 
 
@@ -85,19 +86,23 @@ def _with_rollback_target(before: Service, after: Service, tasks: Sequence[Task]
     interrupt."""
     same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
     was, now = canary.promoted_spec(before), canary.promoted_spec(after)
-    if now is not None:
-        goes_on = same_tasks and updatestatus.is_under_way(before)
-        # A leader of 0.1.0 takes a difference in this label for a promotion.
-        token = {name: value for name, value in after.spec.labels.items() if name == PROMOTE}
-        previous = replace(now, labels=_without_token(now).labels | token)
-        return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
     if was is not None:
-        return replace(after, previous_spec=was, update_status=_resume_update_status(before) if same_tasks else None)
+        previous = canary.rollback_target(before) or was
+        if same_tasks:  # only the canary's own version is on trial
+            previous = _with_same_change(previous, before.spec, after.spec, was)
+        if now is None:
+            status = _resume_update_status(before) if same_tasks else None
+        else:
+            status = before.update_status if same_tasks and updatestatus.is_under_way(before) else None
+        return replace(after, previous_spec=previous, update_status=status)
+    if now is not None:
+        return replace(after, previous_spec=now)
     if same_tasks and before.previous_spec is not None and _is_unfinished(before, tasks):
         # The present template may still fail, so it must not become the target of a rollback.
-        previous = _with_same_change(before.previous_spec, before.spec, after.spec)
+        previous = _with_same_change(before.previous_spec, before.spec, after.spec, before.previous_spec)
         goes_on = updatestatus.is_under_way(before) and can_have_canary(after.spec)
-        return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
+        keeps_status = goes_on or _stays_paused(before, after.spec)
+        return replace(after, previous_spec=previous, update_status=before.update_status if keeps_status else None)
     if after.canary is not None and same_tasks:
         if updatestatus.is_under_way(before):
             return replace(after, previous_spec=before.previous_spec, update_status=before.update_status)
@@ -106,6 +111,15 @@ def _with_rollback_target(before: Service, after: Service, tasks: Sequence[Task]
     if same_tasks and updatestatus.is_under_way(before) and can_have_canary(after.spec):
         return replace(after, update_status=before.update_status)  # a rollback goes on under its own rules
     return after
+
+
+def _stays_paused(service: Service, spec: ServiceSpec) -> bool:
+    """Scaling must not stop another working replica for the version that has failed. In Docker, every update resumes a
+    paused one, so a plain service does that."""
+    status = service.update_status
+    if status is None or status.state != updatestatus.PAUSED or not is_from_compose(service):
+        return False
+    return spec.mode != service.spec.mode and spec.labels == service.spec.labels
 
 
 def _is_unfinished(service: Service, tasks: Sequence[Task]) -> bool:
@@ -117,23 +131,36 @@ def _is_unfinished(service: Service, tasks: Sequence[Task]) -> bool:
     return any(task.desired_state <= TaskState.RUNNING and not canary.has_template(task, service) for task in tasks)
 
 
-def _with_same_change(previous: ServiceSpec, before: ServiceSpec, after: ServiceSpec) -> ServiceSpec:
+def _with_same_change(
+    previous: ServiceSpec, before: ServiceSpec, after: ServiceSpec, proven: ServiceSpec
+) -> ServiceSpec:
     """`previous` with the count and the labels that have changed from `before` to `after`. They are not part of the
-    update that is under way, so its rollback does not undo them."""
+    update that is under way, so its rollback does not undo them. `proven`: the spec that the old tasks need."""
     changed = {name for name in {*before.labels, *after.labels} if before.labels.get(name) != after.labels.get(name)}
     # Container options may be what fails. A port that was private for the earlier tasks stays so.
     changed = {name for name in changed if not name.startswith(runoptions.PREFIX)}
-    changed -= {name for name in previous.labels if name.startswith(publishing.PREFIX)}
+    changed -= {name for name in proven.labels if name.startswith(publishing.PREFIX)}
     changed.discard(BUILD_KEY)  # it describes the image of its own spec
-    mode = previous.mode if after.mode == before.mode else after.mode
+    result = replace(previous, mode=previous.mode if after.mode == before.mode else after.mode)
+    if _fits_tasks(whole := _with_labels(result, after, changed), proven):
+        return whole
     # The labels of one feature depend on each other, and `previous` may lack those that the update has added.
-    for names in (changed, {name for name in changed if not name.startswith("shoal.")}):
-        labels = {name: value for name, value in previous.labels.items() if name not in names}
-        labels |= {name: value for name, value in after.labels.items() if name in names}
-        spec = replace(previous, labels=labels, mode=mode)
-        if _fits_tasks(spec, previous):
-            return spec
-    return replace(previous, mode=mode)
+    for feature in sorted(set(map(_feature_of, changed))):
+        spec = _with_labels(result, after, {name for name in changed if _feature_of(name) == feature})
+        if _fits_tasks(spec, proven):
+            result = spec
+    return result
+
+
+def _feature_of(label: str) -> str:
+    """For example, `shoal.http` for `shoal.http.host`."""
+    return ".".join(label.split(".")[:2]) if label.startswith("shoal.") else ""
+
+
+def _with_labels(spec: ServiceSpec, source: ServiceSpec, names: Collection[str]) -> ServiceSpec:
+    """A label that `source` lacks is removed."""
+    labels = {name: value for name, value in spec.labels.items() if name not in names}
+    return replace(spec, labels=labels | {name: value for name, value in source.labels.items() if name in names})
 
 
 def _fits_tasks(spec: ServiceSpec, previous: ServiceSpec) -> bool:
@@ -204,6 +231,9 @@ def _differs_only_in_placement(view: View, before: Service, after: Service) -> b
 
 def promote_canary(view: View, service: Service) -> Service:
     """Raises Conflict if no canary waits."""
+    if service.canary is not None and service.canary.is_self_promoted:
+        # A script that promotes each update cannot know whether the swarm was faster.
+        return replace(service, canary=canary.status_after_end(service))
     if canary.promoted_spec(service) is None:
         raise Conflict(
             f"cannot promote service {service.spec.name}: it has no canary that waits. "
@@ -220,7 +250,7 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
     Raises InvalidArgument without a previous spec.
     """
     promoted_spec = canary.promoted_spec(service)
-    spec = promoted_spec or service.previous_spec
+    spec = canary.rollback_target(service)
     if spec is None:
         raise InvalidArgument(f"service {service.id} does not have a previous spec")
     # A user who was removed from an htpasswd file must not regain access.
@@ -246,11 +276,11 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
     return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)
 
 
-def spec_after_failure(service: Service) -> ServiceSpec:
-    """What an automatic rollback restores. Passwords and protections cannot have caused the failure, and nobody has
-    asked to remove them, so they stay."""
-    earlier = canary.promoted_spec(service) or service.previous_spec or service.spec
-    return accesscontrol.with_protection(earlier, service.spec)
+def spec_after_failure(service: Service, find_taken_hosts: Callable[[ServiceSpec], Collection[str]]) -> ServiceSpec:
+    """What an automatic rollback restores, by the rule of `api.rules.rollbacks`."""
+    earlier = canary.rollback_target(service) or service.spec
+    earlier = rollbacks.without_hosts(earlier, find_taken_hosts(earlier), service.spec)
+    return rollbacks.with_safeguards(earlier, service.spec)
 
 
 def rollback_spec(view: View, service: Service) -> ServiceSpec | None:

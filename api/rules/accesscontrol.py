@@ -1,6 +1,6 @@
 """What a return to an earlier spec does to the access control of a service's routes. Pure.
 
-A rollback that nobody has asked for keeps the present protection. One that a user asks for may undo it, and says so.
+`api.rules.rollbacks` says which rollbacks keep the present protection.
 """
 
 from __future__ import annotations
@@ -29,6 +29,10 @@ class Loss(NamedTuple):
     path: str
     present: HttpLabels
     other: HttpLabels
+
+    @property
+    def url(self) -> str:
+        return self.host + self.path.rstrip("/")
 
     @property
     def is_other_file(self) -> bool:
@@ -80,7 +84,25 @@ def with_protection(earlier: ServiceSpec, present: ServiceSpec, options: Collect
         if repaired != labels and httplabels.routes(repaired):  # invalid labels have no routes
             # An option of a route also covers the paths below it, so each step may settle several losses.
             labels, remaining = repaired, find_losses(present.labels, repaired)
+    if labels != earlier.labels and _serve_alike(labels, present.labels):
+        # Other labels for the same routes would make a change out of nothing.
+        labels = {name: value for name, value in labels.items() if not name.startswith(httplabels.PREFIX)}
+        labels |= {name: value for name, value in present.labels.items() if name.startswith(httplabels.PREFIX)}
     return replace(earlier, labels=labels)
+
+
+def _serve_alike(one: Mapping[str, str], other: Mapping[str, str]) -> bool:
+    return _settings_by_address(one) == _settings_by_address(other)
+
+
+def _settings_by_address(labels: Mapping[str, str]) -> dict[tuple[str, str], HttpLabels]:
+    """By host name and path, its route without what only tells it from the others."""
+    return {
+        (host, path): route._replace(name="", hosts=(), paths=())
+        for route in httplabels.routes(labels)
+        for host in route.hosts
+        for path in route.paths
+    }
 
 
 def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
@@ -135,8 +157,9 @@ def lost_protections(present: ServiceSpec, other: ServiceSpec) -> list[str]:
     warnings = []
     for loss in find_losses(present.labels, other.labels):
         if not loss.is_other_file:
-            url = loss.host + loss.path.rstrip("/")
-            warnings.append(f"{url} loses its present {loss.option} protection. To keep it, deploy or set it again")
+            warnings.append(
+                f"{loss.url} loses its present {loss.option} protection. To keep it, deploy or set it again"
+            )
     return list(dict.fromkeys(warnings))
 
 

@@ -106,6 +106,10 @@ def routes(labels: Mapping[str, str]) -> tuple[HttpLabels, ...]:
         return ()
 
 
+def hosts_of(spec: ServiceSpec) -> set[str]:
+    return {host for route in routes(spec.labels) for host in route.hosts}
+
+
 def backend_ports(labels: Mapping[str, str]) -> list[int]:
     """Returns the ports of a task that get requests, that of the main route first. The proxy itself responds to a
     redirect and during maintenance, so such a route needs no port."""

@@ -57,6 +57,11 @@ def files_of(spec: ServiceSpec) -> set[tuple[str, str]]:
     return files | {(named.kind, named.name) for named in find_in_labels(spec.labels) if named.kind != "service"}
 
 
+def is_version_of(name: str, source: str) -> bool:
+    """A long name is shortened before it gets its version."""
+    return source.startswith(name.rpartition("-")[0])
+
+
 def unkeyed_names(stored: Iterable[SpecView]) -> list[str]:
     """Of the secrets or configs whose names let a reader test a guess of their data."""
     labels = {view.spec["Name"]: view.spec.get("Labels") or {} for view in stored}

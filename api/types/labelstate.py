@@ -22,6 +22,8 @@ class CanaryStatus(Record, frozen=True, kw_only=True):
     """Tasks of this canary have a higher `spec_version`."""
     first_token: str | None = None
     """The value of `shoal.promote` that came with the unpromoted spec."""
+    is_self_promoted: bool = False
+    """The canaries were all replicas, so the swarm has promoted the current spec. No user has done so yet."""
     tokens: list[str] = []
     """The recent values of `shoal.promote`, oldest first."""
 

@@ -225,6 +225,8 @@ class RevisionView(Api, kw_only=True):
     """The services that differ from the good revision before it."""
     unpromoted: list[str] = []
     """The services whose spec in this revision has run only as a canary."""
+    taken_hosts: list[str] = []
+    """Its host names that the stack has given up, and that other services have now. Only on request."""
     services: list[ServiceSpec] = []
     """Only on request."""
     planned: list[str] = []

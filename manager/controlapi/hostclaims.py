@@ -6,8 +6,8 @@ Such a client can take a name before anyone else uses it, with a route that is i
 from __future__ import annotations
 
 from api.errors import Conflict
-from api.rules import httplabels
 from api.rules.grants import Scope
+from api.rules.httplabels import hosts_of
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
@@ -49,7 +49,3 @@ def _has_only_pattern(scope: Scope, host: str) -> bool:
 
 def _scopes_of(view: View, spec: ServiceSpec) -> set[Scope]:
     return set(view.scopes_of(spec.labels.get(STACK_LABEL, "")))
-
-
-def hosts_of(spec: ServiceSpec) -> set[str]:
-    return {host for route in httplabels.routes(spec.labels) for host in route.hosts}

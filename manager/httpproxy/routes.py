@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.rules import constraints, httplabels, httppolicy
+from api.rules import constraints, httplabels, httppolicy, rollbacks
 from api.rules.httplabels import HttpLabels
 from api.types.httpproxy import (
     CONFIG_ID,
@@ -20,6 +20,7 @@ from api.types.httpproxy import (
     HttpUsers,
 )
 from api.types.objects import Node, Service, Task
+from api.types.swarm import ServiceSpec
 from manager.httpproxy.retained import original_name, routes_in_force
 from manager.store.view import View
 
@@ -34,6 +35,14 @@ def routed_services(view: View) -> Iterator[tuple[Service, HttpLabels]]:
     for service in view.routed_services():
         for labels in httplabels.routes(service.spec.labels):
             yield service, labels
+
+
+def find_taken_hosts(view: View, own: Sequence[Service], earlier: ServiceSpec) -> set[str]:
+    """The host names of an earlier spec that the services `own` have given up, and that others have now."""
+    own_hosts = {host for service in own for host in httplabels.hosts_of(service.spec)}
+    if httplabels.hosts_of(earlier) <= own_hosts:  # the usual case needs no look at other services
+        return set()
+    return rollbacks.find_taken_hosts(earlier, own_hosts, (route for _, route in routed_services(view)))
 
 
 def is_selected(config: HttpConfig, node: Node) -> bool:

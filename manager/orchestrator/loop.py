@@ -6,6 +6,7 @@ A service is looked at after a change of itself, its tasks or its nodes, and at 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -14,6 +15,7 @@ from api.types.objects import Node, Service, Task
 from api.types.stacks import StackLock
 from base.clock import NS
 from base.ids import swarm_id
+from manager.httpproxy.routes import find_taken_hosts
 from manager.orchestrator.plan import ServicePlan, plan_removal, plan_service
 from manager.orchestrator.slots import Context
 from manager.orchestrator.steady import SteadySlots, steady_slots
@@ -114,6 +116,7 @@ class Orchestrator:
                 return ServicePlan([], wake_at=batch.now + REPORTS_POLL_NS)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
         context = Context(service, nodes, batch.now, swarm_id, member_sets=membersets.find(batch.view, service))
+        context = replace(context, find_taken_hosts=partial(find_taken_hosts, batch.view, [service]))
         if (wait := find_wait_of_next_task(batch.view, service, batch.now)) is not None:
             context = replace(context, start_wait=wait.reason, start_cause=wait.cause)
         if lock is not None and lock.is_live(batch.now):

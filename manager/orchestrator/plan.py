@@ -102,6 +102,7 @@ def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[in
         service = runs.with_state(service, after, handled_until=context.now)
     if puts or service.spec is not stored.spec:
         service = homes.record_homes(service, after, context.now, nodes)
+    service = canary.promote_if_completed(service)
     plan.service = None if service is stored or service == stored else service
     if context.start_wait and (updatestatus.is_under_way(service) or _awaits_successor(after)):
         plan.wake(context.now + START_WAIT_POLL_NS)
@@ -223,7 +224,7 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
             slot_plan = plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update)
             plan.add(member_budget.admit(slot, slot_plan))
         update = replace(update, status=member_budget.status_with_wait_reason(update.status))
-    _add_update_status(context.service, plan, update)
+    _add_update_status(context, plan, update)
 
 
 def _all_await_absent_member(context: Context, slots: Mapping[str, Slot]) -> bool:
@@ -241,7 +242,7 @@ def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) ->
     taking = {key for key, node in context.nodes.items() if takes_each(targets.of(key).service, node)}
     # An update waits for no absent node: after its return, the node gets a task of the new spec at once.
     update = plan_update(targets, {key: slot for key, slot in slots.items() if key in taking})
-    _add_update_status(context.service, plan, update)
+    _add_update_status(context, plan, update)
     if update.roll_back:
         return
     targets, budget = _with_update_status(targets, update), budget_of(context, slots, update.may_update)
@@ -262,13 +263,14 @@ def _with_update_status(targets: Targets, update: UpdatePlan) -> Targets:
     return replace(targets, current=under(targets.current), promoted=targets.promoted and under(targets.promoted))
 
 
-def _add_update_status(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
+def _add_update_status(context: Context, plan: ServicePlan, update: UpdatePlan) -> None:
     """Add the update's status to the plan. With `roll_back`, the slots are planned next time, for the restored spec."""
+    service = context.service
     plan.wake(update.wake_at)
     if update.status != service.update_status:
         plan.service = replace(service, update_status=update.status)
         if update.roll_back:
-            spec = revisions.spec_after_failure(service)
+            spec = revisions.spec_after_failure(service, context.find_taken_hosts)
             status = canary.status_after_end(service) or canary.initial_status(spec)
             restored = replace(plan.service, spec=spec, previous_spec=None, canary=status)
             plan.service = record_rollback(service, restored)

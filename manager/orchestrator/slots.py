@@ -10,7 +10,7 @@ slot here.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -31,7 +31,7 @@ from api.types.objects import (
     TaskState,
     TaskStatus,
 )
-from api.types.swarm import EndpointSpec, TaskSpec
+from api.types.swarm import EndpointSpec, ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
 from api.types.waits import WaitCause
 from base.clock import NS
@@ -78,6 +78,8 @@ class Context(msgspec.Struct, frozen=True):
     outdated_slots: frozenset[int] = frozenset()
     """The numbers of the slots in which an outdated task has traffic. Empty for a global service."""
     member_sets: MemberSets = {}
+    find_taken_hosts: Callable[[ServiceSpec], Collection[str]] = lambda spec: ()
+    """For a rollback to this spec: its host names that other services have now."""
 
 
 class SlotPlan(msgspec.Struct):

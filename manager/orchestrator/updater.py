@@ -153,7 +153,7 @@ def _plan_after_failure(context: Context, task: Task, status: UpdateStatus, conf
             state=updatestatus.ROLLBACK_PAUSED, started_at=status.started_at, message=f"{what} paused {why}"
         )
         return UpdatePlan(frozenset(), paused)
-    if config.failure_action == "rollback" and (canary.promoted_spec(context.service) or context.service.previous_spec):
+    if config.failure_action == "rollback" and canary.rollback_target(context.service) is not None:
         restart_error = task.status.restarts[0].err if task.status.restarts else ""
         back = UpdateStatus(
             state=updatestatus.ROLLING_BACK,

@@ -79,9 +79,8 @@ def slot_outcomes_if_finished(view: View, service: Service) -> set[TaskState]:
 
 def proven_spec(view: View, service: Service) -> ServiceSpec:
     """A restore has no old tasks to fall back on, so it does not complete a canary or an update that may be faulty."""
-    promoted = canary.promoted_spec(service)
-    if promoted is not None:
-        return promoted
+    if canary.promoted_spec(service) is not None:
+        return canary.rollback_target(service) or service.spec
     status, previous = service.update_status, service.previous_spec
     if status is None or previous is None or status.state not in (updatestatus.UPDATING, updatestatus.PAUSED):
         return service.spec

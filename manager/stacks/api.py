@@ -137,7 +137,7 @@ class StackApi:
             )
         before: list[ServiceSpec] = []
         unpromoted = history.unpromoted_by_revision(view, stack)
-        revisions = history.revisions_of_stack(view, stack)
+        revisions, services = history.revisions_of_stack(view, stack), history.services_of(view, stack)
         for revision in revisions:
             # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
@@ -156,6 +156,7 @@ class StackApi:
                         if name not in not_deployed
                     ],
                     unpromoted=unpromoted[revision.number],
+                    taken_hosts=history.taken_hosts(view, services, revision) if specs else [],
                     services=revision.services if specs else [],
                     planned=revision.planned,
                     worked=revision.worked,

@@ -14,6 +14,7 @@ from api.types.stacks import ONE_OFF_LABEL, Result, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from base.clock import NS
 from manager import canary
+from manager.httpproxy.routes import find_taken_hosts
 from manager.spec.specequal import specs_equal
 from manager.store.tables import encode
 from manager.store.view import View
@@ -50,6 +51,12 @@ def promoted_specs(view: View, stack: str) -> list[ServiceSpec]:
     labels apply to a whole service at once, so these are the present ones."""
     waiting = [service for service in services_of(view, stack) if canary.promoted_spec(service) is not None]
     return [_with_network_names(view, canary.as_promoted(service).spec) for service in waiting]
+
+
+def taken_hosts(view: View, services: Sequence[Service], revision: StackRevision) -> list[str]:
+    """Those that a rollback to the revision leaves out. A stack's certificate cannot see the services that have them.
+    `services`: those of the stack."""
+    return sorted({host for spec in revision.services for host in find_taken_hosts(view, services, spec)})
 
 
 def waiting_canaries(view: View, stack: str) -> list[str]:

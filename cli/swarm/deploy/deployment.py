@@ -56,7 +56,7 @@ class Deployment:
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest_plan(plan)}"
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
-        self._confirm_lost_files()
+        self._confirm_losses()
         self._executor.wait_for_jobs(changes)
         before = history_of(self._client, self._name)
         unsettled = [] if self.planner.rollback_to else find_unsettled(before, changes.changed_specs())
@@ -96,16 +96,23 @@ class Deployment:
         except KeyboardInterrupt:
             message = leftstate.describe_interruption(self._client, changes, has_takeover=self._lock.has_takeover)
             raise Cancelled(message) from None
+        if self.planner.lost_safeguards:
+            last_line += f", without {', '.join(self.planner.lost_safeguards)} (deploy again to restore that)"
         if only_removes and (broken := ", ".join(address.name for address in site.find_broken())):
             return f"{last_line}, but {broken} no longer works. To go back, run {output.program} rollback {self._name}"
         return last_line
 
-    def _confirm_lost_files(self) -> None:
-        """A program that reads `conf.d/*` starts without such a file, and passes the verdict."""
-        lost = sorted(set(self.planner.lost_files))
-        if not lost or self._args.yes or not prompt.is_typed_by_person():
+    def _confirm_losses(self) -> None:
+        """The verdict notices none of these. A program that reads `conf.d/*` starts without one of its files, and a
+        site works without its password or its backups."""
+        statements = []
+        if files := sorted(set(self.planner.lost_files)):
+            statements.append(f"This takes away {format_names(files)}, which this clone lacks.")
+        if self.planner.lost_safeguards:
+            statements.append(f"This takes away {', '.join(self.planner.lost_safeguards)}.")
+        if not statements or self._args.yes or not prompt.is_typed_by_person():
             return
-        if not prompt.confirm(f"This takes away {format_names(lost)}, which this clone lacks."):
+        if not prompt.confirm(" ".join(statements)):
             raise Cancelled("nothing was deployed")
 
     def _confirm_withdrawals(self, changes: Changes, site: SiteCheck) -> None:

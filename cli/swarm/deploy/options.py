@@ -24,9 +24,7 @@ def add_arguments(parser: Parser, *, can_detach: bool = True, is_nested: bool = 
     dataplan.add_arguments(parser)
     add(ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed")
     add("--ignore-majority", action="store_true", help="update members of a replicated service, however few serve")
-    add(
-        "-y", "--yes", action="store_true", help="do not ask before a working address, a commit or a file is taken away"
-    )
+    add("-y", "--yes", action="store_true", help="do not ask before an address, commit, file or protection goes")
     if can_detach:
         add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
     else:

@@ -23,7 +23,7 @@ from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import history_of, hold_lock
 from cli.swarm.deploy.model import File
 from cli.swarm.deploy.options import add_arguments, manager_info
-from cli.swarm.deploy.plan import passwords
+from cli.swarm.deploy.plan import passwords, safeguards
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.plan.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
 from cli.swarm.deploy.swarm import services_of
@@ -86,6 +86,8 @@ def main(words: Sequence[str]) -> str:
             specs, notes = passwords.with_present_files(
                 specs, history.present, _fetch_secret_base_names(client, args.name, new_files), recorded
             )
+            planner.notes += notes
+            specs, notes = safeguards.without_taken_hosts(specs, target.taken_hosts, history.present)
             planner.notes += notes
             if args.revision is None:
                 planner.notes += updated_by_hand(args.name, history, target)

@@ -53,6 +53,12 @@ def services_of(client: Client, stack: str) -> dict[str, Deployed]:
     return {service.spec.name: service for service in services if ONE_OFF not in service.spec.labels}
 
 
+def specs_outside(client: Client, stack: str) -> list[ServiceSpec]:
+    """Of all other services that the client may see."""
+    specs = (_decode_spec(view.spec) for view in client.get("/services", list[ServiceView]))
+    return [spec for spec in specs if spec.labels.get(STACK) != stack]
+
+
 def replicas_of(spec: ServiceSpec, current: Deployed | None) -> int:
     """Without a count in the file, a service keeps its own."""
     candidates = [spec] if current is None else [spec, current.spec]

@@ -93,7 +93,7 @@ class ScopeGate:
             operation = msgspec.structs.replace(operation, services=specs)
         elif isinstance(operation, ops.UpdateService) and operation.roll_back:
             service = find_service(self._ownership_of(client).view, operation.ref)
-            specs = [canary.promoted_spec(service) or service.previous_spec or service.spec]
+            specs = [canary.rollback_target(service) or service.spec]
         elif isinstance(operation, ops.CreateService | ops.UpdateService):
             owner, spec = self._ownership_of(client), operation.spec
             if _is_from_shoal_run(spec):

@@ -15,13 +15,14 @@ from msgspec.structs import replace
 
 from api.errors import Forbidden
 from api.rules.grants import FIXED_PLACEHOLDER, Scope
+from api.rules.httplabels import hosts_of
 from api.types.access import ApiClient
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
 from api.types.stacks import StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
 from api.types.volumelocations import DataLocation
-from manager.controlapi.hostclaims import claimed_hosts, hosts_of
+from manager.controlapi.hostclaims import claimed_hosts
 from manager.store.view import View
 
 

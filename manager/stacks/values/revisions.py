@@ -43,7 +43,8 @@ def uses_of_new(
         if revision.number == operation.rollback_to:
             jobs = {spec.name for spec in present if spec.mode.is_job and spec.name in known}
             jobs -= {spec.name for spec in operation.services}  # the others are not rolled back
-            known = known | uses.of_revision(record, revision) | {name: known[name] for name in jobs}
+            earlier = uses.of_rollback(record, revision, known, present, operation.services)
+            known = known | earlier | {name: known[name] for name in jobs}
     names = {spec.name for spec in (*present, *operation.services)} - set(operation.removed)
     reported = {name: found for name, found in operation.uses.items() if name in names}
     return uses.merge({name: found for name, found in known.items() if name in names}, reported, operation.certificate)

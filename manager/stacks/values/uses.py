@@ -11,9 +11,11 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from api.rules.references import find_in_labels, is_version_of
+from api.rules.rollbacks import may_keep
 from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
-from api.types.values import UNKNOWN_USES, CopyUse, EnvFileUse, Move, Rename, ServiceUses, StackValues, Use
+from api.types.values import UNKNOWN_USES, CopyUse, EnvFileUse, Field, Move, Rename, ServiceUses, StackValues, Use
 from manager.store.tables import encode
 
 USES_BYTES_MAX: Final = 100_000
@@ -30,6 +32,38 @@ def of_revision(record: StackValues, revision: StackRevision) -> dict[str, Servi
         if precedes(revision, rename):
             found = after_move(found, rename.move)
     return found
+
+
+def of_rollback(
+    record: StackValues,
+    target: StackRevision,
+    known: Mapping[str, ServiceUses],
+    present: Sequence[ServiceSpec],
+    changed: Sequence[ServiceSpec],
+) -> dict[str, ServiceUses]:
+    """Those of the target, and of the labels that the rollback keeps. Otherwise a new allow list or password would no
+    longer reach a route. `known`: those of the `present` services. `changed`: the specs that the rollback sends."""
+    found = dict(of_revision(record, target))
+    final = {spec.name: spec for spec in (*present, *changed)}
+    for recorded in target.services:
+        labels = final.get(recorded.name, recorded).labels
+        kept = {name: text for name, text in labels.items() if may_keep(name) and recorded.labels.get(name) != text}
+        added: dict[tuple[Field, str], Use] = {}
+        for spec in present:  # the service may have had another name
+            same = {name: text for name, text in kept.items() if spec.labels.get(name) == text}
+            fields = known.get(spec.name, ServiceUses()).fields
+            added |= {(use.field, use.key): use for use in fields if _reaches_labels(use, same)}
+        if added:
+            own = found.get(recorded.name, ServiceUses())
+            fields = [use for use in own.fields if (use.field, use.key) not in added]
+            found[recorded.name] = replace(own, fields=[*fields, *added.values()])
+    return found
+
+
+def _reaches_labels(use: Use, labels: Mapping[str, str]) -> bool:
+    if use.field is Field.SECRET:
+        return any(named.kind == "secret" and is_version_of(named.name, use.key) for named in find_in_labels(labels))
+    return use.field is Field.LABEL and use.key in labels
 
 
 def precedes(revision: StackRevision, rename: Rename) -> bool:

@@ -27,7 +27,7 @@ def test_a_rollback_after_scaling_returns_to_the_promoted_spec(waiting: Scenario
     waiting.update(with_replicas, 5)
     assert waiting.images() == ["v1"] * 4 + ["v2"]
     waiting.roll_back()
-    assert waiting.images() == ["v1"] * 3
+    assert waiting.images() == ["v1"] * 5
     with pytest.raises(InvalidArgument, match="does not have a previous spec"):
         waiting.roll_back()
 
@@ -50,6 +50,38 @@ def test_a_failure_after_an_unrelated_change_rolls_back(waiting: Scenario) -> No
     waiting.update(with_label, "team", "a")
     waiting.kill("v2")
     assert waiting.images() == ["v1"] * 3
+
+
+def test_a_failed_canary_takes_back_only_its_own_version(swarm: Scenario) -> None:
+    swarm.create(FILE)
+    swarm.deploy(with_label(with_image(FILE, "v2"), "release", "2"))
+    swarm.update(with_replicas, 5)
+    swarm.update(with_label, "team", "a")
+    swarm.update(with_image, "v3")
+    swarm.kill("v3")
+    assert swarm.images() == ["v1"] * 5
+    assert swarm.service("web").spec.labels == FILE.labels | {"team": "a"}
+
+
+def test_an_update_whose_canaries_are_all_replicas_promotes_itself(swarm: Scenario) -> None:
+    swarm.create(spec_of({"shoal.canary": "1", "shoal.scale": "1-3 cpu=50%"}))
+    swarm.update(with_image, "v2")
+    swarm.cpu_percent = 100
+    swarm.wait(120)
+    assert swarm.images() == ["v2"] * 3
+    swarm.run(swarm.control.promote_service("web"))
+    with pytest.raises(Conflict, match="no canary that waits"):
+        swarm.run(swarm.control.promote_service("web"))
+    swarm.roll_back()
+    assert set(swarm.images()) == {"v1"}
+
+
+def test_the_autoscaler_waits_for_a_canary_beside_old_tasks(swarm: Scenario) -> None:
+    swarm.create(spec_of({"shoal.canary": "1", "shoal.scale": "2-4 cpu=50%"}, replicas=2))
+    swarm.update(with_image, "v2")
+    swarm.cpu_percent = 100
+    swarm.wait(120)
+    assert swarm.images() == ["v1", "v2"]
 
 
 def test_old_tasks_are_replaced_from_the_promoted_spec(waiting: Scenario) -> None:

@@ -210,7 +210,7 @@ async def maintenance_before_the_deployment(user):
     await _deploy(user, database, build=2, backed_up=True)
     command = await _succeed(user, "rollback", STACK, TIMEOUT)
     assert _builds(user, database) == [1]
-    assert f"{database.full_name}: is no longer backed up" in command.output
+    assert f"keeps the backup schedule of {database.full_name}" in command.output
 
 
 async def maintenance_before_a_rename(user):

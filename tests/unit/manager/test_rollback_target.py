@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from api.rules import accesscontrol, httplabels
 from api.rules.references import VERSION_OF
+from api.types.labels import DEPLOYED_BY
 from api.types.objects import UpdateStatus
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import ServiceSpec
@@ -31,10 +32,31 @@ async def test_scaling_and_labels_during_an_update_keep_its_target(state):
     await site.update(replace(site.service.spec, mode=make.service(3).spec.mode))
     if state != "paused":
         await site.update(replace(site.service.spec, labels=site.service.spec.labels | {"team": "a"}))
-    back = revisions.spec_after_failure(site.service)
+    back = revisions.spec_after_failure(site.service, lambda spec: ())
     assert back.task_template.container_spec.args == ["1"]
     assert (back.mode, back.labels) == (site.service.spec.mode, site.service.spec.labels)
     assert (site.service.update_status is not None) == (state == "updating")
+
+
+@pytest.mark.parametrize(("labels", "state"), [({DEPLOYED_BY: "shoal"}, "paused"), ({}, None)])
+async def test_scaling_resumes_a_paused_update_only_for_a_plain_service(labels, state):
+    site = await updating("updating")
+    spec = replace(site.service.spec, labels=site.service.spec.labels | labels)
+    await nets.fill(site.store, replace(site.service, spec=spec, update_status=UpdateStatus(state="paused")))
+    await site.update(replace(spec, mode=make.service(3).spec.mode))
+    assert (site.service.update_status and site.service.update_status.state) == state
+    await site.update(site.service.spec)
+    assert site.service.update_status is None
+
+
+async def test_a_protection_that_came_during_a_canary_can_be_removed_at_once():
+    site = await Site().create(replace(release("1", {}), labels=release("1", {}).labels | {"shoal.canary": "1"}))
+    canary = replace(site.service.spec, task_template=release("2", {}).task_template)
+    await site.update(canary)
+    await site.update(replace(canary, labels=canary.labels | {"shoal.http.allow": "10.0.0.0/8"}))
+    await site.update(canary)
+    assert site.policy().allow == ()
+    assert revisions.spec_after_failure(site.service, lambda spec: ()).labels == canary.labels
 
 
 async def test_after_an_update_a_rollback_undoes_only_the_scaling():
@@ -53,7 +75,7 @@ async def test_scaling_does_not_end_a_rollback():
 async def test_a_protection_that_is_removed_during_an_update_returns_with_the_old_program():
     site = await updating("updating", LOGIN, LOGIN)
     await site.update(release("2", {}))
-    assert revisions.spec_after_failure(site.service).labels == release("1", LOGIN).labels
+    assert revisions.spec_after_failure(site.service, lambda spec: ()).labels == release("1", LOGIN).labels
 
 
 @pytest.mark.parametrize(
@@ -69,7 +91,7 @@ async def test_a_protection_that_is_removed_during_an_update_returns_with_the_ol
 )
 async def test_an_automatic_rollback_keeps_new_passwords_and_protection(first, second, secrets):
     site = await updating("updating", first, second)
-    back = revisions.spec_after_failure(site.service)
+    back = revisions.spec_after_failure(site.service, lambda spec: ())
     routes = [httplabels.match(httplabels.routes(back.labels), "shop.test", p) for p in ("/", "/admin/", "/private/")]
     assert [route.policy.users_secret for route in routes] == secrets
     assert back.task_template.container_spec.args == ["1"]

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.labels import STACK_LABEL
-from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody
-from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, Use, Value, ValuesBody
+from api.types.stacks import LockBody, Origin, ResultBody, RevisionBody, StackRevision
+from api.types.values import EnvFileUse, Field, Layout, Move, Part, ServiceUses, StackValues, Use, Value, ValuesBody
+from manager.stacks.values.uses import of_rollback
 from tests.unit.manager.swarm import Swarm, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -131,6 +132,19 @@ async def test_the_uses_are_those_of_the_specs_that_run(swarm):
     await swarm.first.manager.stacks.unlock("shop", "t")
     await swarm.first.manager.stacks.clear("shop")
     assert await used_name(swarm) == "UNCHANGED"
+
+
+def test_a_label_that_a_rollback_keeps_still_gets_new_values():
+    kept = {"shoal.http.allow": "10.0.0.0/8", "shoal.http.basic-auth": "secret:shop_users-1a2b"}
+    of_kept = [Use(field=Field.LABEL, key="shoal.http.allow"), Use(field=Field.SECRET, key="shop_users")]
+    of_undone = [Use(field=Field.LABEL, key="version"), Use(field=Field.SECRET, key="shop_token")]
+    target = StackRevision(id="shop/1", stack="shop", number=1, time=0, services=[web(1)], uses=uses_of("EARLIER"))
+    present, restored = (replace(spec, labels=spec.labels | kept) for spec in (web(2), web(1)))
+    known = {"shop_web": ServiceUses(fields=[*of_kept, *of_undone])}
+    record = StackValues(id="shop", layout=LAYOUT)
+    found = of_rollback(record, target, known, [present], [restored])
+    assert found["shop_web"].fields == [*uses_of("EARLIER")["shop_web"].fields, *of_kept]
+    assert of_rollback(record, target, known, [present], [web(1)]) == uses_of("EARLIER")
 
 
 async def test_a_moved_file_keeps_its_versions_and_older_revisions_follow(swarm):

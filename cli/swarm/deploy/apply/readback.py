@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.rules import accesscontrol
+from api.rules import accesscontrol, httplabels, rollbacks
 from api.rules.specdiff import describe_differences
 from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
@@ -43,14 +43,19 @@ def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted
     # The managers may have rolled an earlier update back. Unlike a user's rollback, that leaves no previous spec.
     rolled_back_automatically = stored.update_state.startswith("rollback") and stored.previous_spec is None
     if rolled_back_automatically and planned_from is not None and planned_from.previous_spec is not None:
-        known += [
-            planned_from.previous_spec,
-            accesscontrol.with_protection(planned_from.previous_spec, planned_from.spec),
-        ]
+        known += _list_rollback_results(planned_from.previous_spec, planned_from.spec, stored.spec)
     if rolled_back_automatically and planned_from is not None and submitted is not None:
-        known.append(accesscontrol.with_protection(planned_from.spec, submitted))
+        known += _list_rollback_results(planned_from.spec, submitted, stored.spec)
     # The other command has started from the spec that is closest to the stored one.
     return min((_describe_changes(spec, stored.spec) for spec in known), key=len, default=[])
+
+
+def _list_rollback_results(earlier: ServiceSpec, failed: ServiceSpec, stored: ServiceSpec) -> list[ServiceSpec]:
+    """What the managers may have restored. Those of release 0.7.0 keep only the protections."""
+    # Only the managers know which of the names that the update has given up were taken since.
+    taken = httplabels.hosts_of(earlier) - httplabels.hosts_of(failed) - httplabels.hosts_of(stored)
+    restored = rollbacks.with_safeguards(rollbacks.without_hosts(earlier, taken, failed), failed)
+    return [earlier, accesscontrol.with_protection(earlier, failed), restored]
 
 
 def _describe_changes(known: ServiceSpec, stored: ServiceSpec) -> list[str]:

@@ -19,12 +19,12 @@ from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService
 from cli.swarm.deploy.notes import digest_note, group_notes
 from cli.swarm.deploy.origin import describe_lost_commits
-from cli.swarm.deploy.plan import copycommands, dataplan, plantext, replacement, withdrawals
+from cli.swarm.deploy.plan import copycommands, dataplan, plantext, replacement, safeguards, sharedhosts, withdrawals
 from cli.swarm.deploy.plan.changes import Changes
-from cli.swarm.deploy.plan.revert import Present, Revert, with_present_protection
-from cli.swarm.deploy.plan.withdrawals import Withdrawal
+from cli.swarm.deploy.plan.revert import Present, Revert
+from cli.swarm.deploy.plan.withdrawals import BACKED_UP, Withdrawal
 from cli.swarm.deploy.refusals import refusal
-from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.swarm import Deployed, specs_outside
 from cli.swarm.deploy.translate import images
 
 
@@ -55,6 +55,8 @@ class Planner:
         """The plan's lines in their place, if git cannot list them."""
         self.lost_files: list[str] = []
         """The private files that the services lose from copied directories."""
+        self.lost_safeguards: list[str] = []
+        """The protections and backup schedules that a user's rollback removes or loosens, as clauses."""
         self.locations: list[Location] = []
         """Those to which the services of the last plan refer."""
         self.successions: dict[str, replacement.Succession] = {}
@@ -98,6 +100,7 @@ class Planner:
             if not is_restore:
                 present = {name: service.spec for name, service in current.items()}
                 self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
+                self._note_other_stacks(changes)
                 changes.lines += [withdrawal.plan_line for withdrawal in self.withdrawals]
                 if not changes.lines:
                     self.lost_commits, self.newer_commits = [], []
@@ -113,6 +116,15 @@ class Planner:
         if refusals:
             raise refusal("", refusals)
         return changes
+
+    def _note_other_stacks(self, changes: Changes) -> None:
+        """Says which of them serve a host name that this one gives up or takes over."""
+        changed = changes.changed_specs()
+        if not sharedhosts.may_be_shared(self.withdrawals, changed):
+            return
+        others = specs_outside(self._client, self._name)
+        self.withdrawals = [sharedhosts.with_server(withdrawal, others) for withdrawal in self.withdrawals]
+        self.notes += sharedhosts.describe_remaining_paths(changed, others)
 
     def _collect_warnings(self) -> None:
         standing, known = list(filter(None, self.standing_notes)), self.known_warnings
@@ -259,10 +271,27 @@ class Planner:
         )
         specs = [spec for spec in specs if spec.name not in exempt]
         specs += [spec for name, spec in present.specs.items() if name in exempt]
-        if is_restore:
-            specs = with_present_protection(specs, present.specs)
-        revert = Revert(self._name, specs, present, new_files)
+        guarded = safeguards.with_present_safeguards(specs, present.specs)
+        revert = Revert(self._name, guarded, present, new_files)
         self.notes += revert.notes
+        changes = self._plan_revert(revert, current, is_restore=is_restore)
+        if is_restore:
+            return changes
+        lost = safeguards.list_lost_protections(guarded, present.specs)
+        kept = safeguards.list_kept(specs, present.specs)
+        if kept and changes.lines:
+            again = f"{output.program} rollback {self._name} {self.rollback_to}"
+            output.warn(f"the rollback keeps {', '.join(kept)}. To undo that too, run {again} afterwards")
+        elif kept:  # nothing else would change, so the user can only mean these, such as a wrong allow list
+            exact = Revert(self._name, specs, present, new_files)
+            self.notes += [note for note in exact.notes if note not in revert.notes]
+            changes = self._plan_revert(exact, current, is_restore=False)
+            lost += kept
+        lost += [f"the backup schedule of {gone.subject}" for gone in self.withdrawals if gone.what == BACKED_UP]
+        self.lost_safeguards = list(dict.fromkeys(lost))
+        return changes
+
+    def _plan_revert(self, revert: Revert, current: Mapping[str, Deployed], *, is_restore: bool) -> Changes:
         self._require_builds(revert.new_builds)
         return self.plan(revert.stack, current, revert.removed_first, revert.removed_last, is_restore=is_restore)
 

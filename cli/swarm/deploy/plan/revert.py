@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import NotFound
-from api.rules import accesscontrol, httplabels, httppolicy, secretenv
+from api.rules import accesscontrol, httplabels, secretenv
 from api.rules.origin import inherit_origin
 from api.rules.specform import normal_task, without_file_ids
 from api.rules.specparts import constraints_of, with_constraints
@@ -328,15 +328,6 @@ class Revert:
     def _service_in(self, entry: str) -> str:
         name = entry.partition(":")[0].strip()
         return name if name in self._jobs or name in self._present.specs else f"{self._name}_{name}"
-
-
-def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[ServiceSpec]:
-    """For `--atomic`, which must not open a route or bring a password back. A `forward-auth` cannot stay if its service
-    may be one of those that are removed."""
-    options = set(accesscontrol.OPTIONS)
-    if present.keys() - {spec.name for spec in specs}:
-        options.remove(httppolicy.FORWARD_AUTH)
-    return [accesscontrol.with_protection(spec, present.get(spec.name, spec), options) for spec in specs]
 
 
 def _with_same_data(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> ServiceSpec | None:

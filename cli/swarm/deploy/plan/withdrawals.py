@@ -6,6 +6,7 @@ No alert follows such a change, because nothing is left to be checked. So the de
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from typing import Final
 
 import msgspec
 
@@ -14,6 +15,9 @@ from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.apply.verdict import Address, name_port
 from cli.swarm.deploy.model import written_sources_by_path
+
+SERVED: Final = "served"
+BACKED_UP: Final = "backed up"
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,7 +56,7 @@ def find(
             remaining = prefixes.get(host, []) + prefixes.get(f"*.{host.partition('.')[2]}", [])
             if not any(prefix.startswith(other) for other in remaining):
                 subject = host + (prefix.rstrip("/") or "/") if remaining else host
-                withdrawals[subject] = Withdrawal(subject=subject, service=name, what="served")
+                withdrawals[subject] = Withdrawal(subject=subject, service=name, what=SERVED)
         for port in _ports_of(spec):
             if port not in ports:
                 withdrawals[port] = Withdrawal(subject=port, service=name, what="published")
@@ -61,7 +65,7 @@ def find(
             written_sources_by_path(spec).values()
         )
         if BACKUP in spec.labels and not keeps_schedule and not has_successor:
-            withdrawals[name] = Withdrawal(subject=name, service=name, what="backed up")
+            withdrawals[name] = Withdrawal(subject=name, service=name, what=BACKED_UP)
     return list(withdrawals.values())
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from api.rules.accesscontrol import password_files
-from api.rules.references import KEYED, files_of
+from api.rules.references import KEYED, files_of, is_version_of
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, EnvFileUse, Field, Part, ServiceUses, Use
@@ -152,7 +152,7 @@ def find_password_files(specs: Iterable[ServiceSpec], stored: Stored) -> dict[Ke
     users: dict[Key, set[str]] = {}
     for spec in specs:
         for use in stored.uses.get(spec.name, ServiceUses()).fields:
-            is_used = any(trust.is_version_of(reference.name, use.key) for reference in password_files(spec))
+            is_used = any(is_version_of(reference.name, use.key) for reference in password_files(spec))
             if use.field is Field.SECRET and is_used:
                 for key in stored.keys_in(use):
                     users.setdefault(key, set()).add(spec.name)

@@ -17,7 +17,7 @@ from typing import Final
 
 from api.rules import labelgrants, publishing, runoptions, secretenv
 from api.rules.accesscontrol import password_files
-from api.rules.references import files_of, find_in_labels
+from api.rules.references import files_of, find_in_labels, is_version_of
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, Field, ServiceUses, Use, Value
 from cli.swarm.deploy.model import IMAGE, STACK, Stack
@@ -181,11 +181,6 @@ def needs_grants(use: Use, spec: ServiceSpec) -> bool:
         if reference.kind == "secret" and not is_for_tasks and is_version_of(reference.name, use.key):
             return True
     return False
-
-
-def is_version_of(name: str, source: str) -> bool:
-    """A long name is shortened before it gets its version."""
-    return source.startswith(name.rpartition("-")[0])
 
 
 def has_privileges(spec: ServiceSpec) -> bool:

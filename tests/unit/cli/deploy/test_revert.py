@@ -13,7 +13,7 @@ from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy.model import IMAGE_ID
-from cli.swarm.deploy.plan import passwords
+from cli.swarm.deploy.plan import passwords, safeguards
 from cli.swarm.deploy.plan.revert import (
     Present,
     Revert,
@@ -21,7 +21,6 @@ from cli.swarm.deploy.plan.revert import (
     stopped_by_hand,
     target_of,
     updated_by_hand,
-    with_present_protection,
 )
 
 JOB = {"Mode": {"ReplicatedJob": {}}}
@@ -181,13 +180,14 @@ def test_a_revoked_password_does_not_return_to_a_route_that_is_open_now() -> Non
 
 
 @pytest.mark.parametrize("name", ["web", "renamed"])
-def test_a_rollback_says_that_it_drops_a_protection_and_a_restore_keeps_it(name: str) -> None:
+def test_a_rollback_says_that_it_drops_a_protection_unless_it_keeps_it(name: str) -> None:
     route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
     earlier, now = spec("web", Labels=route), spec(name, "new", Labels=route | {"shoal.http.allow": "10.0.0.0/8"})
     (note,) = revert([earlier], [now]).notes
     assert "shop.test loses its present allow protection" in note
-    (restored,) = with_present_protection([earlier], {earlier.name: now})
+    (restored,) = safeguards.with_present_safeguards([earlier], {now.name: now})
     assert (restored.labels, restored.task_template) == (now.labels, earlier.task_template)
+    assert revert([restored], [now]).notes == []
 
 
 def test_scaling_with_the_docker_cli_is_no_manual_update() -> None:

@@ -1,0 +1,93 @@
+"""Applies the rule of `api.rules.rollbacks` to a whole stack, in which routes and data can move between services.
+Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+from api.rules import accesscontrol, backuplabels, httplabels, rollbacks
+from api.rules.httppolicy import FORWARD_AUTH
+from api.types.labels import BACKUP
+from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.plan.replacement import shares_data, shares_route
+
+_Shares = Callable[[ServiceSpec, ServiceSpec], bool]
+
+
+def with_present_safeguards(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[ServiceSpec]:
+    """The earlier specs of all services, with the protections and backup schedules that were added since."""
+    earlier = {spec.name: spec for spec in specs}
+    removed = {name.lower() for name in present.keys() - earlier.keys()}
+    kept = []
+    for spec in specs:
+        changed = spec
+        for holder in _find_holders(spec, earlier, present, shares_route):
+            changed = accesscontrol.with_protection(changed, holder, _select_options(holder, removed))
+        for holder in _find_holders(spec, earlier, present, shares_data):
+            changed = backuplabels.with_schedule(changed, holder)
+        kept.append(changed)
+    return kept
+
+
+def _find_holders(
+    spec: ServiceSpec, earlier: Mapping[str, ServiceSpec], present: Mapping[str, ServiceSpec], shares: _Shares
+) -> list[ServiceSpec]:
+    """The present services that give a route or data back to `spec`, as after a rename. Its own present spec comes
+    last, and so wins."""
+    holders = []
+    for name, other in sorted(present.items()):
+        keeps_sharing = name in earlier and shares(spec, earlier[name])
+        if name != spec.name and shares(spec, other) and not keeps_sharing:
+            holders.append(other)
+    if spec.name in present:
+        holders.append(present[spec.name])
+    return holders
+
+
+def _select_options(holder: ServiceSpec, removed: Collection[str]) -> set[str]:
+    """Without its login service, a `forward-auth` would refuse every visitor."""
+    options = set(accesscontrol.OPTIONS)
+    for route in httplabels.routes(holder.labels):
+        if route.policy.forward_auth is not None and route.policy.forward_auth.service in removed:
+            options.discard(FORWARD_AUTH)
+    return options
+
+
+def list_lost_protections(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[str]:
+    """A clause for each protection that these specs of the whole stack remove or loosen."""
+    earlier = {spec.name: spec for spec in specs}
+    clauses = []
+    for spec in specs:
+        for holder in _find_holders(spec, earlier, present, shares_route):
+            losses = accesscontrol.find_losses(holder.labels, spec.labels)
+            clauses += [f"the {loss.option} protection of {loss.url}" for loss in losses]
+    return list(dict.fromkeys(clauses))
+
+
+def list_kept(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[str]:
+    """A clause for each safeguard that these earlier specs would remove or replace, and that a rollback keeps."""
+    kept_specs = with_present_safeguards(specs, present)
+    lost_anyway = list_lost_protections(kept_specs, present)
+    clauses = [clause for clause in list_lost_protections(specs, present) if clause not in lost_anyway]
+    for spec, kept in zip(specs, kept_specs, strict=True):
+        if _select_backup_labels(spec) != _select_backup_labels(kept):
+            what = "the present backup settings" if BACKUP in spec.labels else "the backup schedule"
+            clauses.append(f"{what} of {spec.name}")
+    return clauses
+
+
+def _select_backup_labels(spec: ServiceSpec) -> dict[str, str]:
+    return {name: value for name, value in spec.labels.items() if backuplabels.is_backup_label(name)}
+
+
+def without_taken_hosts(
+    specs: Iterable[ServiceSpec], taken: Collection[str], present: Iterable[ServiceSpec]
+) -> tuple[list[ServiceSpec], list[str]]:
+    """The earlier specs without the host names that other stacks have now, and notes."""
+    by_name = {spec.name: spec for spec in present}
+    changed, notes = [], []
+    for spec in specs:
+        changed.append(rollbacks.without_hosts(spec, taken, by_name.get(spec.name)))
+        for host in sorted(httplabels.hosts_of(spec) & set(taken)):
+            notes.append(f"{spec.name}: does not get {host} back, because a service outside this stack has it now")
+    return changed, notes

@@ -1,0 +1,110 @@
+"""What a rollback of a stack keeps, and what its plan says about other stacks' host names."""
+
+from __future__ import annotations
+
+import pytest
+
+from api.rules import httplabels, rollbacks
+from api.types.swarm import ContainerSpec, Mount, ServiceSpec, TaskSpec
+from cli.swarm.deploy.plan import safeguards, sharedhosts, withdrawals
+
+DATA = Mount(type="volume", source="data", target="/data")
+UPLOADS = Mount(type="bind", source="/srv/uploads", target="/uploads")
+LOGIN = {"forward-auth": "service:login/verify"}
+
+
+def web(name="web", **options):
+    labels = {f"shoal.http.{option}": value for option, value in ({"host": "a.test", "port": "80"} | options).items()}
+    return ServiceSpec(name=name, labels=labels)
+
+
+def database(labels, *mounts):
+    labels = {f"shoal.backup.{name}".rstrip("."): value for name, value in labels.items()}
+    return ServiceSpec(name="db", labels=labels, task_template=TaskSpec(container_spec=ContainerSpec(mounts=[*mounts])))
+
+
+def roll_back(earlier, present):
+    return safeguards.with_present_safeguards(earlier, {spec.name: spec for spec in present})
+
+
+def test_a_login_stays_unless_its_own_service_goes():
+    login, other = ServiceSpec(name="login"), ServiceSpec(name="other")
+    assert roll_back([web(), login], [web(**LOGIN), login, other]) == [web(**LOGIN), login]
+    present = [web(**LOGIN), login]
+    assert roll_back([web()], present) == [web()]
+    lost = safeguards.list_lost_protections([web()], {spec.name: spec for spec in present})
+    assert lost == ["the forward-auth protection of a.test"]
+
+
+def test_a_protection_follows_its_route_and_no_other():
+    allow = {"allow": "10.0.0.0/8"}
+    hooks = web("hooks", path="/hooks")
+    assert roll_back([web(), hooks], [web("renamed", **allow)]) == [web(**allow), hooks]
+
+
+def test_a_protection_that_the_revision_has_returns():
+    assert roll_back([web(allow="10.0.0.0/8")], [web()]) == [web(allow="10.0.0.0/8")]
+
+
+def test_keeping_a_route_with_several_paths_is_no_change():
+    present = web(**{"route.admin.path": "/admin,/private", "route.admin.allow": "10.0.0.0/8"})
+    assert roll_back([web()], [present]) == [present]
+
+
+@pytest.mark.parametrize(
+    ("earlier", "present", "kept"),
+    [
+        (database({}, DATA), database({"": "@daily"}, DATA), {"": "@daily"}),
+        (database({"": "@daily"}, DATA), database({}, DATA), {"": "@daily"}),
+        (database({}), database({"": "@daily"}, DATA), {}),
+        (database({}, DATA), database({"": "@daily", "binds": "/uploads"}, DATA, UPLOADS), {"": "@daily"}),
+        (
+            database({"": "@daily", "keep": "last=1", "command": "old", "binds": "/uploads"}, DATA, UPLOADS),
+            database({"": "@hourly", "keep": "daily=30", "command": "new"}, DATA),
+            {"": "@hourly", "keep": "daily=30", "command": "old", "binds": "/uploads"},
+        ),
+    ],
+    ids=["added", "removed", "no data then", "no directory then", "changed"],
+)
+def test_backups_stay_as_far_as_the_earlier_spec_has_data(earlier, present, kept):
+    assert roll_back([earlier], [present])[0].labels == database(kept).labels
+
+
+@pytest.mark.parametrize(
+    ("other", "own_hosts", "taken"),
+    [
+        (web(), [], {"a.test"}),
+        (web(), ["a.test"], set()),
+        (web(priority="5"), [], set()),
+        (web(path="/api"), [], set()),
+    ],
+)
+def test_a_host_name_is_taken_only_if_its_return_would_take_requests(other, own_hosts, taken):
+    assert rollbacks.find_taken_hosts(web(), own_hosts, httplabels.routes(other.labels)) == taken
+
+
+@pytest.mark.parametrize(
+    ("earlier", "present", "expected"),
+    [
+        (web(host="a.test,b.test", redirect="b.test"), None, web()),
+        (web(**{"route.b.host": "b.test", "route.b.allow": "10.0.0.0/8"}), None, web()),
+        (web(host="b.test"), web(host="c.test"), web(host="c.test")),
+        (web(host="b.test"), None, ServiceSpec(name="web")),
+    ],
+)
+def test_a_spec_without_a_taken_name_has_valid_routes(earlier, present, expected):
+    assert rollbacks.without_hosts(earlier, {"b.test"}, present) == expected
+
+
+def test_a_plan_names_the_service_that_keeps_serving_a_withdrawn_name():
+    (withdrawal,) = withdrawals.find({"web": web(host="a.test,b.test")}, [web()], [])
+    assert sharedhosts.with_server(withdrawal, [web("api", host="b.test", path="/api")]) == withdrawal
+    named = sharedhosts.with_server(withdrawal, [web("low", host="b.test"), web("high", host="b.test", priority="2")])
+    assert named.plan_line == "b.test will no longer be served by this stack, but by high"
+
+
+def test_a_plan_names_the_paths_that_a_priority_does_not_take():
+    old = web("old", **{"route.admin.path": "/admin"})
+    (note,) = sharedhosts.describe_remaining_paths([web(priority="1")], [old])
+    assert note.startswith("old: still serves a.test/admin")
+    assert not list(sharedhosts.describe_remaining_paths([web(path="/api", priority="1")], [old]))
