@@ -24,6 +24,7 @@ from tests.simulation.services.oracle import (
     is_scheduled,
     keeps_running,
     lives,
+    side_settings,
 )
 from tests.simulation.services.scenarios import Scenario
 from tests.simulation.services.world import image_of
@@ -87,6 +88,13 @@ class Swarm(RuleBasedStateMachine):
         old, spec = service.spec, change(service.spec)
         count = int(spec.labels.get(CANARY, 0)) if keeps_running(spec) else 0
         promoted = record.promoted or old
+        if record.promoted is None:
+            record.later = {}
+        elif spec.task_template == old.task_template:
+            before, after = side_settings(old), side_settings(self._with_count(spec, old))
+            record.later |= {key: value for key, value in after.items() if value != before[key]}
+        if promotes or spec.task_template != old.task_template:
+            record.awaits_command = False
         if promotes or spec.task_template == promoted.task_template:
             record.promoted = None
         elif spec.task_template != old.task_template:
@@ -201,6 +209,20 @@ class Swarm(RuleBasedStateMachine):
             self._update(name, lambda spec: specs.with_label(spec, label, values[value % len(values)]))
         self.world.wait(pause)
 
+    @rule(service=some, count=st.sampled_from([1, 2, 4]), autoscales=st.booleans(), pause=pauses)
+    def begin_canary(self, service: int, count: int, autoscales: bool, pause: float) -> None:
+        """The other rules rarely bring a canary, a small service and the autoscaler together."""
+        name = self._name(service)
+        if not specs.is_allowed(self.file[name], "shoal.scale"):
+            return
+        labels = {CANARY: "1"} | ({"shoal.scale": "1-4 cpu=50%"} if autoscales else {})
+        self._update(
+            name, lambda spec: replace(specs.with_replicas(spec, count), labels=spec.labels | labels), ends=True
+        )
+        self.world.wait(8)
+        self._update(name, lambda spec: specs.with_image(spec, f"good:{next(self.numbers)}"))
+        self.world.wait(pause)
+
     @rule(service=some, pause=pauses)
     def promote_by_label(self, service: int, pause: float) -> None:
         token = f"hand{next(self.numbers)}"
@@ -212,7 +234,8 @@ class Swarm(RuleBasedStateMachine):
         name = self._name(service)
         self._quiet(name)
         record = self.oracle.records[name]
-        waited, record.promoted = record.promoted is not None, None
+        waited = record.promoted is not None or record.awaits_command
+        record.promoted, record.awaits_command = None, False
         try:
             self._command(self.world.control.promote_service(name))
         except Conflict:
@@ -226,6 +249,7 @@ class Swarm(RuleBasedStateMachine):
         name = self._name(service)
         before, record = self._quiet(name), self.oracle.records[name]
         promoted, record.promoted = record.promoted, None
+        record.awaits_command &= before.previous_spec is None
         assert promoted is None or before.previous_spec is not None, "rollback: the promoted spec is lost"
         if before.previous_spec is not None:
             assert image(before.previous_spec) == image(promoted or before.previous_spec), "rollback: wrong target"
@@ -339,6 +363,7 @@ class Swarm(RuleBasedStateMachine):
         witnesses = {(task.slot, task.meta.created_at) for task in tasks}
         record.homes = {slot: home for slot, home in record.homes.items() if (slot, home[0]) in witnesses}
         record.schedule_since = self.oracle.now
+        record.awaits_command = False
         self.world.drop_state(name)
 
     @rule(seconds=st.sampled_from([-90, -5, 40, 150]), pause=pauses)

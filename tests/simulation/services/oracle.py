@@ -46,6 +46,11 @@ def key_of(task: Task) -> int | str:
     return task.slot or task.node_id
 
 
+def side_settings(spec: ServiceSpec) -> dict[str, object]:
+    """Those that apply at once, whatever version the tasks have."""
+    return {"mode": spec.mode} | {name: spec.labels.get(name) for name in ("unrelated", "shoal.volumes", "shoal.scale")}
+
+
 def serves(task: Task) -> bool:
     return task.status.state is task.desired_state is S.RUNNING
 
@@ -69,6 +74,10 @@ class Record:
     promoted: ServiceSpec | None = None
     """While the current spec is unpromoted."""
     count: int = 0
+    later: dict[str, object] = field(default_factory=dict)
+    """What commands have changed beside the waiting canary, as `side_settings` has it."""
+    awaits_command: bool = False
+    """The update has reached all replicas as canaries, and nobody has promoted it."""
     earlier: set[str] = field(default_factory=set)
     """Tasks from before the unpromoted spec. They have its image if it has been deployed before."""
     failed_images: set[str] = field(default_factory=set)
@@ -128,7 +137,13 @@ class Oracle:
             assert image(old.spec) in record.failed_images, "rollback: no task of the version has failed"
             if record.promoted is not None:
                 assert image(new.spec) == image(record.promoted), "rollback: not to the last promoted spec"
-            record.promoted, record.commanded_at = None, self.now
+                assert record.later.items() <= side_settings(new.spec).items(), "rollback: a later change is undone"
+            record.promoted, record.commanded_at, record.awaits_command = None, self.now, False
+        elif record.promoted is not None and new.update_status is not None and new.update_status.state == "completed":
+            # From now on, `_check_version` accepts no task of the old version, also from the autoscaler.
+            slots = {key_of(task) for task in self.world.tasks(new.spec.name) if lives(task)}
+            assert len(slots) <= record.count, "canary: an update has completed without a promotion"
+            record.promoted, record.awaits_command = None, True
         elif is_scheduled(new.spec) and new.spec.task_template.force_update > old.spec.task_template.force_update:
             self._run_starts(new, record)
         elif old.spec.mode != new.spec.mode:

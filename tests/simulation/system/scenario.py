@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from tests.simulation.system import (  # noqa: F401 - they add steps
     availability,
+    canarysteps,
     convergence,
     datasteps,
     disasters,
