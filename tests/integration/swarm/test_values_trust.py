@@ -104,6 +104,24 @@ def test_it_chooses_no_privilege_for_an_administrator(read, web, data):
     read(web, data, OTHER)  # the managers check that client's grants
 
 
+@pytest.mark.parametrize(
+    ("label", "text", "data"),
+    [
+        ("shoal.backup.command", "dump ${X:+--all}", b"1"),
+        ("shoal.backup.command", "dump ${Y:-${X}}", b"other"),
+        ("shoal.http.allow", "${X:+10.0.0.0/8}", None),
+    ],
+)
+def test_it_changes_no_label_of_shoal_for_an_administrator(read, label, text, data):
+    labels = {"shoal.http.host": "a.test", label: text}
+    web = {"cap_add": ["SYS_ADMIN"], "deploy": {"labels": labels}}
+    live = read(web, b"" if data else b"1", AUTHOR)
+    with pytest.raises(InvalidArgument, match=f"chooses services.web.deploy.labels.{label}"):
+        read(web, data, ADMIN, present=[live])
+    live = read(web, data, AUTHOR)
+    assert read(web, data, ADMIN, present=[live]) == live
+
+
 def test_it_neither_changes_nor_unsets_a_variable_of_a_service_that_reaches_beyond_the_stack(read):
     web, top = {"env_file": ".env", "volumes": ["other:/data"]}, {"volumes": {"other": {"external": True}}}
     live = read(web, b"1", AUTHOR, top=top)

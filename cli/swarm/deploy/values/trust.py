@@ -18,6 +18,7 @@ from typing import Final
 from api.rules import labelgrants, publishing, runoptions, secretenv
 from api.rules.accesscontrol import password_files
 from api.rules.references import files_of, find_in_labels
+from api.types.labels import MAINTENANCE
 from api.types.swarm import ServiceSpec
 from api.types.values import ALL_NAMES, Field, ServiceUses, Use, Value
 from cli.swarm.deploy.model import IMAGE, STACK, Stack
@@ -143,12 +144,18 @@ def _is_below(place: Place, parents: Collection[Place]) -> bool:
 
 def _is_harmless(reference: Reference, value: Value) -> bool:
     if reference.place in _LABELS:
-        return labelgrants.is_free(reference.entry)
+        return _is_harmless_label(reference.entry)
     if reference.place == _IMAGE:  # a tag, which cannot name another registry or repository
         is_after_colon = ":" in _OTHER_REFERENCE.sub("", reference.before).rpartition("/")[2]
         is_last = "/" not in reference.after and "$" not in reference.after
         return is_after_colon and is_last and _TAG.fullmatch(value.data or b"") is not None
     return _is_below(reference.place, _HARMLESS)
+
+
+def _is_harmless_label(name: str) -> bool:
+    """Shoal's other labels need no grant only on a service without privileges: `shoal.backup.command` runs in it. The
+    check of the uses cannot stand in, because a value that only chooses a text, as in `${X:+text}`, has no use."""
+    return labelgrants.is_free(name) and (name == MAINTENANCE or not name.startswith(labelgrants.NAMESPACE))
 
 
 def _is_live(reference: Reference, stack: Stack, present: Mapping[str, ServiceSpec]) -> bool:
