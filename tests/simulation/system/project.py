@@ -81,6 +81,7 @@ class Service:
     parallelism: int | None = None
     monitor: str = ""
     exclusive: bool = False
+    shares_volumes: bool = False
     port: int = 0
     """It is published."""
     memory: int = 0
@@ -160,6 +161,8 @@ class Service:
             labels["shoal.volumes"] = "replicated"
         if self.works_alone:
             labels["shoal.min-available"] = "1"
+        if self.shares_volumes:
+            labels["shoal.share-volumes"] = "true"
         if self.exclusive:
             labels["shoal.exclusive"] = "true"
         if self.backed_up:

@@ -458,7 +458,8 @@ async def the_next_deployment_gives_the_verdict_of_an_interrupted_one(user):
 
 @case
 async def a_backend_with_uploads_and_without_depends_on_is_rolled_back_but_no_worker(user):
-    web, api = replace(WEB, calls="api", check_interval="1s"), replace(API, volume="uploads", order="start-first")
+    web = replace(WEB, calls="api", check_interval="1s")
+    api = replace(API, volume="uploads", order="start-first", shares_volumes=True)
     await start_with(user, web, api, WORKER)
     broken = replace(api, setting=2, fails=visitors.WITH_500)
     output = await deploy(user, replace(web, setting=2), broken, replace(WORKER, setting=2), status=1)

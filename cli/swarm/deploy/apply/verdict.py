@@ -17,6 +17,7 @@ from api.types.mountsharing import has_writable_data
 from api.types.readiness import PortResponse, UrlResponse
 from api.types.stacks import StackHistory
 from api.types.swarm import ServiceSpec
+from api.types.volumelocations import SHARE_LABEL
 from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.selection import with_dependencies
@@ -201,10 +202,10 @@ def choose_returning(
 
 
 def _may_have_upgraded_data(spec: ServiceSpec) -> bool:
-    """The old version of a database may damage such files, and nothing shows that the new one is the cause. With
-    `start-first`, the user has stated that both versions can use them at once."""
+    """The old version of a database may damage such files, and nothing shows that the new one is the cause. Only
+    `start-first` together with the label states that both versions can use them: the order alone may be a mistake."""
     starts_first = spec.update_config is not None and spec.update_config.order == "start-first"
-    return has_writable_data(mounts_of(spec)) and not starts_first
+    return has_writable_data(mounts_of(spec)) and not (starts_first and spec.labels.get(SHARE_LABEL) == "true")
 
 
 def _rolls_back(spec: ServiceSpec) -> bool:

@@ -101,6 +101,15 @@ def test_a_removed_service_returns_with_the_site_but_no_database_does():
     assert returning(services, ["s_web", "s_api", "s_db"], ["s_old"]) == {"s_web", "s_api", "s_old"}
 
 
+@pytest.mark.parametrize(
+    ("order", "shares", "expected"),
+    [("start-first", "true", {"s_api"}), ("start-first", "false", set()), ("stop-first", "true", set())],
+)
+def test_a_service_with_data_returns_only_if_both_versions_may_write_at_once(order, shares, expected):
+    deploy = {"update_config": {"order": order}, "labels": {"shoal.share-volumes": shares}}
+    assert returning({"web": PORT, "api": DATA | {"deploy": deploy}}, ["s_api"]) == expected
+
+
 def test_without_a_declared_dependency_each_changed_service_may_be_the_cause():
     assert returning({"web": PORT, "api": {}}, ["s_api"]) == {"s_api"}
 
