@@ -21,6 +21,8 @@ OLDEST_RELEASE, OLDEST_LEVEL = "0.7.0", 8
 # A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
 STORED_FILES_LEVEL = 9
 """A stack's stored files can be renamed and removed, and can override a file of the checkout."""
+MEMBER_ADOPTION_LEVEL = 9
+"""The adoption of a replicated member's older data sets the other members' volumes aside."""
 
 
 class Need(NamedTuple):

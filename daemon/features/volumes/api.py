@@ -37,6 +37,7 @@ from daemon.features.volumes.removal import check_removal
 from daemon.features.volumes.snapshotchoice import MANUAL
 from daemon.swarm.node import SwarmMember
 from manager import operations as ops
+from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import find_node, find_service
 from manager.data.failedbackups import describe_skipped
 from manager.data.plan.admit import admit
@@ -49,7 +50,7 @@ from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
-from manager.volumes.replicated import find_set_to_give_up, is_fallback
+from manager.volumes.replicated import find_set_to_give_up, is_fallback, level_needed_for, restores_all_members
 from manager.volumes.requests import chosen_slot
 from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
@@ -218,7 +219,9 @@ class VolumeApi:
             volume_names(service, slot), body.copies, present, view.node_name(node.id)
         )
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
+        check_level(view, level_needed_for(view, service, request), self._node_id)
         lost, falls_back = find_set_to_give_up(view, request), is_fallback(view, request)
+        restores = restores_all_members(view, service, request) and bool(membersets.find(view, service).keys() - {slot})
         started = await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
         if falls_back:
             warning = (
@@ -226,6 +229,12 @@ class VolumeApi:
                 f"{slot}, without the later writes. The volumes with those are set aside, and their members start empty"
             )
             return replace(started, state="done", warning=warning)
+        if restores:
+            warning = (
+                f"{service.spec.name} {'would go' if body.dry_run else 'goes'} on with the adopted data of member "
+                f"{slot}, without any later writes. The other members' volumes are set aside, and they start empty"
+            )
+            return replace(started, warning="; ".join(filter(None, (started.warning, warning))))
         if lost is None:
             return started
         name, number = service.spec.name, next(one.slot for one in lost.members if one.service == service.spec.name)

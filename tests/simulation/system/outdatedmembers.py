@@ -9,7 +9,10 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from api.types.levels import MEMBER_ADOPTION_LEVEL
+from api.types.volume import VolumeCreate
 from api.types.volumesets import VolumeSet
+from manager.controlapi.lookup import find_node
 from manager.store.transitions import Component
 from tests.simulation.system import lastingfaults
 from tests.simulation.system.cases import play_case
@@ -212,6 +215,58 @@ async def removing_a_second_volume_everywhere_does_not_make_outdated_members_cur
     await world.sleep(30)
     await restart_without_volume(world, "shop_logs", hosts, 1)
     assert read_rows(world) == {2: "later rows of 2"}, read_rows(world)
+
+
+async def carry_to_a_new_host(world, name, rows):
+    await shoal(world, "scale", f"{NAME}=0")
+    await world.add_host(name)
+    host = world.hosts[name]
+    await host.daemon.spawn(host.engine.volumes.create(VolumeCreate(name="shop_data")))
+    (host.volume_path("shop_data") / "rows").write_text(rows)
+    await world.sleep(20)
+
+
+@case
+async def a_carried_volume_replaces_current_ones_only_with_a_warning(user):
+    world = user.world
+    await start_on_three_workers(user)
+    await shoal(world, "scale", f"{NAME}=2")
+    write_rows(world, "later rows")
+    await world.sleep(30)
+    await carry_to_a_new_host(world, "w4", "rows of 3")
+    assert "set aside" not in await shoal(world, "volume", "adopt", NAME, "w4", "--slot=3")
+    await shoal(world, "scale", f"{NAME}=3")
+    assert read_rows(world) == {1: "later rows of 1", 2: "later rows of 2", 3: "rows of 3"}
+    await carry_to_a_new_host(world, "w5", "rows of 1")
+    for options in (["--dry-run"], []):
+        output = await shoal(world, "volume", "adopt", NAME, "w5", "--slot=1", *options)
+        assert "volumes are set aside" in output, output
+    await shoal(world, "scale", f"{NAME}=3")
+    assert read_rows(world) == {1: "rows of 1", 2: "", 3: ""}
+
+
+async def set_level(world, name, level):
+    def change(batch):
+        node = find_node(batch.view, name)
+        batch.put(structs.replace(node, description=structs.replace(node.description, level=level)))
+
+    leader = world.leader()
+    await leader.daemon.spawn(leader.swarm.manager().store.update(Component.MANAGER, change))
+
+
+@case
+async def outdated_data_is_not_adopted_beside_a_manager_of_release_0_7_0(user):
+    world = user.world
+    await start_on_three_workers(user)
+    adoption = "volume", "adopt", NAME, members(world)[3].host.name, "--slot=3"
+    for replicas in (2, 0):
+        await shoal(world, "scale", f"{NAME}={replicas}")
+        await world.sleep(20)
+    await set_level(world, "m2", MEMBER_ADOPTION_LEVEL - 1)
+    refusal = await world.shoal(*adoption, host=world.hosts["m1"])
+    assert "upgrade all managers first" in refusal.output, refusal.output
+    await set_level(world, "m2", MEMBER_ADOPTION_LEVEL)
+    assert "goes on with the outdated data" in await shoal(world, *adoption)
 
 
 async def drop_memberships(world):

@@ -7,15 +7,16 @@ from msgspec.structs import replace
 
 from api.errors import Conflict
 from api.types.labelstate import SlotStatus
-from api.types.objects import Service
-from api.types.volumeidentity import Claim, EmptyStart
+from api.types.levels import MEMBER_ADOPTION_LEVEL
+from api.types.objects import Node, Service
+from api.types.volumeidentity import Claim, EmptyStart, Membership
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, TransferKind, VolumeSet
 from manager.data.homes import removal_order
 from manager.data.volumesets import find_placement, recovery_commands
 from manager.replication import membersets, scaling
 from manager.replication.seeds import find_empty_start, with_seed
-from manager.volumes.replicated import find_set_to_give_up, restores_all_members
+from manager.volumes.replicated import find_set_to_give_up, level_needed_for, restores_all_members
 from tests.unit.manager import make
 from tests.unit.manager.test_site import view_of
 
@@ -62,6 +63,36 @@ def test_the_next_member_starts_empty_once_the_others_serve():
 def test_the_adoption_of_another_nodes_volume_is_a_restore_unless_it_only_repairs(home, serving, is_restore):
     view = swarm({1: "n1", 3: home}, serving, make.node("n2"))
     assert restores_all_members(view, view.get(Service, "svc"), ADOPT_3) == is_restore
+
+
+def with_outdated_third(first_home, third_home):
+    view = swarm({1: first_home, 3: third_home}, [], make.node("n2"), replicas=0)
+    sets = []
+    for volume_set in view.all(VolumeSet):
+        (owner,) = volume_set.members
+        membership = Membership(group="g", owner=owner, left_at=5 * (owner.slot == 3), is_outdated=owner.slot == 3)
+        sets.append(replace(volume_set, membership=membership))
+    return view_of(*view.all(Service), *view.all(Node), *sets)
+
+
+@pytest.mark.parametrize(("first_home", "is_restore"), [("n1", False), ("gone", True)])
+def test_an_outdated_members_carried_volume_does_not_replace_a_stopped_current_one(first_home, is_restore):
+    view = with_outdated_third(first_home, "n2")
+    assert restores_all_members(view, view.get(Service, "svc"), ADOPT_3) == is_restore
+
+
+@pytest.mark.parametrize(
+    ("first_home", "third_home", "copies", "level"),
+    [
+        pytest.param("n1", "n3", {}, MEMBER_ADOPTION_LEVEL, id="a fallback"),
+        pytest.param("gone", "n2", {}, MEMBER_ADOPTION_LEVEL, id="another node's volume as a restore"),
+        pytest.param("n1", "n2", {}, 0, id="an ordinary adoption"),
+        pytest.param("n1", "n3", {"data": "data.old"}, 0, id="a copy"),
+    ],
+)
+def test_only_adoptions_that_release_0_7_0_treats_differently_need_its_upgrade(first_home, third_home, copies, level):
+    view = with_outdated_third(first_home, third_home)
+    assert level_needed_for(view, view.get(Service, "svc"), replace(ADOPT_3, restored=copies)).level == level
 
 
 def advice(view):
