@@ -7,11 +7,28 @@ member that has more.
 from __future__ import annotations
 
 import asyncio
+import re
+from typing import NamedTuple
 
+from api.types.volume import VolumeCreate
 from tests.simulation.system.containers import ROWS
 
 OWNER = "owner"
 """A file with the slot that has first run on the volume."""
+_MEMBER_VOLUME = re.compile(r"shop_(data|part-\d+)")
+
+
+class Volume(NamedTuple):
+    host: object
+    name: str
+
+    @property
+    def path(self):
+        return self.host.volume_path(self.name)
+
+    @property
+    def owner(self):
+        return _read(self.path / OWNER)
 
 
 class Cluster:
@@ -53,6 +70,29 @@ class Cluster:
         self.world.observer.require(self._copies <= copies, "data stays", "the volume of a member was deleted")
         self._copies = copies
 
+    def list_volumes(self, hosts):
+        """Without those that were set aside."""
+        volumes = [Volume(host, name) for host in hosts for name in sorted(host.volume_names())]
+        return [volume for volume in volumes if _MEMBER_VOLUME.fullmatch(volume.name)]
+
+    async def remove_volume(self, volume):
+        self.world.note(f"# on {volume.host.name}: docker volume rm {volume.name}")
+        inodes = {path.stat().st_ino for path in volume.path.glob(OWNER)}
+        await volume.host.daemon.spawn(volume.host.engine.volumes.remove(volume.name))
+        self._copies -= inodes
+
+    async def carry_volume(self, volume, host):
+        """Returns the copy on that host; None if one of the two volumes has meanwhile gone or appeared."""
+        if not volume.owner or self.list_volumes([host]):
+            return None
+        self.world.note(f"# {volume.name} is copied from {volume.host.name} to {host.name}")
+        files = {name: _read(volume.path / name) for name in (OWNER, ROWS)}
+        await host.daemon.spawn(host.engine.volumes.create(VolumeCreate(name=volume.name)))
+        copy = Volume(host, volume.name)
+        for name, value in files.items():
+            _write(host, copy.path / name, value)
+        return copy
+
     def _volume_paths(self):
         hosts = [*self.world.hosts.values(), *self.removed_hosts]
         return [host.volume_path(name) for host in hosts for name in host.volume_names()]
@@ -87,11 +127,17 @@ class Cluster:
 
 
 def _load(container, name):
-    path = container.host.volume_path(container.data_volume) / name
-    return int(path.read_text() or 0) if path.exists() else 0
+    return _read(container.host.volume_path(container.data_volume) / name)
 
 
 def _store(container, name, value):
-    path = container.host.volume_path(container.data_volume) / name
+    _write(container.host, container.host.volume_path(container.data_volume) / name, value)
+
+
+def _read(path):
+    return int(path.read_text() or 0) if path.exists() else 0
+
+
+def _write(host, path, value):
     path.write_text(str(value))
-    container.host.disk.sync_file(path)
+    host.disk.sync_file(path)

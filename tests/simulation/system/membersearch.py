@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import re
 from dataclasses import replace
 
+from api.errors import Conflict
 from tests.simulation.system import behaviors
 from tests.simulation.system.membercluster import Cluster
 from tests.simulation.system.project import PER_SLOT, STACK, Project, Service
@@ -13,12 +15,15 @@ from tests.simulation.system.steps import STEPS, step
 from tests.simulation.system.world import MANAGERS
 
 SINCE = 30000
+VOLUMES_SINCE = 60000
 WORKERS = ("w1", "w2", "w3", "w4")
 TIMEOUT = "--timeout=30"
 SETTLE_S = 45
 """Within this time, the managers notice a lost host, and record that the other members serve without it."""
 _WAY_ON = re.compile(r"run shoal (volume adopt \S+ \S+ --slot \d+)")
-_names = []
+_CONSENT = re.compile("goes on with the (outdated|adopted) data|Writes that only lost members had")
+_first_seeds = {}
+"""By the name of a step."""
 
 
 def is_drawn(seed):
@@ -26,12 +31,13 @@ def is_drawn(seed):
     return seed >= SINCE and seed % 5 == 0
 
 
-def draw(rng):
-    chosen = rng.choices(_names, [STEPS[name][1] for name in _names], k=rng.randint(6, 14))
+def draw(seed, rng):
+    names = [name for name, since in _first_seeds.items() if seed >= since]
+    chosen = rng.choices(names, [STEPS[name][1] for name in names], k=rng.randint(6, 14))
     return [(name, rng.randrange(1 << 30)) for name in (start_members.__name__, *chosen)]
 
 
-def member_step(weight):
+def member_step(weight, since=SINCE):
     def register(function):
         async def take(user, rng):
             if user.cluster is not None:  # a shortened sequence may lack its first step
@@ -39,7 +45,7 @@ def member_step(weight):
                 await _settle(user)
 
         take.__name__ = function.__name__
-        _names.append(function.__name__)
+        _first_seeds[function.__name__] = since
         step(weight, since=math.inf)(take)
         return function
 
@@ -78,6 +84,9 @@ async def _settle(user):
 
 
 async def _deploy(cluster, **changes):
+    # The user has removed the stack, and every node with one of its volumes. The swarm then knows nothing of the data.
+    if cluster.last_row and not cluster.list_volumes(cluster.world.hosts.values()):
+        cluster.last_row = cluster.last_row if await _find_name(cluster.world) else 0
     cluster.service = replace(cluster.service, **changes)
     cluster.world.project = Project(tuple(filter(None, (cluster.service, cluster.sidecar))))
     return await cluster.world.shoal("deploy", "--prune", TIMEOUT, host=cluster.world.hosts["m1"])
@@ -87,7 +96,7 @@ async def _run_with_consent(cluster, *words):
     """For a command that may choose older data. That counts only if it says so."""
     last_row, cluster.last_row = cluster.last_row, 0
     command = await cluster.world.shoal(*words)
-    if not re.search("goes on with the outdated data|Writes that only lost members had", command.output):
+    if not _CONSENT.search(command.output):
         cluster.last_row = last_row
     return command
 
@@ -155,6 +164,48 @@ async def follow_member_hint(user, cluster, rng):
             command = await _run_with_consent(cluster, *hint[1].split())
         is_excused = bool(world.crashing_slots) or f"power {hint[1].split()[3]}" in user.faults
         user.require(command.status == 0 or is_excused, "convergence", f"the advised command fails: {command.output}")
+
+
+def _list_running_hosts(user):
+    return [host for name, host in sorted(user.world.hosts.items()) if f"power {name}" not in user.faults]
+
+
+async def _stop_members(world, name):
+    await world.shoal("scale", f"{name}=0", TIMEOUT)
+    await world.sleep(20)
+
+
+@member_step(3, since=VOLUMES_SINCE)
+async def remove_member_volume(user, cluster, rng):
+    """One serving member keeps its volume, so no row is lost."""
+    world, name = user.world, await _find_name(user.world)
+    if not name or not cluster.serving():
+        return
+    keeper = rng.choice(cluster.serving()).host
+    if volumes := cluster.list_volumes(host for host in _list_running_hosts(user) if host is not keeper):
+        await _stop_members(world, name)
+        with contextlib.suppress(Conflict):  # a sidecar uses it
+            await cluster.remove_volume(rng.choice(volumes))
+        await world.sleep(20)
+        await _run_with_consent(cluster, "scale", f"{name}={rng.randint(1, 3)}", TIMEOUT)
+
+
+@member_step(4, since=VOLUMES_SINCE)
+async def adopt_carried_volume(user, cluster, rng):
+    """The user copies a member's volume to a free node, and adopts it there."""
+    world, name, hosts = user.world, await _find_name(user.world), _list_running_hosts(user)
+    free = [host for host in hosts if host.name in WORKERS and not cluster.list_volumes([host])]
+    volumes = [volume for volume in cluster.list_volumes(hosts) if volume.owner]
+    if not (name and free and volumes):
+        return
+    if stops := rng.random() < 0.7:
+        await _stop_members(world, name)
+    if (copy := await cluster.carry_volume(rng.choice(volumes), rng.choice(free))) is not None:
+        command = await _run_with_consent(cluster, "volume", "adopt", name, copy.host.name, f"--slot={copy.owner}")
+        if command.status and ", but " not in command.output:  # it was refused, and the next member must not find it
+            await cluster.remove_volume(copy)
+    if stops:
+        await _run_with_consent(cluster, "scale", f"{name}={rng.randint(1, 3)}", TIMEOUT)
 
 
 # --- faults -----------------------------------------------------------------------------------------------------------

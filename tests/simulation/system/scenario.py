@@ -49,7 +49,7 @@ def draw(seed):
     enough to reach deep states."""
     rng = random.Random(f"steps {seed}")
     if membersearch.is_drawn(seed):
-        return membersearch.draw(rng)
+        return membersearch.draw(seed, rng)
     share, with_faults = rng.choice([0.2, 0.35, 0.6]), rng.random() < 0.65
     known = [name for name in STEPS if seed >= FIRST_SEEDS[name]]
     names = [name for name in known if rng.random() < share and (with_faults or name not in FAULTS)] or ["deploy"]
