@@ -33,6 +33,8 @@ class TransferView(Api, kw_only=True):
     slots: list[str] = []
     """The replicas that use the volumes: `db.1`."""
     warning: str = ""
+    way_back: str = ""
+    """A sentence on how to return to the replaced data. Empty for a move, and once the transfer has ended."""
 
 
 class BackupView(Api, kw_only=True):
@@ -166,6 +168,20 @@ class SnapshotView(Api, kw_only=True):
     """Its backup has failed, so it may not restore."""
 
 
+class RestorePlan(Api, kw_only=True):
+    snapshot: SnapshotView
+    newer: list[SnapshotView] = []
+    """The snapshots that the restore passes over, the oldest first."""
+    node: str
+    node_id: str = ""
+    """Empty on a host that is no manager."""
+    replaced: list[str] = []
+    """The volumes that get the snapshot's data."""
+    created: list[str] = []
+    """The new volumes that the restore leaves. A time in such a name is that of the request."""
+    warning: str = ""
+
+
 class Restored(Api, kw_only=True):
     snapshot: SnapshotView
     node: str
@@ -173,3 +189,5 @@ class Restored(Api, kw_only=True):
     set_aside: list[str] = []
     transfer: TransferView | None = None
     """With `replace` in a swarm: the rest of the work."""
+    newer: list[SnapshotView] = []
+    """As in `RestorePlan`."""

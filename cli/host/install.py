@@ -13,6 +13,7 @@ from importlib import resources
 from pathlib import Path
 
 from api.errors import Conflict, Internal, InvalidArgument, Unavailable
+from cli import consent
 from cli.host import cleanup, replacedocker
 from cli.parser import Parser
 from daemon.config import settings as daemon_config
@@ -93,9 +94,15 @@ def uninstall(words: Sequence[str]) -> str:
     parser.add_argument(
         "--purge", action="store_true", help="also remove all containers, images, volumes and networks of this host"
     )
+    consent.add_flags(parser)
     args = parser.parse(words)
     _need_systemd()
     config = cleanup.load_settings()
+    plan = ["stop shoald, and remove its service"]
+    if args.purge:
+        plan.append(f"delete all containers, images, volumes and networks of this host, and all of {config.data_root}")
+    if (args.purge or args.dry_run) and not consent.confirm_if_typed(lambda: plan, args):
+        return consent.DRY_RUN
     if args.purge:
         cleanup.end_containers(config)
     if installed := [unit for unit in reversed(UNITS) if _is_known(unit)]:
@@ -111,7 +118,8 @@ def uninstall(words: Sequence[str]) -> str:
         done += " Containers that run now run on until they end."
     if args.purge:
         cleanup.remove_data(config)
-        return f"{done} All data in {config.data_root} is removed."
+        result = f"{done} All data in {config.data_root} is removed."
+        return consent.conclude(result, "There is no way back, except from a backup")
     return f"{done}\nImages, volumes and containers are still in {config.data_root}: a later installation uses them."
 
 

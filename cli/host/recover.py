@@ -8,7 +8,7 @@ from api.client.client import Client
 from api.client.target import local_target
 from api.server.routers.recovery import Losses, Removal
 from api.wire.hosts import DEFAULT_HOST
-from cli import output
+from cli import consent, output
 from cli.parser import Parser
 
 
@@ -25,18 +25,30 @@ def main(words: Sequence[str]) -> str:
         action="store_true",
         help="remove all of them; the next start also removes unreferenced images, layers and volume mounts",
     )
+    consent.add_flags(parser)
     parser.add_argument("-H", "--host", default=DEFAULT_HOST, help="unix socket of the daemon")
     args = parser.parse(words)
     with Client(local_target(args.host), version="") as client:
         if not args.remove and not args.remove_all:
             return "\n".join(describe(client.get("/debug/losses", Losses)))
-        before = client.post("/debug/losses/remove", Losses, Removal(ids=args.remove or [], all=args.remove_all))
+        removal = Removal(ids=args.remove or [], all=args.remove_all)
+        if not consent.confirm_if_typed(lambda: _plan_removal(client.get("/debug/losses", Losses), removal), args):
+            return consent.DRY_RUN
+        before = client.post("/debug/losses/remove", Losses, removal)
         after = client.get("/debug/losses", Losses)
     left = {container.id for container in after.unknown}
     gone = [container.id for container in before.unknown if container.id not in left]
-    return "\n".join(
-        [*(f"removed {container_id}" for container_id in gone), f"{len(left)} unknown containers are left"]
-    )
+    lines = [*(f"removed {container_id}" for container_id in gone), f"{len(left)} unknown containers are left"]
+    return consent.conclude("\n".join(lines), "There is no way back")
+
+
+def _plan_removal(losses: Losses, removal: Removal) -> Iterator[str]:
+    for unknown in losses.unknown:
+        if removal.all or unknown.id.startswith(tuple(removal.ids)):
+            stop = "stop and " if unknown.running else ""
+            yield f"{stop}delete container {unknown.id}, with the {unknown.bytes} bytes that it has written"
+    if removal.all:
+        yield "let the next start delete unreferenced images, layers and volume mounts"
 
 
 def describe(losses: Losses) -> Iterator[str]:

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
+from msgspec.structs import replace
+
 from api.client.client import Client
-from api.errors import Internal, InvalidArgument, NotFound, Unavailable
+from api.errors import Internal, InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable
 from api.types.volumeviews import (
     BackupBody,
     BackupView,
     Restored,
+    RestorePlan,
     SnapshotView,
     SwarmVolumes,
     TransferBody,
     TransferView,
 )
-from cli import output
+from cli import consent, output
 from cli.output import make_printable
 from cli.parser import NODE, SERVICE, Parser
 from cli.progress import Progress, show_elapsed_time
@@ -37,6 +41,8 @@ T = TypeVar("T")
 PATIENCE_S: Final = 60.0
 """How long a command that waits goes on without a response, as during a leader election."""
 CREDENTIALS_MAX: Final = 500 << 10
+CANCELLING_S: Final = 2.0
+"""A manager may begin a transfer for so long after the client has hung up."""
 
 
 def main(words: Sequence[str]) -> str:
@@ -79,7 +85,6 @@ def _build_parser() -> Parser:
     rm = command("rm", remove.remove_volumes, "remove volumes that no service uses, on any node", "shop_data --node w2")
     rm.add_argument("names", nargs="+", metavar="VOLUME", help="as listed by volume ls")
     rm.add_argument("--node", default="", metavar=NODE, help="only the copy on this node (default: all copies)")
-    remove.add_consent(rm)
     move = command("move", _move_volumes, "move a service's volumes to another node, with its task", "shop_db w2")
     failover = command(
         "failover", _run_failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db"
@@ -87,7 +92,7 @@ def _build_parser() -> Parser:
     adopt = command("adopt", _adopt_volumes, "make the volumes on a node the data of a service", "shop_db w2")
     for verb in (move, failover, adopt):
         verb.add_argument("service", metavar=SERVICE, help="name or ID")
-        verb.add_argument("--dry-run", action="store_true", help="only show what would happen")
+    move.add_argument("--dry-run", action="store_true", help="only show what would happen")
     move.add_argument("node", nargs="?", default="", metavar=NODE, help="the target; by default the best node")
     adopt.add_argument("node", metavar=NODE, help="the node that has the data")
     adopt.add_argument(
@@ -138,6 +143,8 @@ def _build_parser() -> Parser:
             action="store_true",
             help="also if the node lacks a directory of the service, or the standby copy a volume",
         )
+    for asking in (rm, failover, adopt, restore):
+        consent.add_flags(asking)
     for verb in (move, failover, backup):
         verb.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")
     return parser
@@ -183,27 +190,34 @@ def _move_volumes(client: Client, args: argparse.Namespace) -> str:
 
 def _run_failover(client: Client, args: argparse.Namespace) -> str:
     body = TransferBody(
-        service=args.service,
-        slot=args.slot,
-        force=args.force,
-        dry_run=args.dry_run,
-        allow_empty_volumes=args.allow_empty_volumes,
+        service=args.service, slot=args.slot, force=args.force, allow_empty_volumes=args.allow_empty_volumes
     )
+
+    def plan() -> list[str]:
+        planned = _post(client, "/failover", TransferView, replace(body, dry_run=True))
+        return [f"{args.service} would start on {planned.target}. {text.describe_loss(planned, time.time_ns())}"]
+
+    if args.dry_run:
+        return plan()[0]
+    consent.confirm_if_typed(plan, args)
     started = _post(client, "/failover", TransferView, body)
     loss = text.describe_loss(started, time.time_ns())
-    if args.dry_run or args.detach:
-        return f"{args.service} {'would start' if args.dry_run else 'starts'} on {started.target}. {loss}"
+    if args.detach:
+        return consent.conclude(f"{args.service} starts on {started.target}. {loss}", text.way_back(started))
     output.print_line(loss)
-    _follow_transfer(client, started)
-    if failure := start_failure(client, args.service, started):
-        raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
+    with _reporting_interruption(started, args.service, f"the standby copy on {started.target}"):
+        _follow_transfer(client, started)
+        if failure := start_failure(client, args.service, started):
+            done = f"the standby copy on {started.target} is now the current copy"
+            raise Unavailable(f"{done}, but {failure}\n{text.way_back(started)}")
+        onward = onward_move(client, args.service, started)
     old_copy_note = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
     if started.source_has_left:
         old_copy_note = "The node that had the data has left the swarm, and its copy is not used if it joins again"
-    onward = onward_move(client, args.service, started)
+    result = f"{args.service} starts on {started.target}. {old_copy_note}"
     if onward:
-        return f"the standby copy on {started.target} became the current copy. {old_copy_note}\n{onward}"
-    return f"{args.service} starts on {started.target}. {old_copy_note}"
+        result = f"the standby copy on {started.target} became the current copy. {old_copy_note}\n{onward}"
+    return consent.conclude(result, text.way_back(started))
 
 
 def _adopt_volumes(client: Client, args: argparse.Namespace) -> str:
@@ -212,20 +226,36 @@ def _adopt_volumes(client: Client, args: argparse.Namespace) -> str:
         slot=args.slot,
         node=args.node,
         copies=args.copy or [],
-        dry_run=args.dry_run,
         allow_empty_volumes=args.allow_empty_volumes,
     )
+
+    def data_of(transfer: TransferView) -> str:
+        return f"{', '.join(args.copy or transfer.volumes)} on {transfer.target}"
+
+    def plan() -> list[str]:
+        planned = _post(client, "/adopt", TransferView, replace(body, dry_run=True))
+        output.warn(planned.warning)
+        return [f"{args.service} would use {data_of(planned)}. {text.any_data_is_kept()}"]
+
+    if args.dry_run:
+        return plan()[0]
+    consent.confirm_if_typed(plan, args)
     started = _post(client, "/adopt", TransferView, body)
     output.warn(started.warning)
-    result = (
-        f"{args.service} {'would use' if args.dry_run else 'uses'} {', '.join(args.copy or started.volumes)} on "
-        f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
-    )
-    if args.dry_run:
-        return result
-    _follow_transfer(client, started)
-    _require_start(client, args.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
-    return _with_onward_move(client, args.service, started, result)
+    with _reporting_interruption(started, args.service, data_of(started)):
+        _follow_transfer(client, started)
+        _require_start(client, args.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
+        result = f"{args.service} uses {data_of(started)}. {text.any_data_is_kept()}"
+        return consent.conclude(_with_onward_move(client, args.service, started, result), text.way_back(started))
+
+
+@contextlib.contextmanager
+def _reporting_interruption(transfer: TransferView, service: str, data: str) -> Iterator[None]:
+    """Once the leader has a transfer, Ctrl-C only ends the wait for it."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        raise Unavailable(text.describe_interruption(transfer, service, data)) from None
 
 
 def _with_onward_move(client: Client, service: str, transfer: TransferView, result: str) -> str:
@@ -238,7 +268,7 @@ def _require_start(client: Client, service: str, transfer: TransferView, done: s
     failure = start_failure(client, service, transfer)
     # After the loss of all hosts, the data comes back first, and the deployment that builds the image follows.
     if failure and not lacks_build(client, service):
-        raise Unavailable(f"{done}, but {failure}. Any replaced data is kept; {output.program} volume ls lists it")
+        raise Unavailable(f"{done}, but {failure}. {text.any_data_is_kept()}\n{text.way_back(transfer)}")
     output.warn(failure)
 
 
@@ -344,18 +374,60 @@ def _list_backups(client: Client, args: argparse.Namespace) -> str:
 
 
 def _restore_volumes(client: Client, args: argparse.Namespace) -> str:
-    with show_elapsed_time(f"restoring {args.name}"):
-        restored = _post(client, "/restore", Restored, _backup_body(args))
-    output.warn(restored.snapshot.warning)
+    body = _backup_body(args)
+    if (args.replace or args.dry_run) and not consent.confirm_if_typed(lambda: _plan_restore(client, body), args):
+        return consent.DRY_RUN
+    try:
+        with show_elapsed_time(f"restoring {args.name}"):
+            restored = _post(client, "/restore", Restored, body)
+    except KeyboardInterrupt:
+        raise Unavailable(_describe_interrupted_download(client, body)) from None
+    output.warn(restored.snapshot.warning, "" if body.snapshot else text.describe_passed_over(restored.newer))
     line = f"restored {text.describe_snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
-    if restored.transfer is not None:
-        output.warn(restored.transfer.warning)
-        _follow_transfer(client, restored.transfer)
-        _require_start(client, args.name, restored.transfer, line)
-    if restored.set_aside:
-        line += f". The replaced data is kept as {', '.join(restored.set_aside)}"
-    elif args.replace:
-        line += f". Any replaced data is kept; {output.program} volume ls lists it"
-    if restored.transfer is None:
+    if not args.replace:
         return line
-    return _with_onward_move(client, args.name, restored.transfer, line)
+    kept = text.any_data_is_kept()
+    if restored.set_aside:
+        kept = f"The replaced data is kept as {', '.join(restored.set_aside)}"
+    if (transfer := restored.transfer) is None:
+        return consent.conclude(f"{line}. {kept}", text.way_back_without_service(restored.set_aside))
+    with _reporting_interruption(transfer, args.name, text.describe_snapshot(restored.snapshot)):
+        output.warn(transfer.warning)
+        _follow_transfer(client, transfer)
+        _require_start(client, args.name, transfer, line)
+        result = _with_onward_move(client, args.name, transfer, f"{line}. {kept}")
+    return consent.conclude(result, text.way_back(transfer))
+
+
+def _plan_restore(client: Client, body: BackupBody) -> list[str]:
+    """Also binds the request to the plan, so that a backup during the question does not change what is restored."""
+    with show_elapsed_time("reading the repository"):
+        try:
+            plan = _post(client, "/restore-plan", RestorePlan, body)
+        except NotSupported:
+            snapshots = _post(client, "/snapshots", list[SnapshotView], body)
+            return text.plan_of_earlier_manager(body, snapshots, time.time_ns())
+    body.snapshot, body.node = plan.snapshot.id, plan.node_id
+    output.warn(plan.snapshot.warning, plan.warning)
+    return text.restore_plan(body.name, plan, time.time_ns())
+
+
+def _describe_interrupted_download(client: Client, body: BackupBody) -> str:
+    """Hanging up cancels the download. But it may just have ended, so only the manager knows what is live."""
+    if not body.replace:
+        return f"interrupted. No data was replaced; {output.program} volume ls lists a new volume if it was complete"
+    poll = Poll(CANCELLING_S)
+    with contextlib.suppress(ShoalError), client.timeout(CANCELLING_S * 5):  # as for a backup without a service
+        while not poll.expired:
+            for row in client.get("/swarm/volumes", SwarmVolumes, service=body.name).volumes:
+                if row.transfer is not None and row.transfer.kind == "restore":
+                    return text.describe_interruption(row.transfer, body.name, "the restored data")
+            poll.pause()
+        return (
+            f"interrupted, and the restore is cancelled: {body.name} keeps the data that it has. "
+            f"{output.program} timeline {body.name} lists the restores that have finished"
+        )
+    return (
+        "interrupted. That cancels the restore, unless its download was complete. "
+        f"In that case, {output.program} volume ls lists the replaced data as VOLUME.old-TIME"
+    )

@@ -4,8 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.types.volumeviews import BackupView, CopyProgress, SnapshotView, StandbyView, SwarmVolume, TransferView
+from api.errors import NotFound
+from api.types.volumeviews import (
+    BackupBody,
+    BackupView,
+    CopyProgress,
+    RestorePlan,
+    SnapshotView,
+    StandbyView,
+    SwarmVolume,
+    TransferView,
+)
 from base.text import human_size
+from cli import output
 from cli.output import format_table, format_time, make_printable
 from cli.swarm.common.times import format_age
 
@@ -95,6 +106,71 @@ def describe_owner(snapshot: SnapshotView) -> str:
 def describe_snapshot(view: SnapshotView) -> str:
     facts = [describe_owner(view), *([f"{view.files} files", human_size(view.size)] if view.size >= 0 else [])]
     return make_printable(f"snapshot {view.id} of {format_time(view.time)} ({', '.join(filter(None, facts))})")
+
+
+def restore_plan(name: str, plan: RestorePlan, now: int) -> list[str]:
+    steps = [f"restore {_describe_with_age(plan.snapshot, now)} on {plan.node}"]
+    steps += [f"pass over the newer {_describe_with_age(snapshot, now)}" for snapshot in plan.newer]
+    if plan.replaced:
+        steps.append(_describe_replacement(f"volume {', '.join(plan.replaced)} of {name}"))
+    return [*steps, *(f"create volume {volume}" for volume in plan.created)]
+
+
+def plan_of_earlier_manager(body: BackupBody, snapshots: Sequence[SnapshotView], now: int) -> list[str]:
+    """Such a manager cannot tell its choice. The client makes none, because only a manager knows which snapshots are
+    of the present data."""
+    named = [snapshot for snapshot in snapshots if body.snapshot and snapshot.id.startswith(body.snapshot[:8])]
+    if named:
+        steps = [f"restore {_describe_with_age(named[0], now)}"]
+        newer = snapshots[snapshots.index(named[0]) + 1 :]
+        steps += [f"pass over the newer {_describe_with_age(snapshot, now)}" for snapshot in newer]
+    elif body.snapshot or not snapshots:
+        raise NotFound(f"the repository has no such snapshot of {body.name}; see {output.program} volume backups")
+    else:
+        steps = ["restore one of these. The manager runs an earlier release, and cannot say which; --snapshot chooses:"]
+        steps += [f"  {_describe_with_age(snapshot, now)}" for snapshot in snapshots]
+    return [*steps, _describe_replacement(f"the volumes of {body.name}") if body.replace else "create new volumes"]
+
+
+def _describe_with_age(snapshot: SnapshotView, now: int) -> str:
+    facts = [f"{format_age(snapshot.time, now)} old", f"{snapshot.name}: {', '.join(snapshot.volumes)}"]
+    facts += [describe_owner(snapshot), "its backup failed" if snapshot.failed else ""]
+    return f"snapshot {snapshot.id} of {format_time(snapshot.time)} ({'; '.join(filter(None, facts))})"
+
+
+def _describe_replacement(volumes: str) -> str:
+    return f"replace {volumes}, which then lacks all writes since that snapshot. The present data is set aside"
+
+
+def describe_passed_over(newer: Sequence[SnapshotView]) -> str:
+    """Another warning names the snapshots of failed backups."""
+    names = [f"{snapshot.id} of {format_time(snapshot.time)}" for snapshot in newer if not snapshot.failed]
+    return f"passed over newer snapshots, which --snapshot restores: {', '.join(names)}" if names else ""
+
+
+def any_data_is_kept() -> str:
+    return f"Any replaced data is kept; {output.program} volume ls lists it"
+
+
+def way_back(view: TransferView) -> str:
+    """A manager of an earlier release does not name it."""
+    return view.way_back or (
+        f"To return to replaced data, find its copy with {output.program} volume ls, and run: "
+        f"{output.program} volume adopt SERVICE NODE --copy COPY"
+    )
+
+
+def way_back_without_service(set_aside: Sequence[str]) -> str:
+    if not set_aside:
+        return "No volume was replaced, so there is nothing to return to"
+    return f"To return, stop the containers, and copy the files back from {', '.join(set_aside)}"
+
+
+def describe_interruption(view: TransferView, service: str, data: str) -> str:
+    return (
+        f"interrupted, but the change goes on: {service} switches to {data}. {output.program} volume ls shows when "
+        f"that is done\n{way_back(view)}"
+    )
 
 
 def snapshot_table(snapshots: Sequence[SnapshotView]) -> str:

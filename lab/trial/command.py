@@ -13,11 +13,11 @@ from pathlib import Path
 
 from api.errors import Conflict, InvalidArgument, ShoalError
 from cli import output
+from cli.consent import confirm
 from cli.main import INTERRUPTED_STATUS
 from cli.swarm.nodes import packages
 from cli.swarm.nodes.command import TIMEOUT_S
 from cli.swarm.nodes.host import parse_destination
-from cli.swarm.nodes.swarm import confirm
 from lab.trial import hosts, removal
 from lab.trial.report import Report
 from lab.trial.runner import run_steps

@@ -28,6 +28,7 @@ from manager.volumes import backups, standby, transfers
 from manager.volumes.locations import needed_directory
 from manager.volumes.replicated import list_sharing_slots
 from manager.volumes.targets import is_intact, is_ready, nodes_that_block_a_failover
+from manager.volumes.wayback import describe_adoption
 
 OVERDUE_NS: Final = 3600 * NS
 """A backup is overdue this long after its scheduled time."""
@@ -338,12 +339,9 @@ def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
             else:
                 what = f"Node {node} keeps the data that a failover, a restore or a new volume replaced, as {copies}"
                 why = "it may have writes that the current copy lacks"
-            yield (
-                "volume-notice",
-                f"{old.node_id}/{old.generation}",
-                what,
-                why,
-                f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}"
-                if is_intact(view, volume_set)
-                else "keep it: the current copy cannot be reached",
-            )
+            hint = "keep it: the current copy cannot be reached"
+            if is_intact(view, volume_set):
+                hint = f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}"
+            if commands := describe_adoption(view, volume_set, old.node_id, dict(zip(old.volumes, names, strict=True))):
+                hint = f"to return to it, without the writes since, run {commands}; otherwise {hint}"
+            yield "volume-notice", f"{old.node_id}/{old.generation}", what, why, hint

@@ -96,13 +96,15 @@ class Copies:
         await to_its_end(asyncio.to_thread(write_durably, self._marker_path(copy_id), msgspec.json.encode(complete)))
         faultpoint.reach("copy.complete")
 
-    def require_free_names(self, names: Collection[str], generation: int) -> None:
+    def require_free_names(self, names: Collection[str], generation: int, *, is_restore: bool = False) -> None:
+        """`is_restore`: the names are not those of a service's volumes, so adopting one would replace its data."""
         for name in names:
             if (record := self._store.find(name)) is not None and record.generation != generation:
+                otherwise = "If it is the right data, shoal volume adopt makes it the service's"
                 raise Conflict(
                     f"node {socket.gethostname()} has another volume named {name}, which is never overwritten. "
                     f"Look at its content. If it is outdated, run docker volume rm {name} on that node, and try again. "
-                    "If it is the right data, shoal volume adopt makes it the service's"
+                    + ("To keep it, choose another name with --to" if is_restore else otherwise)
                 )
 
     async def install(self, copy_id: str, complete: Complete, generation: int, *, as_old: bool = False) -> None:

@@ -51,7 +51,7 @@ class Restores:
         restic, store, now = Restic(repository, self._cache), self._local.store, time.time_ns()
         for name in (*order.names, *order.names.values()):
             check_name(name)
-        self._copies.require_free_names(order.names.values(), now)
+        self._copies.require_free_names(order.names.values(), now, is_restore=True)
         replaced = {name: new for name, new in order.names.items() if order.replace and not is_bind_name(name)}
         self._local.find_existing(replaced)
         await self._local.require_unused(replaced)

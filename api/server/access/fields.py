@@ -418,7 +418,7 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=mask_error),
     "volumeviews.TransferView": Fields(
-        "ID Kind State Target Volumes Progress Source SourceHasLeft LostSince OldCopies Slots",
+        "ID Kind State Target Volumes Progress Source SourceHasLeft LostSince OldCopies Slots WayBack",
         Message=mask_error,
         Warning=mask_error,
     ),

@@ -144,6 +144,7 @@ ADMINS: Final = frozenset(
         "POST /swarm/stacks/{name}/grant-check",
         "POST /swarm/version-key",
         "POST /swarm/volumes/directories",
+        "POST /swarm/volumes/restore-plan",
         "POST /swarm/volumes/snapshots",
         "POST /tasks/{id}/container/{what:exec}",  # these two only redirect
         "POST /tasks/{id}/exec/{exec}/{what:resize|start}",

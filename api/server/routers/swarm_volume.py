@@ -16,6 +16,7 @@ from api.types.volumeviews import (
     PathsBody,
     RemovalBody,
     Restored,
+    RestorePlan,
     SnapshotView,
     SwarmVolumes,
     TransferBody,
@@ -49,6 +50,8 @@ class SwarmVolumeBackend(Protocol):
     async def back_up(self, body: BackupBody) -> list[SnapshotView]: ...
 
     async def snapshots(self, body: BackupBody) -> list[SnapshotView]: ...
+
+    async def plan_restore(self, body: BackupBody) -> RestorePlan: ...
 
     async def restore(self, body: BackupBody) -> Restored: ...
 
@@ -100,6 +103,9 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     async def snapshots(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).snapshots(await read_json(request, BackupBody)))
 
+    async def plan_restore(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).plan_restore(await read_json(request, BackupBody)))
+
     async def restore(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).restore(await read_json(request, BackupBody)))
 
@@ -117,5 +123,7 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
         Route("GET", "/swarm/volumes/transfers/{id}", transfer),
         Route("POST", "/swarm/volumes/backup", back_up, cancellable=True),
         Route("POST", "/swarm/volumes/snapshots", snapshots, cancellable=True),
+        # A route of its own: earlier releases would pass over a key for a dry run, and restore.
+        Route("POST", "/swarm/volumes/restore-plan", plan_restore, cancellable=True),
         Route("POST", "/swarm/volumes/restore", restore, cancellable=True),
     ]

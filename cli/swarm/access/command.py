@@ -29,11 +29,11 @@ from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo
 from cli import output
+from cli.consent import confirm
 from cli.output import make_printable
 from cli.parser import Parser
 from cli.swarm.access import context, gitexclude
 from cli.swarm.common.connection import connect
-from cli.swarm.nodes.swarm import confirm
 
 PATH: Final = "/swarm/access"
 

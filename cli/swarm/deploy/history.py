@@ -12,7 +12,7 @@ from api.errors import Conflict, InvalidArgument, NotFound
 from api.rules import revisiondiff
 from api.types.labels import STACK_LABEL
 from api.types.stacks import Result, RevisionView, StackHistory
-from cli import output
+from cli import consent, output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
@@ -44,9 +44,10 @@ def main(words: Sequence[str]) -> str:
     add(
         "--clear", action="store_true", help="remove all revisions, previous specs, and old values, secrets and configs"
     )
+    consent.add_flags(parser)
     parser.add_target()
     args = parser.parse(words)
-    with connect(args, changes=args.clear) as client:
+    with connect(args, changes=args.clear and not args.dry_run) as client:
         args.name, args.numbers = project.stack_and_numbers(client, args.name, args.numbers)
         if len(args.numbers) > (0 if args.clear else 2):
             raise InvalidArgument("name at most two revisions, and none with --clear")
@@ -54,6 +55,8 @@ def main(words: Sequence[str]) -> str:
         if not history.revisions and not history.present and history.lock is None and not history.has_values:
             raise NotFound(f"stack {args.name} not found: {output.program} ls lists the names")
         if args.clear:
+            if not consent.confirm_if_typed(lambda: _plan_clearing(args.name, history), args):
+                return consent.DRY_RUN
             return _clear_history(client, args.name)
     if not args.numbers:
         revisions = [replace(revision, services=[]) for revision in history.revisions]
@@ -88,6 +91,14 @@ def _describe_result(revision: RevisionView) -> list[str]:
     return lines
 
 
+def _plan_clearing(stack: str, history: StackHistory) -> list[str]:
+    numbers = ", ".join(str(revision.number) for revision in history.revisions) or "none"
+    return [
+        f"delete the revisions of {stack} ({numbers}) and its services' previous specs, which a rollback needs",
+        "delete the earlier versions of its values, secrets and configs, which may be their only copies",
+    ]
+
+
 def _clear_history(client: Client, stack: str) -> str:
     """Raises Conflict if a service can still return to an earlier spec."""
     client.request("DELETE", f"{stack_path(stack)}/revisions")
@@ -98,7 +109,7 @@ def _clear_history(client: Client, stack: str) -> str:
             f"removed the revisions of {stack}, but not the previous spec and secrets of {', '.join(with_previous)}. "
             "Finish the update or promote the canary, and clear the history again"
         )
-    return f"removed the history of {stack}"
+    return consent.conclude(f"removed the history of {stack}", "There is no way back")
 
 
 def _format_table(stack: str, history: StackHistory) -> str:

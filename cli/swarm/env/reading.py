@@ -12,13 +12,13 @@ from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.base import Api
 from base.clock import rfc3339nano
 from cli import output
+from cli.consent import conclude, confirm
 from cli.swarm.common.project import required_stack
 from cli.swarm.deploy.lock import hold_lock
 from cli.swarm.deploy.values import requests
 from cli.swarm.deploy.values.stored import Stored, describe_key, format_env_file, is_compose_setting
 from cli.swarm.deploy.values.trust import foreign_values
 from cli.swarm.env import names
-from cli.swarm.nodes.swarm import confirm
 
 
 class Row(Api, kw_only=True):
@@ -141,4 +141,5 @@ def clear_values(client: Client, args: argparse.Namespace) -> str:
         if not confirm(plan, args):
             return "dry run: nothing was deleted"
         requests.clear(client, stack, lock)
-    return f"{stack} stores no values any more"
+    way_back = f"There is no way back, except from an export or from local files: {output.program} env import"
+    return conclude(f"{stack} stores no values any more", way_back)

@@ -21,6 +21,7 @@ from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
 from api.types.wireguard import LINK, PORT, SUBNET, WireGuardChange, WireGuardStatus
 from cli import output
+from cli.consent import confirm
 from cli.swarm import wireguard
 from cli.swarm.common.connection import connect
 from cli.swarm.nodes import contexts, facts, firewall, packages, promotion, swarm, tunnel, vxlan
@@ -44,7 +45,7 @@ def add(args: argparse.Namespace) -> str:
         addition = _Addition(stack.enter_context(Host(args.destination)), client, args)
         steps = list(addition.steps())
         output.warn(*addition.warnings())
-        if not swarm.confirm([text for text, _ in steps], args):
+        if not confirm([text for text, _ in steps], args):
             return "dry run: nothing was changed"
         for text, step in steps:
             output.note(f"{addition.facts.hostname}: {text}")

@@ -13,6 +13,7 @@ from api.types.labels import SSH
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
+from cli.consent import confirm
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import quorum, swarm
@@ -33,7 +34,7 @@ def remove(args: argparse.Namespace) -> str:
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
         others = [other for other in state.nodes if other.id != node.id]
         guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
-        if not swarm.confirm(_describe_removal_steps(state, node, guarded), args):
+        if not confirm(_describe_removal_steps(state, node, guarded), args):
             return "dry run: nothing was changed"
         earlier_logs = _unused_logs(host) if host is not None else set()
         if is_up:

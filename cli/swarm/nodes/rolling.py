@@ -14,6 +14,7 @@ from api.types.nodelabels import STOPPING_MEMBERS_LABEL
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
+from cli.consent import confirm
 from cli.rebootcheck import NEEDS_REBOOT
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
@@ -82,7 +83,7 @@ def _run_node_by_node(
                     f"or remove it: shoal node remove {node.id}"
                 )
         quorum.check(state.nodes, nodes, removes=False)
-        if not swarm.confirm([plan(state, member) for member in nodes], args):
+        if not confirm([plan(state, member) for member in nodes], args):
             return "dry run: nothing was changed"
         left, count = [member.id for member in nodes], 0
         while left:

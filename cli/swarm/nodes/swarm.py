@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import argparse
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from api.client.client import Client
-from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, OutOfSequence, Unavailable
+from api.errors import Conflict, NotFound, OutOfSequence, Unavailable
 from api.rules import pools
 from api.types.labels import SSH
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
-from cli import output, prompt
+from cli import output
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.nodes import firewall
@@ -72,19 +70,6 @@ def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
         if poll.elapsed_s > NOTICE_S:
             poll.note(f"waiting for: {text}")
         poll.pause()
-
-
-def confirm(plan: Iterable[str], args: argparse.Namespace) -> bool:
-    """Prints the plan. False for a dry run. Raises Cancelled or InvalidArgument without consent."""
-    for line in ("Plan:", *(f"  {step}" for step in plan)):
-        output.print_line(line)
-    if args.dry_run or args.yes:
-        return not args.dry_run
-    if not sys.stdin.isatty():
-        raise InvalidArgument("nothing was changed: without a terminal, pass --yes")
-    if not prompt.confirm():
-        raise Cancelled("nothing was changed")
-    return True
 
 
 def data_port(client: Client | None) -> int:

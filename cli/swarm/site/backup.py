@@ -20,11 +20,11 @@ from api.types.site import (
     SiteSource,
 )
 from cli import output
+from cli.consent import conclude, confirm
 from cli.progress import show_elapsed_time
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.times import format_age
-from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site import protection
 from cli.swarm.site.files import content_of, create_key
 
@@ -176,4 +176,4 @@ def forget(client: Client, args: argparse.Namespace) -> str:
             "the kept snapshots may be the only backups of their data. If you do not need it, run with the site's "
             f"repository and credentials: restic forget --prune {output.make_printable(' '.join(removed.kept))}"
         )
-    return f"removed {removed.states + removed.volumes} snapshots"
+    return conclude(f"removed {removed.states + removed.volumes} snapshots", "There is no way back")

@@ -10,6 +10,7 @@ from typing import Final
 from api.client.client import Client
 from api.errors import InvalidArgument
 from api.types.site import DEFAULT_KEEP, KEEP_ALL
+from cli import consent
 from cli.parser import Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.site import backup, restore
@@ -60,7 +61,6 @@ def _build_parser() -> Parser:
     listing.add_argument("--key-file", type=Path, metavar="FILE", help="list only the backups that this key opens")
     forgetting = command("forget", backup.forget, "remove the snapshots of a swarm that is no longer the site", "SWARM")
     forgetting.add_argument("swarm", metavar="SWARM", help="its ID, from shoal site snapshots")
-    forgetting.add_argument("--dry-run", action="store_true", help="only show the plan")
     for printing in (status, listing):
         printing.add_argument("--json", action="store_true", help="print JSON")
     restoring = command(
@@ -72,9 +72,8 @@ def _build_parser() -> Parser:
     _add_restore(restoring)
     taking_over = command("take-over", restore.take_over, "declare a rehearsal or a replaced swarm to be the site", "")
     taking_over.add_argument("--force", action="store_true", help="also if the old swarm has made newer backups")
-    taking_over.set_defaults(dry_run=False)
     for asking in (forgetting, restoring, taking_over):
-        asking.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+        consent.add_flags(asking)
     return parser
 
 
@@ -95,7 +94,6 @@ def _add_restore(parser: Parser) -> None:
     successor = "the new node that takes an old one's place (default: by name, then by role)"
     parser.add_argument("--node", action="append", default=[], metavar="OLD=NEW", help=successor)
     parser.add_argument("--allow-empty-volumes", action="store_true", help="start services whose data has no backup")
-    parser.add_argument("--dry-run", action="store_true", help="only show the plan")
     limit = f"time limit for the services to start (default {TIMEOUT_S})"
     parser.add_argument("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=limit)
 

@@ -13,11 +13,11 @@ from api.types.servicestatus import ServiceReport
 from api.types.site import DECLARED_DISPOSABLE, NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBody, SiteRestoreView
 from api.types.swarm_views import TaskView
 from cli import output
+from cli.consent import DRY_RUN, conclude, confirm
 from cli.progress import show_elapsed_time
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.common.times import format_age
-from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site.backup import report_of
 from cli.swarm.site.files import content_of
 
@@ -52,7 +52,7 @@ def restore(client: Client, args: argparse.Namespace) -> str:
     with show_elapsed_time("reading the repository"), client.timeout(None):
         plan = client.post("/swarm/site/restore", SiteRestoreView, body)
     if not confirm(list(_plan_lines(plan, args, time.time_ns())), args):
-        return "dry run: nothing was changed"
+        return DRY_RUN
     body.snapshot = plan.snapshot.id  # the one that the user has confirmed, even if there is a newer one by now
     body.dry_run = False
     try:
@@ -80,14 +80,19 @@ def restore(client: Client, args: argparse.Namespace) -> str:
 
 def take_over(client: Client, args: argparse.Namespace) -> str:
     report = report_of(client)
-    if report.rehearsal or report.replaced_by:
+    replaces_other = report.rehearsal or report.replaced_by
+    if replaces_other:
         steps = [_DECLARE, "write backups to the site's repositories, send alerts, and order certificates"]
         if report.replaced_by:
             steps.append(f"keep this swarm's data, without what swarm {report.replaced_by} has written")
         confirm(steps, args)
+    if args.dry_run:
+        return DRY_RUN
     with client.timeout(None):
         client.request("POST", "/swarm/site/take-over", force=int(args.force))
-    return _TAKEN_OVER
+    if not replaces_other:
+        return _TAKEN_OVER
+    return conclude(_TAKEN_OVER, f"To return to the other swarm, run there: {output.program} site take-over")
 
 
 def _parse_node_pairs(pairs: Sequence[str]) -> dict[str, str]:

@@ -18,14 +18,14 @@ from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
 from base.text import human_size
-from cli import output
+from cli import consent, output
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.lock import Lock, history_of, hold_lock, stack_path
 from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.values import requests
-from cli.swarm.nodes.swarm import confirm, wait
+from cli.swarm.nodes.swarm import wait
 
 TIMEOUT_S: Final = 600
 
@@ -48,7 +48,7 @@ def remove_stack(words: Sequence[str]) -> str:
     add(
         "--volumes", action="store_true", help="also remove its volumes on all nodes, its stored values and its history"
     )
-    add_consent(parser)
+    consent.add_flags(parser)
     add("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=f"for each wait (default {TIMEOUT_S})")
     parser.add_target()
     args = parser.parse(words)
@@ -87,8 +87,7 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
         plan.append(f"delete the stored values of {name}, of which the swarm has no other copy")
     elif history.has_values and args.volumes:
         plan.append(f"keep the stored values, because a volume stays; {output.program} env clear removes them")
-    args.yes = args.yes or not (volumes or deletes_values)  # only data needs consent
-    if not confirm(plan, args):
+    if not consent.confirm(plan, args, scripts_need_yes=bool(volumes or deletes_values)):
         return "dry run: nothing was removed"
     lock.confirm()
     left = _remove_all(client, name, objects, volumes, args.timeout)
@@ -98,14 +97,20 @@ def _remove_stack(client: Client, lock: Lock, args: argparse.Namespace) -> str:
         raise Conflict("\n  ".join([f"removed {name}, except for:", *left]))
     if deletes_values:
         requests.clear(client, name, lock)
+    result = f"removed {name}"
     if args.volumes:
         # Otherwise the next deployment would look for the data that the history names.
         lock.release()  # the managers clear no history during a deployment
         call_with_retries(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
     elif own or history.has_values:
         staying = " and ".join(filter(None, ["volumes" if own else "", "stored values" if history.has_values else ""]))
-        return f"removed {name}. Its {staying} stay: {output.program} rm {name} --volumes removes them"
-    return f"removed {name}"
+        result += f". Its {staying} stay: {output.program} rm {name} --volumes removes them"
+    way_back = f"To return, deploy it from its files, with those of its secrets: {output.program} deploy {name}"
+    if volumes or deletes_values:
+        way_back = "There is no way back to the deleted data, except from a backup or an export"
+    elif history.has_values:
+        way_back = f"To return, deploy it from its files: {output.program} deploy {name}"
+    return consent.conclude(result, way_back)
 
 
 def _require_confirmed(client: Client, stack: str) -> None:
@@ -184,11 +189,6 @@ def _other_copies(own: Sequence[SwarmVolume], rows: Sequence[SwarmVolume]) -> It
     for row in rows:
         if any(row.name.startswith((f"{volume.name}.old-", f"{volume.name}.standby-")) for volume in own):
             yield f"keep the earlier copy {row.name} on {row.node}; {hint}"
-
-
-def add_consent(parser: Parser) -> None:
-    parser.add_argument("--dry-run", action="store_true", help="only list what would be removed")
-    parser.add_argument("-y", "--yes", action="store_true", help="do not ask before removing data")
 
 
 def volumes_of_stack(
@@ -284,8 +284,9 @@ def remove_volumes(client: Client, args: argparse.Namespace) -> str:
                 f"nothing was removed: {min(_services_using(row))} uses volume {row.name} on {row.node}. Remove that "
                 "service first, or choose another copy with --node"
             )
-    if not confirm(map(_describe_deletion, rows), args):
+    if not consent.confirm(map(_describe_deletion, rows), args):
         return "dry run: nothing was removed"
     for row in rows:
         _remove_volume(client, row)
-    return "\n".join(f"removed volume {row.name} on {row.node}" for row in rows)
+    result = "\n".join(f"removed volume {row.name} on {row.node}" for row in rows)
+    return consent.conclude(result, "There is no way back, except from a backup")

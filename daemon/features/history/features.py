@@ -1,4 +1,4 @@
-"""Entries of the timeline for alerts, deployments and the moves of volumes. Pure."""
+"""Entries of the timeline for alerts, deployments and the moves and restores of volumes. Pure."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from typing import Final
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.history import ALERT, EVENT, TimelineEntry
 from api.types.stacks import Result, StackRevision
-from api.types.volumesets import VolumeSet
+from api.types.volumesets import TransferKind, VolumeSet
 from base.clock import NS, rfc3339nano
 from manager.store.memory import Change
 from manager.store.view import View
+from manager.volumes.wayback import replaced_copies
 
 TABLES: Final = ("alert_receivers", "alert_settings", "stack_revisions", "volumesets")
 
@@ -24,8 +25,8 @@ def entries_of_change(view: View, change: Change, now_ns: int) -> Iterator[Timel
         yield from _entries_of_silences(old or AlertSettings(), new or AlertSettings(), now_ns)
     elif isinstance(new, StackRevision) and old is None and new.result is not Result.FOUND:
         yield _entry_of_revision(new)
-    elif isinstance(new, VolumeSet) and old is not None and old.node_id != new.node_id:
-        yield from _entries_of_move(view, old, new)
+    elif isinstance(new, VolumeSet) and old is not None:
+        yield from _entries_of_data(view, old, new)
 
 
 def entries_of_delivery(receiver: str, old: Mailbox, new: Mailbox) -> Iterator[TimelineEntry]:
@@ -72,18 +73,35 @@ def _entry_of_revision(revision: StackRevision) -> TimelineEntry:
     )
 
 
-def _entries_of_move(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[TimelineEntry]:
-    for member in dict.fromkeys(member.service for member in new.members):
-        if (service := view.service_named(member)) is not None:
+def _entries_of_data(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[TimelineEntry]:
+    for action, text, reason in _events_of_data(view, old, new):
+        for member in dict.fromkeys(member.service for member in new.members):
+            if (service := view.service_named(member)) is None:
+                continue
             yield TimelineEntry(
-                key=f"{service.id}/{new.id}/{new.meta.version}/move",
+                key=f"{service.id}/{new.id}/{new.meta.version}/{action}",
                 time_ns=new.meta.updated_at,
                 kind=EVENT,
                 type="service",
                 id=service.id,
                 name=member,
-                action="move",
-                text=f"has its data on {view.node_name(new.node_id)} instead of {view.node_name(old.node_id)}",
-                reason=f"volume {', '.join(new.volumes)}",
+                action=action,
+                text=text,
+                reason=reason,
                 node_id=new.node_id,
             )
+
+
+def _events_of_data(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[tuple[str, str, str]]:
+    """Action, text and reason."""
+    source, target, transfer = view.node_name(old.node_id), view.node_name(new.node_id), old.transfer
+    if old.node_id != new.node_id:
+        yield "move", f"has its data on {target} instead of {source}", f"volume {', '.join(new.volumes)}"
+    if transfer is not None and transfer.kind is TransferKind.RESTORE and new.generation == transfer.generation:
+        reason = f"volume {', '.join(transfer.restored or new.volumes)} on {target}"
+        if copies := replaced_copies(old):
+            reason += f"; {source} keeps the replaced data as {', '.join(copies.values())}"
+        if transfer.adopts:
+            yield "adopt", f"adopted {', '.join(transfer.restored.values()) or 'the data on its node'}", reason
+        else:
+            yield "restore", "was restored from a backup", reason

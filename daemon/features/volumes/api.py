@@ -6,6 +6,7 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable, Collection, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -24,6 +25,7 @@ from api.types.volumeviews import (
     PathsBody,
     RemovalBody,
     Restored,
+    RestorePlan,
     SnapshotView,
     SwarmVolume,
     SwarmVolumes,
@@ -58,6 +60,15 @@ from worker.volumes.node import SIZES_S, NodeVolumes
 LIST_S = SIZES_S + 10.0
 LISTS_AT_ONCE = 16
 PATHS_MAX = 1000
+
+
+class _Restore(NamedTuple):
+    plan: RestorePlan
+    node_id: str
+    query: Query
+    volumes: list[str]
+    request: TransferRequest | None
+    """If the leader switches a service to the restored volumes."""
 
 
 class VolumeApi:
@@ -225,13 +236,18 @@ class VolumeApi:
                 f"{service.spec.name} {'would go' if body.dry_run else 'goes'} on with the outdated data of member "
                 f"{slot}, without the later writes. The volumes with those are set aside, and their members start empty"
             )
-            return replace(started, state="done", warning=warning)
+            way_back = (
+                f"To return to the later writes, run shoal scale {service.spec.name}=0, and shoal volume adopt with "
+                "--copy for a volume that is set aside; shoal volume ls lists them"
+            )
+            return replace(started, state="done", warning=warning, way_back=way_back)
         if lost is None:
             return started
         name, number = service.spec.name, next(one.slot for one in lost.members if one.service == service.spec.name)
         starts = "would start" if body.dry_run else "starts"
         warning = f"{name}.{number} {starts} empty, to copy {name}.{slot}. Writes that only lost members had are lost"
-        return replace(started, state="done", warning=warning)
+        way_back = "There is no way back to those writes, unless the host of a lost member joins again"
+        return replace(started, state="done", warning=warning, way_back=way_back)
 
     async def _start(self, request: TransferRequest, *, dry_run: bool, allow_empty: bool = False) -> TransferView:
         manager = self._manager()
@@ -339,9 +355,28 @@ class VolumeApi:
         suitable = serving_nodes(view, sets[0])[0] if service is not None and sets else []
         return suitable[0] if suitable and self._node_id not in suitable else self._node_id
 
+    async def plan_restore(self, body: BackupBody) -> RestorePlan:
+        return (await self._prepare_restore(await self._store_view(), body)).plan
+
     async def restore(self, body: BackupBody) -> Restored:
-        _required_name(body)
         view = await self._store_view()
+        plan, node_id, query, volumes, request = await self._prepare_restore(view, body)
+        result = await self._query_node(view, node_id, query)
+        transfer = None
+        if request is not None:
+            transfer = await self._start(request, dry_run=False, allow_empty=body.allow_empty_volumes)
+        return Restored(
+            snapshot=plan.snapshot,
+            node=plan.node,
+            volumes=volumes,
+            set_aside=result.set_aside,
+            transfer=transfer,
+            newer=plan.newer,
+        )
+
+    async def _prepare_restore(self, view: View | None, body: BackupBody) -> _Restore:
+        """Changes nothing."""
+        _required_name(body)
         service = view.service_named(body.name) if view is not None else None
         if view is not None and service is not None and is_replicated(service.spec.labels) and not body.slot:
             snapshots = await self._list_snapshots(view, self._chosen_node(view, body), body)
@@ -350,10 +385,12 @@ class VolumeApi:
         if view is not None and body.replace and not body.node:
             node_id = await self._node_with_directories(view, body, node_id)
         node = view.node_name(node_id) if view is not None else socket.gethostname()
-        snapshots = await self._list_snapshots(view, node_id, body)
+        of_all_slots = await self._list_snapshots(view, node_id, replace(body, slot=0))
+        backup_names = snapshotchoice.backup_names(view, body.name)
+        snapshots = [one for one in of_all_slots if snapshotchoice.slot_of(one, body, backup_names) is not None]
         snapshot = snapshotchoice.choose(view, snapshots, body, node)
         names = _restored_names(snapshot, body)
-        slot = snapshotchoice.slot_of(snapshot, body, snapshotchoice.backup_names(view, body.name))
+        slot = snapshotchoice.slot_of(snapshot, body, backup_names)
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         if view is not None and service is not None and is_replicated(service.spec.labels) and slot:
             slot = snapshotchoice.find_member_on(view, body.name, node_id, replaced) or slot
@@ -368,22 +405,26 @@ class VolumeApi:
             restored=replaced,
             origins={name: origin for name, origin in snapshot.origins.items() if name in replaced},
         )
+        warning = ""
         if by_leader:
             # A refusal comes before the download.
-            await self._start(request, dry_run=True, allow_empty=body.allow_empty_volumes)
+            warning = (await self._start(request, dry_run=True, allow_empty=body.allow_empty_volumes)).warning
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
         if service is not None and is_replicated(service.spec.labels):
             order = replace(order, is_replicated=True)
-        result = await self._query_node(view, node_id, Query(repository=_resolve_repository(view, body), restore=order))
-        return Restored(
+        newer = snapshotchoice.list_newer(view, of_all_slots, snapshot, body.name)
+        plan = RestorePlan(
             snapshot=_to_snapshot_view(view, snapshot, "" if body.snapshot else describe_skipped(snapshots, snapshot)),
+            newer=[_to_snapshot_view(view, one) for one in newer],
             node=node,
-            volumes=[name if name in replaced else new for name, new in names.items()],
-            set_aside=result.set_aside,
-            transfer=await self._start(request, dry_run=False, allow_empty=body.allow_empty_volumes)
-            if by_leader
-            else None,
+            node_id=node_id if view is not None else "",
+            replaced=list(replaced),
+            created=[new for name, new in names.items() if name not in replaced],
+            warning=warning,
         )
+        query = Query(repository=_resolve_repository(view, body), restore=order)
+        volumes = [name if name in replaced else new for name, new in names.items()]
+        return _Restore(plan, node_id, query, volumes, request if by_leader else None)
 
 
 def _to_transfer_request(kind: TransferKind, body: TransferBody) -> TransferRequest:

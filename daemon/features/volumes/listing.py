@@ -21,6 +21,7 @@ from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 from manager.volumes.locations import find_constrained_services
 from manager.volumes.problems import may_take_writes
+from manager.volumes.wayback import describe_way_back
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
 
@@ -209,6 +210,7 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",
         old_copies=[old_copy_name(name, transfer.generation) for name in volume_set.volumes],
         warning="; ".join(_transfer_warnings(view, volume_set, transfer)),
+        way_back=describe_way_back(view, volume_set),
     )
 
 

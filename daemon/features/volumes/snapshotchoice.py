@@ -12,6 +12,7 @@ from api.types.volumesets import VolumeSet
 from api.types.volumeviews import BackupBody
 from manager.data import origins
 from manager.data.failedbackups import without_failed
+from manager.labels.definitions import is_replicated
 from manager.store.view import View
 from manager.volumes.requests import is_scaled_away
 
@@ -108,6 +109,23 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
         f"the present data of {body.name} has no backup: snapshot {newest.id} is of an earlier volume or directory. "
         f"To replace the data with that, as after an accidental removal, pass --snapshot {newest.id}"
     )
+
+
+def list_newer(view: View | None, snapshots: Sequence[Snapshot], chosen: Snapshot, name: str) -> list[Snapshot]:
+    """Those that a restore passes over, for whatever reason. Other replicas have other data, unless they are members.
+
+    Args:
+        snapshots: those of the service `name`, of all its slots.
+    """
+    service = view.service_named(name) if view is not None else None
+    has_members = service is not None and is_replicated(service.spec.labels)
+    body, names = BackupBody(name=name), backup_names(view, name)
+    return [
+        snapshot
+        for snapshot in snapshots
+        if snapshot.time > chosen.time
+        and (has_members or slot_of(snapshot, body, names) in (0, slot_of(chosen, body, names)))
+    ]
 
 
 def _wanted_names(present: Mapping[str, str], selected: Sequence[str]) -> set[str]:
