@@ -172,5 +172,5 @@ def test_containers_without_records_keep_running_until_an_operator_stops_them(ho
 def command(lab: Lab, *words: str) -> str:
     """What an operator's command says."""
     done = lab.run("m1", sys.executable, "-m", "daemon.main", *words)
-    assert done.stderr == ""
+    assert done.stderr == ("There is no way back\n" if {"--remove", "--remove-all"} & {*words} else "")
     return done.stdout

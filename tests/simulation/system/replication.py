@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import re
 import sys
 from dataclasses import replace
 
@@ -298,7 +299,7 @@ async def a_restore_fills_one_member_and_sets_the_others_aside(user):
     write_rows(world, "late rows")
     assert f"shoal scale {NAME}=0" in await shoal(world, "volume", "restore", NAME, "--replace", status=1)
     await shoal(world, "scale", f"{NAME}=0")
-    await shoal(world, "volume", "restore", NAME, "--replace")
+    output = await shoal(world, "volume", "restore", NAME, "--replace")
     async with record_serving(world) as history:
         await shoal(world, "scale", f"{NAME}=3")
     assert history[1] == {seed}, history
@@ -306,6 +307,11 @@ async def a_restore_fills_one_member_and_sets_the_others_aside(user):
     paths = [host.volume_path(name) / "rows" for host in world.hosts.values() for name in host.volume_names()]
     kept = {path.read_text() for path in paths if path.exists()}
     assert kept >= {f"late rows of {slot}" for slot in (1, 2, 3)}, kept
+    assert "The other members' data is set aside" in output, output
+    way_back = re.search(r"shoal (scale \S+), then shoal (.*), and scale it up again$", output)
+    for command in (*way_back.groups(), f"scale {NAME}=3"):
+        await shoal(world, *command.split())
+    assert read_rows(world)[seed] == f"late rows of {seed}"
 
 
 @case

@@ -9,14 +9,15 @@ from api.types.objects import MISPLACED, Meta, NodeState, TaskState, TaskStatus,
 from api.types.overview import FAULT, WARNING, Problem, ProblemEntry
 from api.types.stacks import StackRevision
 from api.types.swarm import ContainerSpec, PinnedImage, RestartPolicy, TaskSpec
-from api.types.volumeidentity import Member
-from api.types.volumesets import VolumeSet
+from api.types.volumeidentity import Member, VolumeIdentity
+from api.types.volumesets import TransferKind, VolumeSet
 from base.clock import NS, rfc3339nano
 from daemon.features.history.entries import entries_of_changes
 from daemon.features.history.merge import merge_entries
 from daemon.features.history.problems import ProblemTracker
 from manager.store.memory import Change
 from manager.store.view import View
+from manager.volumes import transfers
 from tests.unit.manager import make
 
 WEB = make.service(2)
@@ -154,6 +155,21 @@ def test_moves_silences_and_sent_alerts_leave_entries():
     sent = replace(receiver, mailbox=Mailbox(delivered_at=5, delivered_title="Fault: x"))
     assert texts("alert_receivers", receiver, sent) == [("Sent to ops", "Fault: x", "")]
     assert texts("alert_receivers", sent, sent) == texts("alert_receivers", sent, None) == []
+
+
+def test_a_restore_leaves_an_entry_once_it_has_replaced_the_data():
+    identities = {"data": VolumeIdentity(created_ns=1)}
+    data = VolumeSet(
+        id="set", members=[Member(service="web", slot=1)], volumes=["data"], node_id="n1", identities=identities
+    )
+    begun = transfers.begin_transfer(data, TransferKind.RESTORE, "n1", 60 * NS, "t1")
+    begun = transfers.update_transfer(begun, restored={"data": "copy"})
+    assert texts("volumesets", data, begun) == []
+    assert texts("volumesets", begun, transfers.fail_transfer(begun, "no space", 61 * NS)) == []
+    done = transfers.finish_transfer(OneNode(), begun, identities, 61 * NS)
+    reason = "volume data on host-n1; host-n1 keeps the replaced data as data.old-19700101T000100Z"
+    assert texts("volumesets", begun, done) == [("was restored from a backup", reason, "")]
+    assert texts("volumesets", transfers.update_transfer(begun, adopts=True), done) == [("adopted copy", reason, "")]
 
 
 def test_a_problem_does_not_end_before_its_start_when_the_clock_goes_back():

@@ -13,7 +13,7 @@ from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
-from daemon.features.volumes.snapshotchoice import MANUAL, choose
+from daemon.features.volumes.snapshotchoice import MANUAL, choose, list_newer
 from manager.data.failedbackups import describe_skipped
 from worker.volumes.restores import describe_previous
 
@@ -44,6 +44,15 @@ def test_a_manual_snapshot_is_not_skipped_for_an_older_scheduled_one() -> None:
 def test_snapshots_of_this_swarm_come_before_those_of_another() -> None:
     assert chosen(("db.2", "ours"), ("db.1", "theirs")) == 0
     assert chosen(("db", MANUAL), ("db.1", "theirs")) == 0
+
+
+@pytest.mark.parametrize(("policy", "newer"), [("move", ["db.1"]), ("replicated", ["db.2", "db.1"])])
+def test_a_newer_snapshot_of_another_replica_is_passed_over_only_if_that_is_a_member(policy, newer) -> None:
+    service = Service(id="db", spec=ServiceSpec(name="db", labels={"shoal.volumes": policy}))
+    view = SimpleNamespace(service_named={"db": service}.get, all=lambda _: [])
+    names = ["db.1", "db.1", "db.2", "db.1"]
+    snapshots = [Snapshot(id=str(time), name=name, time=time, volumes=["data"]) for time, name in enumerate(names)]
+    assert [snapshot.name for snapshot in list_newer(view, snapshots, snapshots[1], "db")] == newer
 
 
 def test_a_replica_without_snapshots_is_named_because_others_may_have_some() -> None:
