@@ -97,7 +97,8 @@ class Restored:
 def require_start(monkeypatch):
     monkeypatch.setattr(volumestart, "tasks_of", Restored.tasks)
     monkeypatch.setattr(volumestart, "UNSCHEDULABLE_S", -1)
-    return lambda manager: volume._require_start(manager, "db", argparse.Namespace(slots=["db.1"]), "restored data")
+    transfer = argparse.Namespace(slots=["db.1"], way_back="")
+    return lambda manager: volume._require_start(manager, "db", transfer, "restored data")
 
 
 def test_only_a_missing_build_excuses_a_task_that_does_not_start_on_restored_data(require_start, capsys) -> None:
