@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from pathlib import Path
 
 from cli import output
 
@@ -26,7 +27,16 @@ def is_typed_by_person() -> bool:
         foreground_group = os.tcgetpgrp(sys.stdin.fileno())
     except OSError:  # it is not this process's controlling terminal
         return False
-    return foreground_group == os.getpid() and os.getsid(0) != os.getpid()
+    return foreground_group == os.getpid() and os.getsid(0) != os.getpid() and not _is_started_by_wrapper()
+
+
+def _is_started_by_wrapper() -> bool:
+    """These programs also make their command the leader of the foreground group, whoever has started them."""
+    try:
+        parent = Path(f"/proc/{os.getppid()}/comm").read_text(errors="replace").strip()
+    except OSError:  # macOS
+        return "SUDO_COMMAND" in os.environ
+    return parent in ("sudo", "sudo-rs", "docker-init", "tini")
 
 
 def confirm(statement: str = "") -> bool:

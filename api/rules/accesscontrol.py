@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_network
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -17,8 +17,6 @@ from api.rules.httplabels import HttpLabels
 from api.rules.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
 from api.rules.references import Reference
 from api.types.swarm import ServiceSpec
-
-OPTIONS: Final = (ALLOW, BASIC_AUTH, FORWARD_AUTH)
 
 
 class Loss(NamedTuple):
@@ -70,25 +68,47 @@ def _is_within(allowed: tuple[str, ...], limit: tuple[str, ...]) -> bool:
     return True
 
 
-def with_protection(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = OPTIONS) -> ServiceSpec:
+def with_protection(
+    earlier: ServiceSpec, present: ServiceSpec, keeps: Callable[[Loss], bool] = lambda loss: True
+) -> ServiceSpec:
     """`earlier` with the present protection of each path that it serves, as far as labels can express that.
-    `describe_rollback_losses` reports the rest."""
-    labels = earlier.labels
-    tried: set[tuple[str, str, str]] = set()
-    remaining = find_losses(present.labels, labels)
-    while (loss := next(remaining, None)) is not None:
-        if loss.option not in options or (loss.option, loss.host, loss.path) in tried:
-            continue
-        tried.add((loss.option, loss.host, loss.path))
-        repaired = _repair_loss(labels, present.labels, loss)
-        if repaired != labels and httplabels.routes(repaired):  # invalid labels have no routes
-            # An option of a route also covers the paths below it, so each step may settle several losses.
-            labels, remaining = repaired, find_losses(present.labels, repaired)
+    `describe_rollback_losses` reports the rest. `keeps`: which losses to prevent."""
+    labels = _repair_losses(earlier.labels, present.labels, keeps)
+    # A host name that returns leads to the same pages, so it must not be a way around their protection.
+    main = httplabels.parse_main_route(earlier.labels)
+    if main is not None and (returning := sorted(set(main.hosts) - httplabels.hosts_of(present))):
+        labels = _repair_losses(labels, on_other_hosts(present.labels, returning), keeps)
     if labels != earlier.labels and _serve_alike(labels, present.labels):
         # Other labels for the same routes would make a change out of nothing.
-        labels = {name: value for name, value in labels.items() if not name.startswith(httplabels.PREFIX)}
-        labels |= {name: value for name, value in present.labels.items() if name.startswith(httplabels.PREFIX)}
+        labels = httplabels.with_routes_of(labels, present.labels)
     return replace(earlier, labels=labels)
+
+
+def on_other_hosts(labels: Mapping[str, str], hosts: Sequence[str]) -> dict[str, str]:
+    """The routes of the service's first host name, under these names. Only their protections are meant to be used."""
+    routes = httplabels.routes(labels)
+    moved = dict(labels)
+    for route in routes:
+        prefix = httplabels.prefix_of(route.name)
+        if routes[0].hosts[0] in route.hosts:
+            moved |= {f"{prefix}host": ",".join(hosts), f"{prefix}tls": httplabels.OFF}
+        else:
+            moved = {name: value for name, value in moved.items() if not name.startswith(prefix)}
+    return moved
+
+
+def _repair_losses(labels: dict[str, str], present: Mapping[str, str], keeps: Callable[[Loss], bool]) -> dict[str, str]:
+    tried: set[tuple[str, str, str]] = set()
+    remaining = find_losses(present, labels)
+    while (loss := next(remaining, None)) is not None:
+        if not keeps(loss) or (loss.option, loss.host, loss.path) in tried:
+            continue
+        tried.add((loss.option, loss.host, loss.path))
+        repaired = _repair_loss(labels, present, loss)
+        if repaired != labels and httplabels.routes(repaired):  # invalid labels have no routes
+            # An option of a route also covers the paths below it, so each step may settle several losses.
+            labels, remaining = repaired, find_losses(present, repaired)
+    return labels
 
 
 def _serve_alike(one: Mapping[str, str], other: Mapping[str, str]) -> bool:

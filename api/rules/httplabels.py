@@ -166,6 +166,13 @@ def prefix_of(route_name: str) -> str:
     return f"{ROUTE}{route_name}." if route_name else PREFIX
 
 
+def with_routes_of(labels: Mapping[str, str], source: Mapping[str, str]) -> dict[str, str]:
+    """`labels` with the `shoal.http.*` labels of `source` in place of its own."""
+    return {name: value for name, value in labels.items() if not name.startswith(PREFIX)} | dict(
+        _select_http_labels(source)
+    )
+
+
 def with_backends(labels: Mapping[str, str], task_labels: Mapping[str, str]) -> dict[str, str]:
     """`labels` with the ports and protocols of such a task."""
     changed, wanted = dict(labels), routes(labels)

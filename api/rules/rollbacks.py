@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 from msgspec.structs import replace
 
 from api.rules import accesscontrol, backuplabels, httplabels
-from api.rules.httplabels import HOST, HttpLabels
+from api.rules.httplabels import HttpLabels
 from api.types.swarm import ServiceSpec
 
 
@@ -41,22 +41,36 @@ def find_taken_hosts(earlier: ServiceSpec, own_hosts: Collection[str], others: I
 
 
 def without_hosts(earlier: ServiceSpec, taken: Collection[str], present: ServiceSpec | None) -> ServiceSpec:
-    """`earlier` without these host names. If its main route has no other, it gets the present ones, because the site
-    has moved to them."""
+    """`earlier` without these host names."""
+    routes = httplabels.routes(earlier.labels)
     if httplabels.hosts_of(earlier).isdisjoint(taken):
         return earlier
+    if all(host in taken for host in routes[0].hosts):
+        return _with_present_routes(earlier, present or ServiceSpec())
     labels = dict(earlier.labels)
-    for route in httplabels.routes(earlier.labels):
+    for route in routes:
         prefix = httplabels.prefix_of(route.name)
-        if route.policy.redirect in taken:  # it would send all visitors to the other service
-            labels.pop(f"{prefix}redirect", None)
         remaining = [host for host in route.hosts if host not in taken]
-        if f"{prefix}host" not in labels or len(remaining) == len(route.hosts):
-            continue
-        if remaining:
-            labels[f"{prefix}host"] = ",".join(remaining)
-        elif not route.name and present is not None and HOST in present.labels:
-            labels[HOST] = present.labels[HOST]
-        else:
+        # Such a redirect would send visitors to the other service.
+        redirects_away = route.policy.redirect in taken and f"{prefix}redirect" in labels
+        if route.name and (redirects_away or not remaining):
             labels = {name: value for name, value in labels.items() if not name.startswith(prefix)}
+            continue
+        if redirects_away:
+            del labels[f"{prefix}redirect"]
+        if f"{prefix}host" in labels and len(remaining) < len(route.hosts):
+            labels[f"{prefix}host"] = ",".join(remaining)
     return replace(earlier, labels=labels)
+
+
+def _with_present_routes(earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """The site has moved to other names, so their routes and certificates stay. The earlier program gets its own ports,
+    and the protections on which it may rely."""
+    labels = httplabels.with_backends(httplabels.with_routes_of(earlier.labels, present.labels), earlier.labels)
+    main = httplabels.parse_main_route(labels)
+    moved = replace(earlier, labels=labels)
+    if main is None:
+        return moved
+    return accesscontrol.with_protection(
+        moved, replace(earlier, labels=accesscontrol.on_other_hosts(earlier.labels, main.hosts))
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 import sys
 
 import pytest
@@ -25,6 +26,14 @@ LINES = {
 def test_only_the_foreground_command_of_a_shell_is_typed(case):
     line, expected = LINES[case]
     assert f"typed: {expected}" in type_command(line)
+
+
+def test_a_command_to_which_an_init_gives_the_terminal_is_not_typed():
+    """As under `docker run -t --init`. sudo does the same for the commands of a script."""
+    tini = shutil.which("tini")
+    if tini is None:
+        pytest.skip("needs tini")
+    assert "typed: False" in run_on_terminal([tini, "-s", "--", *WORDS])
 
 
 def test_the_leader_of_a_session_is_not_typed():

@@ -6,10 +6,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from api.rules import accesscontrol, backuplabels, httplabels, rollbacks
+from api.rules.accesscontrol import Loss
 from api.rules.httppolicy import FORWARD_AUTH
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.plan.replacement import shares_data, shares_route
+from cli.swarm.deploy.plan.revert import has_same_tasks
 
 _Shares = Callable[[ServiceSpec, ServiceSpec], bool]
 
@@ -17,12 +19,11 @@ _Shares = Callable[[ServiceSpec, ServiceSpec], bool]
 def with_present_safeguards(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[ServiceSpec]:
     """The earlier specs of all services, with the protections and backup schedules that were added since."""
     earlier = {spec.name: spec for spec in specs}
-    removed = {name.lower() for name in present.keys() - earlier.keys()}
     kept = []
     for spec in specs:
         changed = spec
         for holder in _find_holders(spec, earlier, present, shares_route):
-            changed = accesscontrol.with_protection(changed, holder, _select_options(holder, removed))
+            changed = accesscontrol.with_protection(changed, holder, lambda loss: _can_stay(loss, earlier, present))
         for holder in _find_holders(spec, earlier, present, shares_data):
             changed = backuplabels.with_schedule(changed, holder)
         kept.append(changed)
@@ -44,13 +45,18 @@ def _find_holders(
     return holders
 
 
-def _select_options(holder: ServiceSpec, removed: Collection[str]) -> set[str]:
-    """Without its login service, a `forward-auth` would refuse every visitor."""
-    options = set(accesscontrol.OPTIONS)
-    for route in httplabels.routes(holder.labels):
-        if route.policy.forward_auth is not None and route.policy.forward_auth.service in removed:
-            options.discard(FORWARD_AUTH)
-    return options
+def _can_stay(loss: Loss, earlier: Mapping[str, ServiceSpec], present: Mapping[str, ServiceSpec]) -> bool:
+    """A `forward-auth` depends on its login service. Without that service, it would refuse every visitor. If that
+    service returns to an earlier version, the path and the headers that the route had then are the ones that fit."""
+    login = loss.present.policy.forward_auth
+    if loss.option != FORWARD_AUTH or login is None:
+        return True
+    name = next((name for name in present if name.lower() == login.service), None)
+    if name is None:  # it belongs to another stack
+        return True
+    if name not in earlier:
+        return False
+    return loss.other.policy.forward_auth is None or has_same_tasks(earlier[name], present[name])
 
 
 def list_lost_protections(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[str]:

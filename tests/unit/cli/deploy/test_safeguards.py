@@ -88,12 +88,44 @@ def test_a_host_name_is_taken_only_if_its_return_would_take_requests(other, own_
     [
         (web(host="a.test,b.test", redirect="b.test"), None, web()),
         (web(**{"route.b.host": "b.test", "route.b.allow": "10.0.0.0/8"}), None, web()),
-        (web(host="b.test"), web(host="c.test"), web(host="c.test")),
+        (web(**{"route.www.host": "www.test", "route.www.redirect": "b.test", "host": "a.test,b.test"}), None, web()),
+        (web(host="b.test"), web(host="c.test", port="81"), web(host="c.test", protocol="http")),
         (web(host="b.test"), None, ServiceSpec(name="web")),
     ],
 )
 def test_a_spec_without_a_taken_name_has_valid_routes(earlier, present, expected):
     assert rollbacks.without_hosts(earlier, {"b.test"}, present) == expected
+
+
+def test_a_site_that_has_moved_keeps_its_names_and_gets_its_earlier_protection():
+    further = {"route.www.host": "www.test", "route.www.redirect": "b.test"}
+    admin = {"route.admin.host": "b.test", "route.admin.path": "/admin", "route.admin.basic-auth": "secret:users"}
+    earlier = web(host="b.test", tls="secret:b", **further, **admin)
+    routes = httplabels.routes(rollbacks.without_hosts(earlier, {"b.test"}, web(host="www.test")).labels)
+    assert {(route.hosts, route.tls) for route in routes} == {(("www.test",), "acme")}
+    assert [httplabels.match(routes, "www.test", path).policy.users_secret for path in ("/", "/admin/")] == [
+        "",
+        "users",
+    ]
+
+
+@pytest.mark.parametrize("hosts", ["a.test,b.test", "b.test"])
+def test_a_host_name_that_returns_is_no_way_around_a_protection(hosts):
+    present = web(**{"route.admin.path": "/admin", "route.admin.basic-auth": "secret:users"})
+    (spec,) = roll_back([web(host=hosts, **{"route.api.host": "api.test"})], [present])
+    routes = httplabels.routes(spec.labels)
+    addresses = [("b.test", "/"), ("b.test", "/admin/"), ("api.test", "/admin/")]
+    assert [httplabels.match(routes, *address).policy.users_secret for address in addresses] == ["", "users", ""]
+
+
+def test_a_login_returns_to_its_earlier_path_only_with_its_service():
+    old, new = (
+        ServiceSpec(name="login", task_template=TaskSpec(container_spec=ContainerSpec(image=image))) for image in "ab"
+    )
+    present = web(**{"forward-auth": "service:login/v2"})
+    assert roll_back([web(**LOGIN), old], [present, new]) == [web(**LOGIN), old]
+    assert roll_back([web(**LOGIN), new], [present, new]) == [present, new]
+    assert roll_back([web(), old], [present, new]) == [present, old]
 
 
 def test_a_plan_names_the_service_that_keeps_serving_a_withdrawn_name():
