@@ -81,7 +81,7 @@ services:
         shoal.schedule: "@hourly"
 
   db:
-    image: postgres:17
+    image: postgres:17 # past.yaml repeats this image and the path of the volume, so change both files
     command: postgres -c wal_keep_size=2GB # the changes with which you can undo a mistake
     restart: always
     environment: {POSTGRES_PASSWORD_FILE: /run/secrets/db_password}

@@ -1,7 +1,7 @@
 # A copy of the database as it was at an earlier time, beside the stack `shop`. See docs/guides/undo.md.
 services:
   copy:
-    image: postgres:17
+    image: postgres:17 # this and the path of the volume must be those of `db` in compose.yaml
     command: sleep infinity
     restart: always
     init: true

@@ -81,6 +81,11 @@ def push_for(example, lab):
         assert result.returncode == 0, result.stderr
 
 
+def build_root(packages):
+    """Returns the root file system of an image, which the caller must not change."""
+    return fresh.system(RELEASE, "--variant=apt", f"--include={','.join(packages)}")
+
+
 def _build(packages, settings):
     key = hashlib.sha256(repr((packages, settings, OMITTED)).encode()).hexdigest()[:12]
     target = CACHE / f"base-{key}"
@@ -89,7 +94,7 @@ def _build(packages, settings):
         fcntl.flock(lock, fcntl.LOCK_EX)
         if target.exists():
             return target
-        root = fresh.system(RELEASE, "--variant=apt", f"--include={','.join(packages)}")
+        root = build_root(packages)
         with tempfile.TemporaryDirectory(prefix="build-", dir=CACHE) as temporary:
             archive = Path(temporary) / "layer.tar"
             excludes = [f"--exclude={pattern}" for pattern in OMITTED]

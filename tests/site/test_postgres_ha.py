@@ -229,17 +229,14 @@ def make_mistakes_and_undo_them(cluster):
 
     run_as_app("CREATE TABLE orders (id serial PRIMARY KEY, state text)")
     run_as_app("INSERT INTO orders (state) VALUES ('new'), ('paid'), ('new')")
-    before = set(cluster.read_acknowledged())
-    moment = time.time()
     cluster.wait_for_writes()
-    # The writers' rows since that moment are in no copy, so the mistake must spare them.
-    rows = ", ".join(f"'{row}'" for row in before)
-    assert run_as_app(f"DELETE FROM entries WHERE id IN ({rows})") == ["DELETE", str(len(before))]
+    # The writers continue, so rows are acknowledged until the moment of the mistake.
+    _, deleted = run_as_app("DELETE FROM entries")
     run_as_app("UPDATE orders SET state = 'WRONG'")
     run_as_app("UPDATE orders SET state = 'sent' WHERE id = 3; INSERT INTO orders (state) VALUES ('later')")
     cluster.wait_for_writes()
 
-    with open_past(owner, moment, service="pg_db"):
+    with open_past(owner, service="pg_db", table="entries", deleted=deleted):
         follow_section(owner, "Copy the rows back", table="entries")
         follow_section(owner, "Revert a wrong UPDATE")
         assert run_as_app("SELECT state FROM orders ORDER BY id") == ["new", "paid", "sent", "later"]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 
 import pytest
 
@@ -84,21 +83,22 @@ def test_the_shop_takes_orders_updates_without_a_failed_request_and_is_restored(
     # The backup of "Try it" is from before order 2.
     order = f"curl -fsSL -d product=1 https://{HOST}/orders"
     assert "Order 2 is" in owner.run(order)
-    until(lambda: read_page("/orders/2") == "Order 2 is confirmed.\n", what="the worker", interval_s=1)
-    moment = time.time()
-    assert "DELETE 2" in owner.run("shoal exec shop_db -- psql -U postgres -c 'DELETE FROM orders'")
-    assert "Order 3 is" in owner.run(order)
+    mistake = "shoal exec shop_db -- psql -U postgres -c 'DELETE FROM orders'"
+    output = owner.run(f"{order}; {mistake}; {order}")
+    assert re.findall(r"Order \d|DELETE \d", output) == ["Order 3", "DELETE 3", "Order 4"]
     replace_project_with_clone(owner)
     follow_section(owner, "Fetch the password")
     with (
         no_failed_request(lab, ["m2"], HOST, roots, method="GET", interval_s=0.5),
-        open_past(owner, moment, service="shop_db"),
+        open_past(owner, service="shop_db", table="orders", deleted=3),
     ):
         follow_section(owner, "Copy the rows back")
     owner.run("rm db_password.txt")
-    assert [read_page(f"/orders/{number}") for number in (1, 2, 3)] == [
-        f"Order {number} is confirmed.\n" for number in (1, 2, 3)
-    ]
+    until(
+        lambda: all(read_page(f"/orders/{number}") == f"Order {number} is confirmed.\n" for number in (1, 2, 3, 4)),
+        what="every acknowledged order",
+        interval_s=1,
+    )
     owner.run("docker service update --detach --force shop_check-wal")
     until(lambda: "missing files: 0" in owner.run("shoal logs shop_check-wal"), what="the job", interval_s=1)
 

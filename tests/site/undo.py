@@ -1,10 +1,9 @@
-"""Follows the guide "Undo a mistake", with the reader's own names and time in place of the guide's."""
+"""Follows the guide "Undo a mistake", with the reader's own names and commit in place of the guide's."""
 
 from __future__ import annotations
 
 import contextlib
 import re
-from datetime import UTC, datetime
 
 from tests.site.owner import read_commands
 
@@ -17,18 +16,21 @@ def follow_section(owner, heading, *, table="orders"):
 
 
 @contextlib.contextmanager
-def open_past(owner, moment, *, service):
-    """`moment`: a time between the service's last backup and the mistake."""
-    list_snapshots, open_copy, look = read_commands(GUIDE, "Open the database as it was")
+def open_past(owner, *, service, table, deleted):
+    """Opens the database as it was before the only transaction that has deleted so many rows of the table."""
+    list_snapshots, list_commits, open_copy, _, look = read_commands(GUIDE, "Open the database as it was")
     snapshots = owner.run(list_snapshots.replace("shop_db", service))
-    own_words = {
-        "shop_db": service,
-        "4f1c09ab": re.findall(r"^([0-9a-f]{8}) ", snapshots, re.MULTILINE)[-1],
-        "2027-01-31 14:02 UTC": f"{datetime.fromtimestamp(moment, UTC):%F %T.%f} UTC",
-    }
-    for word, own_word in own_words.items():
-        open_copy = open_copy.replace(word, own_word)
-    assert "warning" not in owner.run(open_copy)
+    snapshot = re.findall(r"^([0-9a-f]{8}) ", snapshots, re.MULTILINE)[-1]
+    list_commits = list_commits.replace("shop_db", service).replace("4f1c09ab", snapshot)
+
+    # A first attempt that has ended before the deployment leaves only the volume.
+    owner.run(list_commits.partition("&&")[0])
+    follow_section(owner, "Remove the copy")
+
+    commits = owner.run(list_commits)
+    assert "warning" not in commits
+    (commit,) = re.findall(rf"^(\S+ \S+ UTC) +{deleted} +0 +{table}\s*$", commits, re.MULTILINE)
+    owner.run(open_copy.replace("2027-01-31 14:03:21.565173 UTC", commit))
     owner.run(look)
     yield
     follow_section(owner, "Remove the copy")

@@ -101,33 +101,14 @@ def test_the_job_for_the_wal_fails_if_a_file_is_missing_or_before_a_day_no_longe
 
 
 @pytest.mark.parametrize(
-    ("checkpoint", "server", "told"),
-    [
-        ("14:01:59", "touch $PGDATA/open", "the copy is open as of 2021-01-31 14:02:00"),
-        ("14:02:01", "touch $PGDATA/open", "the snapshot is newer"),
-        ("03:00:00", "exit 1", "the copy did not reach"),
-    ],
+    ("arguments", "told"),
+    [(["tomorrow"], "is in the future"), (["--before"], "usage"), (["yesterday"], "same image and mount")],
 )
-def test_a_copy_is_reported_open_only_at_the_requested_time(run, checkpoint, server, told):
-    result = run(
-        "open-past",
-        "2021-01-31 15:02 +01:00",
-        pg_controldata=f"echo 'Time of latest checkpoint:   Sun Jan 31 {checkpoint} 2021'",
-        pg_ctl=server,
-        pg_isready="[ -e $PGDATA/open ]",
-    )
-    assert told in result.stdout + result.stderr
-    assert (result.returncode == 0) == ("is open" in told)
-
-
-def test_a_future_time_leaves_the_copy_unused_and_a_failed_replay_does_not(run):
-    def open_past(time):
-        checkpoint = "echo 'Time of latest checkpoint: Sun Jan 31 03:00:00 2021'"
-        return run("open-past", time, pg_controldata=checkpoint, pg_ctl="exit 1", pg_isready="exit 1").stderr
-
-    assert "is in the future" in open_past("tomorrow")
-    assert "Before another attempt, remove the copy" in open_past("2021-01-31 14:02 UTC")
-    assert "an earlier run has used this copy" in open_past("2021-01-31 14:01 UTC")
+def test_a_copy_stays_unused_after_a_wrong_time_or_mount(run, tmp_path, arguments, told):
+    result = run("open-past", *arguments, pg_isready="exit 1")
+    assert result.returncode
+    assert told in result.stderr
+    assert not list((tmp_path / "data").iterdir())
 
 
 def test_both_examples_open_a_copy_alike_and_never_mount_the_live_volume():
@@ -137,3 +118,6 @@ def test_both_examples_open_a_copy_alike_and_never_mount_the_live_volume():
         assert past["volumes"] == {"db-past": {"external": True}}
         # It joins the live network, where the name of a live service would also lead the app to the copy.
         assert past["services"].keys().isdisjoint(live["services"])
+        copy, db = past["services"]["copy"], live["services"]["db"]
+        assert (copy.get("image"), copy.get("build")) == (db.get("image"), db.get("build"))
+        assert [mount.split(":")[1] for mount in copy["volumes"]] == [mount.split(":")[1] for mount in db["volumes"]]
