@@ -71,6 +71,10 @@ _NEXT: Mapping[Phase, Mapping[Event, Phase]] = {
     Phase.LOST: {Event.LEAVE: Phase.INACTIVE},
 }
 _REFUSALS = {Event.ENTER: ALREADY_IN_SWARM, Event.LEAVE: NOT_IN_SWARM}
+_LOCKED_IN_SWARM = (
+    'This node is already part of a swarm, which is locked. Use "docker swarm unlock" to unlock it first.'
+)
+"""Clients look for the first words. Docker's advice to leave would discard the swarm on its last manager."""
 _SHOWN = {
     Phase.INACTIVE: "inactive",
     Phase.JOINING: "pending",
@@ -88,6 +92,8 @@ def next_phase(phase: Phase, event: Event) -> Phase:
 
     A start's outcome may come after the user has left the swarm: the phase stays.
     """
+    if event is Event.ENTER and phase is Phase.LOCKED:
+        raise NotInSwarm(_LOCKED_IN_SWARM)
     if event in _REFUSALS and event not in _NEXT[phase]:
         raise NotInSwarm(_REFUSALS[event])
     return _NEXT[phase].get(event, phase)

@@ -79,11 +79,18 @@ def _no_leader_problem(view: View, contacts: Contacts, here: str, at_risk: Colle
             "bring managers back, and run shoal doctor on each. Only if they are lost permanently: "
             "docker swarm init --force-new-cluster"
         )
+    if is_autolock_on(view) and not contacts.led:
+        hint = f"run docker swarm unlock on each manager that has restarted. Otherwise {hint}"
     if at_risk:
         why = f"{format_names(at_risk)} may be down, with all tasks on unreachable nodes; {why}"
     if lost:
         return swarm_problem("no-leader", f"{here} has no leader, and cannot reach {lost}", why, hint)
     return swarm_problem("no-leader", f"{here} has no leader" if contacts.led else "The swarm has no leader", why, hint)
+
+
+def is_autolock_on(view: View) -> bool:
+    cluster = view.cluster()
+    return cluster is not None and cluster.spec.encryption_config.auto_lock_managers
 
 
 def _format_node_names(view: View, node_ids: Collection[str]) -> str:

@@ -40,7 +40,7 @@ from manager.problems.failures import TOLERANCE_NS
 from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.interrupted import deployment_problems
-from manager.problems.leaderless import Contacts, leaderless_problems
+from manager.problems.leaderless import Contacts, is_autolock_on, leaderless_problems
 from manager.problems.localvolumes import find_moves, left_behind_problem, services_with_data
 from manager.problems.outages import LONG_NS
 from manager.problems.planned import awaits_move_from
@@ -256,6 +256,8 @@ def _absent_node_problem(view: View, node: Node, observations: Observations, now
     else:
         what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
         hint = _hint_for_lost(view, node)
+    if manager and is_autolock_on(view):  # a locked manager looks like one that is off
+        hint = f"if {name} has restarted, it is locked: run docker swarm unlock there. Otherwise {hint}"
     absent_ns = now - observations.since.get(problem_key("node-down", node.id), now)
     drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
     # The user expects that service on another node, and it stays down until this one returns or a failover.

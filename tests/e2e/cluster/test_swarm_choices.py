@@ -72,6 +72,7 @@ def test_a_manager_with_autolock_waits_for_its_key(single: Lab, alone: ModernDoc
     single.start("m1")
     assert alone.ok("info", "-f", "{{.Swarm.LocalNodeState}}") == "locked"
     assert "needs to be unlocked" in alone.bad("node", "ls").err
+    assert "docker swarm unlock" in alone.bad("swarm", "init", "--force-new-cluster").err
     assert "Please unlock it first" in alone.bad("swarm", "leave").err
     assert "invalid key provided" in alone.run("swarm", "unlock", stdin=first).err
     assert alone.run("swarm", "unlock", stdin=key).code == 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from api.errors import NotInSwarm
@@ -44,6 +46,13 @@ def test_docker_info_shows_each_membership_state(events: tuple[Event, ...], stat
 def test_a_node_with_any_membership_cannot_join_a_second_swarm(phase: Phase) -> None:
     with pytest.raises(NotInSwarm, match="already part of a swarm"):
         next_phase(phase, Event.ENTER)
+
+
+@pytest.mark.parametrize(("phase", "advice"), [(Phase.LOCKED, "unlock"), (Phase.ACTIVE, "leave")])
+def test_a_locked_manager_is_not_advised_to_leave(phase: Phase, advice: str) -> None:
+    with pytest.raises(NotInSwarm) as refusal:
+        next_phase(phase, Event.ENTER)
+    assert re.findall(r"docker swarm (\w+)", refusal.value.message) == [advice]
 
 
 def test_a_node_outside_has_nothing_to_leave() -> None:

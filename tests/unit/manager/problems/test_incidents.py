@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from api.types.auth import login_digest
 from api.types.labelstate import ScheduledRun, ScheduleStatus
-from api.types.objects import JobStatus, ManagerStatus, Node, NodeState, Service, Task, TaskState, UpdateStatus
+from api.types.objects import Cluster, JobStatus, ManagerStatus, Node, NodeState, Service, Task, TaskState, UpdateStatus
 from api.types.overview import FAULT, WARNING, Problem, flatten_problems
-from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
+from api.types.swarm import EncryptionConfig, ReplicatedJob, RestartPolicy, ServiceMode, SwarmSpec
 from api.types.usage import NodeUsage, ProxyUsage
 from base.clock import NS
 from daemon.features.hostchecks import rules, shortages
@@ -248,3 +248,14 @@ def test_requests_that_fail_while_their_only_node_reboots_are_no_fault() -> None
 
 def test_a_new_task_that_only_a_lost_node_can_run_is_its_consequence() -> None:
     assert [problem.key for problem in listed(make.node("n2", state=NodeState.DOWN), PINNED, WAITS)] == ["node-down/n2"]
+
+
+@pytest.mark.parametrize("autolock", [True, False])
+@pytest.mark.parametrize("leader", ["n1", ""])
+def test_with_autolock_the_hints_for_absent_managers_name_the_unlocking(autolock: bool, leader: str) -> None:
+    cluster = Cluster(id="c", spec=SwarmSpec(encryption_config=EncryptionConfig(auto_lock_managers=autolock)))
+    manager = make.node("n2", state=NodeState.DOWN, role="manager", manager_status=ManagerStatus(raft_id=2, addr="a"))
+    store = view(N1, cluster, manager, make.node("n3", state=NodeState.DOWN))
+    problems = find_problems(store, [], Observations(leader), NOW)
+    advised = {problem.key for problem in problems if "docker swarm unlock" in problem.hint}
+    assert advised == ({"node-down/n2"} | (set() if leader else {"no-leader"}) if autolock else set())

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from cryptography import x509
 
-from api.types.objects import Certificate, Node, NodeState, Service, Task, TaskState, UpdateStatus
+from api.types.objects import Certificate, Cluster, Node, NodeState, Service, Task, TaskState, UpdateStatus
 from api.types.overview import Problem
 from api.types.swarm import UpdateConfig
 from api.types.usage import NodeUsage
@@ -24,10 +24,10 @@ from tests.unit.manager import make
 
 NOW_S = 10_000
 NOW = NOW_S * NS
-TABLES = {Node: "nodes", Service: "services", Task: "tasks", VolumeSet: "volumesets"}
+TABLES = {Cluster: "clusters", Node: "nodes", Service: "services", Task: "tasks", VolumeSet: "volumesets"}
 
 
-def view(*items: Node | Service | Task) -> View:
+def view(*items: Cluster | Node | Service | Task) -> View:
     memory = Memory()
     for item in items:
         memory.rows[TABLES[type(item)]].put(item)
