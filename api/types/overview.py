@@ -63,6 +63,8 @@ class ServiceSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defa
     ports: list[PortSummary] = []
     urls: list[str] = []
     """Of its HTTP routes."""
+    priorities: dict[str, int] = {}
+    """By URL, unless it is 0."""
     canary_tasks: list[str] | None = None
     """While a canary waits for its promotion: the IDs of its tasks."""
     scheduled: bool = False

@@ -130,6 +130,9 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
         replicas = mode.replicated_job.max_concurrent or 1
     elif mode.replicated is not None:
         replicas = 1 if mode.replicated.replicas is None else mode.replicated.replicas
+    urls = [
+        (url, route.priority) for route in httplabels.routes(spec.labels) for url in list_urls(config_of(view), route)
+    ]
     return ServiceSummary(
         id=service.id,
         name=spec.name,
@@ -144,7 +147,8 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
         nano_cpus=wanted.nano_cpus,
         memory_bytes=wanted.memory_bytes,
         ports=_published_ports(service),
-        urls=[url for route in httplabels.routes(spec.labels) for url in list_urls(config_of(view), route)],
+        urls=[url for url, _ in urls],
+        priorities={url: priority for url, priority in urls if priority},
         canary_tasks=_canary_tasks(view, service),
         scheduled=cron.is_labelled(spec.labels),
         run_state=run_state,

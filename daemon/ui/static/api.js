@@ -6,6 +6,23 @@ const OVERDUE_MS = 10000;
 /** The reads that have waited long for their response, and what to call when their number changes. A change may take minutes. */
 export const overdue = { requests: new Set(), changed() {} };
 
+/** Whether the manager has refused a read because it gets no answer from a leader, and what to call when that changes. */
+export const leader = { isSilent: false, changed() {} };
+
+export const lacksLeader = (error) => error.status === 503 && /The swarm does not have a leader|cannot serve the swarm's state/.test(error.message);
+
+function noteLeader(isSilent) {
+  if (leader.isSilent === isSilent) return;
+  leader.isSilent = isSilent;
+  leader.changed();
+}
+
+/** The feed comes from the manager's own copy, and goes on while its leader does not respond. This read needs the leader. */
+export async function askLeader(signal) {
+  await get("nodes", { filters: JSON.stringify({ id: ["none"] }) }, signal);
+  noteLeader(false);
+}
+
 export class Refused extends Error {
   constructor(status, message) {
     super(message);
@@ -33,7 +50,9 @@ async function answered(path, options = {}) {
   try {
     message = (await answer.json()).message;
   } catch { /* the status has to do */ }
-  throw new Refused(answer.status, message);
+  const refusal = new Refused(answer.status, message);
+  if (lacksLeader(refusal)) noteLeader(true);
+  throw refusal;
 }
 
 const query = (values) => {

@@ -1,6 +1,6 @@
 // What a person can change, and what is said of it.
 
-import { remove } from "./api.js";
+import { lacksLeader, remove } from "./api.js";
 import { el, say } from "./dom.js";
 
 let told = null;
@@ -70,6 +70,8 @@ export function polled(place, pause, load) {
     spot(place, async () => {
       try {
         await load(signal);
+      } catch (error) {
+        if (!lacksLeader(error)) throw error; // the page's banner says that once
       } finally {
         if (!signal.aborted) later();
       }

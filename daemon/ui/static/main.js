@@ -1,10 +1,11 @@
 // From the link to the page: a session, the feed, and the view that the address names.
 
 import { alerts } from "./alerts.js";
-import { Refused, get, objects, openSession, overdue, session } from "./api.js";
+import { Refused, askLeader, get, leader, objects, openSession, overdue, session } from "./api.js";
 import { container } from "./container.js";
 import { create } from "./create.js";
 import { dateTime, el, seconds } from "./dom.js";
+import { polled } from "./forms.js";
 import { history as historyPage } from "./history.js";
 import { host } from "./host.js";
 import { Model, nothing } from "./model.js";
@@ -20,6 +21,7 @@ import { volumes } from "./volumes.js";
 
 const VIEWS = { "": overview, host, service, stack, create, payloads, node, task, container, volumes, alerts, history: historyPage };
 const AGAIN_MS = 1500;
+const LEADER_MS = 5000;
 
 const model = new Model();
 const context = { model, readOnly: false, reader: false };
@@ -46,14 +48,15 @@ function draw() {
   view?.update(touched);
   const leaderless = model.leaderless();
   const isSlow = overdue.requests.size > 0;
-  link.className = model.lost || leaderless || isSlow ? "lost" : "live";
-  link.textContent = model.lost ? "The engine does not respond" : leaderless ? "No leader" : isSlow ? "Waiting for a response"
+  link.className = model.isOutdated() || isSlow ? "lost" : "live";
+  link.textContent = model.lost ? "The engine does not respond" : model.isOutdated() ? "No leader" : isSlow ? "Waiting for a response"
     : context.reader ? "Live, as a reader" : context.readOnly ? "Live, read-only" : "Live";
-  old.hidden = !model.lost && !leaderless && !isSlow;
+  old.hidden = !model.isOutdated() && !isSlow;
   old.textContent = model.lost ? "This page gets no news, so the state below is old."
     : leaderless ? `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.`
-      : isSlow ? "A request has waited long. If this UI is open in other windows, close some: a browser has only six connections to a server." : "";
-  content.classList.toggle("old", Boolean(model.lost || leaderless));
+      : model.isOutdated() ? "This manager gets no response from a leader, so the state below may be old, and parts of it are missing."
+        : isSlow ? "A request has waited long. If this UI is open in other windows, close some: a browser has only six connections to a server." : "";
+  content.classList.toggle("old", model.isOutdated());
   if (model.lost) versionLoaded = false; // the daemon may come back as another release
   else if (!versionLoaded) loadVersion();
 }
@@ -145,6 +148,12 @@ async function begin() {
     }
   });
   overdue.changed = () => view && later();
+  leader.changed = () => {
+    [model.isLeaderSilent, model.touched.all] = [leader.isSilent, true];
+    if (view) later();
+  };
+  polled(el("div"), LEADER_MS, async (signal) => model.whole && !model.lost && !model.leaderless() && askLeader(signal));
+  document.getElementById("zone").textContent = `Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`;
   watchVisibility();
   follow();
 }

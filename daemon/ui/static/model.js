@@ -4,6 +4,7 @@ import { image } from "./dom.js";
 
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
 const EVENTS_MAX = 300;
+const REPEAT_S = 10;
 
 /** Kinds of tasks, each with a colour and a shape of its own (marks.js). */
 export const KINDS = {
@@ -28,6 +29,8 @@ const MANAGERS = [
   ["leader.new", "false", "", "is no longer the leader"],
 ];
 
+const DONE = { create: "created", update: "updated", remove: "removed" };
+
 export class Model {
   constructor() {
     this.events = [];
@@ -36,6 +39,7 @@ export class Model {
     this.lost = "";
     this.whole = false;
     this.leader = null;
+    this.isLeaderSilent = false; // not from the feed: see api.js
     this.clear();
   }
 
@@ -109,7 +113,7 @@ export class Model {
     }
     for (const service of message.Services ?? []) {
       this.services.set(service.ID, { Name: "", Image: "", Stack: "", Mode: "replicated", Replicas: 0, UpdateState: "",
-        UpdateMessage: "", UpdateDone: 0, UpdateOf: 0, NanoCPUs: 0, MemoryBytes: 0, Ports: [], Urls: [], CanaryTasks: null,
+        UpdateMessage: "", UpdateDone: 0, UpdateOf: 0, NanoCPUs: 0, MemoryBytes: 0, Ports: [], Urls: [], Priorities: {}, CanaryTasks: null,
         Scheduled: false, RunState: "", RunCompleted: 0, ...service });
       this.touched.services.add(service.ID);
       this.touched.objects.add(service.ID);
@@ -203,6 +207,12 @@ export class Model {
     const exit = action === "die" ? ` (exit code ${told.exitCode ?? "unknown"})` : "";
     const href = action === "destroy" || action === "remove" ? null
       : type === "container" || type === "service" || type === "node" ? `#/${type}/${actor.ID}` : null;
+    if (event.scope === "swarm" && DONE[action]) { // worded like the timeline's entries, which follow in the same list
+      const text = `${type[0].toUpperCase()}${type.slice(1)} ${name}${changes.length ? `: ${changes.join(", ")}` : ` ${DONE[action]}`}`;
+      // One deployment writes a service several times.
+      const isRepeated = this.events.some((each) => each.text === text && event.time - each.time < REPEAT_S);
+      return isRepeated && !changes.length ? undefined : this.#note("", text, href, event.time);
+    }
     this.#note(bad ? "bad" : "", `${[type, name].filter(Boolean).join(" ")}: ${changes.join(", ") || action}${exit}`, href, event.time,
       event.scope === "local" && !bad);
   }
@@ -212,6 +222,20 @@ export class Model {
   /** The problem of a manager without a leader, whose copy of the state gets no changes. */
   leaderless() {
     return this.problems.find((problem) => problem.Key === "no-leader");
+  }
+
+  /** Whether the swarm may have changed unseen. The absence of problems then means nothing. */
+  isOutdated() {
+    return Boolean(this.lost || this.leaderless() || (this.isLeaderSilent && this.alone === null));
+  }
+
+  /** The service that gets the requests for a URL of this one, because it runs and has a higher priority. */
+  takerOf(service, url) {
+    const place = (text) => text.replace(/^https?:\/\/([^/:]+)(:\d+)?/, "$1");
+    const priority = (each) => Object.entries(each.Priorities).find(([own]) => place(own) === place(url))?.[1] ?? 0;
+    return [...this.services.values()]
+      .filter((other) => priority(other) > priority(service) && other.Urls.some((own) => place(own) === place(url)) && this.standing(other).counts.running)
+      .sort((one, other) => priority(other) - priority(one))[0];
   }
 
   isSilent(id) {

@@ -51,7 +51,7 @@ export function overview({ model, readOnly }) {
       .sort((one, other) => byName(one.Stack, other.Stack) || byName(one.Name, other.Name));
     for (const service of shown) {
       if (!rows.has(service.ID)) rows.set(service.ID, el("tr", { "data-id": service.ID }));
-      else if (!touched.all && !touched.services.has(service.ID)) continue;
+      else if (!touched.all && !touched.services.has(service.ID) && !service.Urls.length) continue; // others can take a URL
       fill(rows.get(service.ID), ...cells(model, service, records.get(service.ID)));
     }
     for (const id of rows.keys()) if (!model.services.has(id)) rows.delete(id);
@@ -71,7 +71,7 @@ export function overview({ model, readOnly }) {
   function drawStacks(words) {
     const troubles = model.troubles();
     const names = new Set([...model.services.values()].filter((service) => service.Stack && service.Name.toLowerCase().includes(words)).map((service) => service.Stack));
-    fill(cards, names.size ? el("ul.stacks", null, [...names].sort(byName).map((name) => card(name, stackState(model, name, null, troubles))))
+    fill(cards, names.size ? el("ul.stacks", null, [...names].sort(byName).map((name) => card(model, name, stackState(model, name, null, troubles))))
       : el("p.quiet", null, words ? "No stack matches the filter." : "No stacks yet. shoal deploy creates one from a Compose file."));
   }
 
@@ -109,9 +109,14 @@ function verdict(model, troubles) {
   const [bad, warned, busy] = ["bad", "warn", "busy"].map((tone) => troubles.filter((trouble) => trouble.tone === tone).length);
   const running = [...model.services.values()].reduce((sum, service) => sum + model.standing(service).counts.running, 0);
   const size = `${plural(model.nodes.size, "node")}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
-  const head = bad ? `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention` : warned ? plural(warned, "warning")
-    : busy ? `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} in progress` : "No problems";
-  return el(`p.verdict.${bad ? "bad" : warned ? "warn" : busy ? "busy" : "good"}`, null, el("b", null, head), " ", el("span", null, size));
+  const [, tone, head] = [
+    [bad, "bad", `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention`],
+    [model.isOutdated(), "gone", "State unknown"],
+    [warned, "warn", plural(warned, "warning")],
+    [busy, "busy", `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} in progress`],
+    [true, "good", "No problems"],
+  ].find(([applies]) => applies);
+  return el(`p.verdict.${tone}`, null, el("b", null, head), " ", el("span", null, size));
 }
 
 /** The first `most` problems, and a button for the others. */
@@ -132,11 +137,16 @@ export function troubleList(most) {
   return { element: el("div", null, list, more), show };
 }
 
-function card(name, { services, tone, words, size }) {
-  const urls = services.flatMap((service) => service.Urls);
+function urlLink(model, service, url) {
+  const [taker, text] = [model.takerOf(service, url), url.replace(/^https?:\/\//, "")];
+  return taker ? el("span.quiet", { title: `served by ${taker.Name}` }, el("s", null, text), ` served by ${taker.Name}`) : routeLink(url, text);
+}
+
+function card(model, name, { services, tone, words, size }) {
+  const urls = services.flatMap((service) => service.Urls.map((url) => urlLink(model, service, url)));
   return el(`li.${tone}`, { "data-key": name }, el("a.name", { href: stackLink(name) }, name),
     el(`p.verdict.${tone}`, null, el("b", null, words)), el("small", null, size),
-    urls.slice(0, URLS_MAX).map((url) => routeLink(url, url.replace(/^https?:\/\//, ""))),
+    urls.slice(0, URLS_MAX),
     urls.length > URLS_MAX && el("small", null, `and ${urls.length - URLS_MAX} more`));
 }
 
@@ -170,7 +180,7 @@ function cells(model, service, record) {
   return [
     el("td", null, el("a", { href: `#/service/${service.ID}` }, service.Name)),
     el("td.tasks", null, taskCount(model, service)),
-    el("td.ports", null, service.Urls.map((url) => routeLink(url, url.replace(/^https?:\/\//, ""))), service.Ports.map((port) => {
+    el("td.ports", null, service.Urls.map((url) => urlLink(model, service, url)), service.Ports.map((port) => {
       const [words, address] = [`${port[0]}${port[2] === "tcp" ? "" : `/${port[2]}`}`, model.addressOf(service, port)];
       return address ? el("a", { href: address, target: "_blank", rel: "noreferrer" }, words) : el("span", null, words);
     })),

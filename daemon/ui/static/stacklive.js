@@ -40,7 +40,7 @@ function revisionFacts(stack, revisions) {
 }
 
 export function stackLive({ reader }, stack) {
-  const [list, errors] = [el("div"), el("div")];
+  const [list, errors] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div")];
   let [history, files] = [null, []];
   // This route has no values, so none reaches the browser. Readers may not use it.
   const poll = polled(errors, REFRESH_MS, async (signal) => {

@@ -29,8 +29,9 @@ export function stackState(model, name, revision = null, all = model.troubles())
   const wanted = standings.reduce((sum, each) => sum + each.wanted, 0);
   const count = (tone) => troubles.filter((trouble) => trouble.tone === tone).length;
   const [, tone, words] = [
-    [!services.length, "gone", "No services"],
     [count("bad"), "bad", plural(count("bad"), "problem")],
+    [model.isOutdated(), "gone", "State unknown"],
+    [!services.length, "gone", "No services"],
     [["failed", "interrupted"].includes(revision?.Result), "warn", "The last deployment did not complete"],
     [count("warn"), "warn", plural(count("warn"), "warning")],
     [services.some((service) => service.RunState === "failed"), "warn", "A job has failed"],

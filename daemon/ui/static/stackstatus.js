@@ -16,6 +16,8 @@ import { volumeList } from "./volumes.js";
 const REFRESH_MS = 5000;
 const TASKS_MAX = 6;
 const TROUBLES_MAX = 4;
+const PROTECTIONS = ["allow", "basic-auth", "forward-auth"];
+const UNKNOWN = "unknown";
 
 /** The state of a URL, as a kind of mark, a word and a reason. `problem`: what the managers find wrong with its route. */
 export function urlState(url, route, problem) {
@@ -64,11 +66,15 @@ export function stackStatus(context, stack) {
 
   function urlRow(service, url) {
     const route = reports.get(service.ID)?.Http;
-    if (!route) return [routeLink(url), "", "", link(service)];
+    const options = [route, ...route?.NamedRoutes ?? []].find((each) => each?.Urls.includes(url))?.Options ?? [];
+    const address = [routeLink(url), options.filter((option) => PROTECTIONS.includes(option)).map((option) => [" ", el("span.badge", null, option)])];
+    const taker = model.takerOf(service, url);
+    if (!route || model.isOutdated()) return [address, UNKNOWN, UNKNOWN, link(service)];
+    if (taker) return [address, [state("leaving", `served by ${taker.Name}`), why("Its route has a higher priority.")], "", link(service)];
     const problem = model.wrong.find((each) => each.ID === service.ID && each.About === "http" && each.Severity !== "warning" && !each.Key.startsWith("certificate/"));
     const { certificate, kind, word, reason } = urlState(url, route, problem);
     const words = !certificate ? "no TLS" : { valid: "valid until", expired: "expired on" }[certificate.State];
-    return [routeLink(url), [state(kind, word), why(reason)],
+    return [address, [state(kind, word), why(reason)],
       [words ? [words, certificate && ` ${day(certificate.NotAfter)}`] : "none yet", why(certificate?.Error)], link(service)];
   }
 
@@ -91,8 +97,8 @@ export function stackStatus(context, stack) {
 
   function jobRow(service) {
     const [run, schedule] = [runs.get(service.ID), reports.get(service.ID)?.Schedule];
-    return [link(service), schedule ? el("code", null, schedule.Times) : service.Scheduled ? "" : "none",
-      run ? el("a", { href: `#/task/${run.task.ID}` }, timeOf(run.started)) : runs.has(service.ID) ? "none yet" : "",
+    return [link(service), schedule ? [el("code", null, schedule.Times), ` ${schedule.Zone || "UTC"}`] : service.Scheduled ? UNKNOWN : "none",
+      run ? el("a", { href: `#/task/${run.task.ID}` }, timeOf(run.started)) : runs.has(service.ID) ? "none yet" : UNKNOWN,
       run ? [state(MARKS[run.result], run.result), why(run.task.Status.Err)] : "",
       schedule ? [schedule.NextRun && timeOf(schedule.NextRun), why(schedule.Note)] : "", logLink(service)];
   }

@@ -34,9 +34,9 @@ export function isOfStack(model, volume, stack) {
 
 /** Of a `service`, by its ID, of a `stack`, or else all volumes. */
 export function volumeList({ model, readOnly }, { service = "", stack = "" } = {}) {
-  const [list, snapshots, sizes] = [el("div"), el("div"), new Map()];
+  const [list, snapshots, sizes] = [el("div", null, el("p.quiet", null, "Not known yet.")), el("div"), new Map()];
   let [round, isAsked] = [0, false];
-  const measure = el("button", { type: "button", hidden: true, title: "Reads the volumes of all stacks", click() {
+  const measure = el("button.measure", { type: "button", hidden: true, title: "Reads the volumes of all stacks", click() {
     [isAsked, measure.disabled] = [true, true];
     poll.now();
   } }, "Measure sizes");
@@ -93,11 +93,11 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
     const key = (each) => `${each.NodeID}/${each.Name}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
     fill(list, table("Volumes", ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""], Volumes.map((each) => [
-      each.Name, el("a", { href: `#/node/${each.NodeID}` }, each.Node), sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "",
+      each.Name, el("a", { href: `#/node/${each.NodeID}` }, each.Node), sizes.has(key(each)) ? bytes(sizes.get(key(each))) : "not measured",
       each.Slots.flatMap((slot, at) => [at > 0 && ", ", user(slot)]),
       each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : "",
       each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
-      status(each) && el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each)),
+      status(each) ? el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each)) : "–",
       !readOnly && buttons(each),
     ]), { empty: "No volumes." }), ...Warnings.map((text) => el("p.quiet", null, text)));
   });

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 
 import pytest
 import pytest_asyncio
 
+from api.types.labels import STACK_LABEL
 from lab.lab import Lab
 from tests.browser import Browser, compute, serve_web_ui
 from tests.e2e.services import Swarm, spec
 from tests.failures import promised
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.heartbeat("5s")
 
@@ -108,6 +111,24 @@ async def test_the_web_ui_handles_a_manager_that_stops_and_returns(swarm_lab: La
         await tab.click("a", "m3")
         await tab.until("/ GB of /.test(document.querySelector('section[aria-label=Usage]')?.innerText)")
         assert not tab.complaints
+
+
+async def test_a_manager_that_is_cut_off_calls_no_stack_healthy(swarm_lab: Lab, browser: Browser) -> None:
+    labels = f"--label={STACK_LABEL}=cut"
+    swarm_lab.docker("m1", "service", "create", "-q", "--name=cut_web", labels, "--init", "busybox", "sleep", "1d")
+    with serve_web_ui(swarm_lab.socket("m2")) as link:
+        tab = await browser.open(link)
+        await tab.click(".stacks a", "cut")
+        await tab.until_text("No problems", DEADLINE_S)
+        swarm_lab.partition(["m2"], ["m1", "m3"])
+        try:
+            await tab.until_text("State unknown", DEADLINE_S)
+            await tab.until("performance.getEntriesByType('resource').some((each) => each.responseStatus === 503)")
+            assert not re.search("No problems|rpc error", await tab.run("document.body.innerText"))
+        finally:
+            swarm_lab.heal()
+        await tab.until_text("No problems", DEADLINE_S)
+    swarm_lab.docker("m1", "service", "rm", "cut_web")
 
 
 async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Browser) -> None:

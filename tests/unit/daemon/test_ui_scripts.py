@@ -281,6 +281,35 @@ def test_a_stack_has_its_own_problems_with_their_causes() -> None:
     assert stack_state(result="failed") == ["warn", []]
 
 
+@pytest.mark.parametrize("news", [{"Lost": "no response"}, {"Troubles": [{"Key": "no-leader", "What": "no leader"}]}])
+def test_a_stack_is_not_called_healthy_from_an_old_state(news: dict[str, Any]) -> None:
+    assert stack_state(news) == ["gone", []]
+    assert stack_state(news, {"Lost": "", "Troubles": []}) == ["good", []]
+
+
+@pytest.mark.parametrize(("state", "takers"), [("running", ["new", None, None]), ("failed", [None, None, None])])
+def test_a_url_is_taken_by_a_running_service_with_a_higher_priority(state: str, takers: list[str | None]) -> None:
+    old = {"ID": "o", "Name": "old", "Urls": ["https://a.test", "https://a.test/admin"]}
+    new = {"ID": "s", "Name": "new", "Urls": ["http://a.test:8080"], "Priorities": {"http://a.test:8080": 1}}
+    begin = BEGIN | {"Services": [old, new], "Tasks": [["t1", "s", "n1", 1, state, "running", 1000, ""]]}
+    script = f"""const model = new it.Model();
+        model.take({json.dumps(begin)});
+        const takers = (service) => service.Urls.map((url) => model.takerOf(service, url)?.Name);
+        return [...model.services.values()].flatMap(takers);"""
+    assert run("model.js", script) == takers
+
+
+def test_the_writes_of_one_deployment_are_one_event() -> None:
+    actor = {"ID": "s", "Attributes": {"name": "web"}}
+    events = [
+        {"Type": "service", "Action": "update", "scope": "swarm", "Actor": actor, "time": at} for at in (1, 2, 60)
+    ]
+    script = f"""const model = new it.Model();
+        for (const Event of {json.dumps(events)}) model.take({{ Event }});
+        return model.events.map((each) => [each.time, each.text]);"""
+    assert run("model.js", script) == [[60, "Service web updated"], [1, "Service web updated"]]
+
+
 @pytest.mark.parametrize(
     ("url", "unavailable", "word"),
     [
@@ -314,4 +343,4 @@ def test_routine_events_of_the_engine_are_marked() -> None:
     script = f"""const model = new it.Model();
         for (const Event of {json.dumps(events)}) model.take({{ Event }});
         return model.events.filter((each) => !each.routine).map((each) => each.text);"""
-    assert run("model.js", script) == ["secret s: create", "container c: oom"]
+    assert run("model.js", script) == ["Secret s created", "container c: oom"]
