@@ -201,6 +201,23 @@ def test_restarts_and_crashes_before_and_after_the_time_do_no_harm(db, mode):
     assert db.count_orders() == 11
 
 
+def test_the_snapshot_of_a_standby_is_opened_although_nothing_was_committed_since(db):
+    db.run("pg_basebackup -h /srv -D standby --checkpoint=fast --no-sync --write-recovery-conf")
+    db.wait_out_checkpoint()
+    try:
+        db.run("pg_ctl start -s -D standby -l standby.log -o '-k /srv -p 5433'")
+        db.order(2)
+        count = "psql -h /srv -p 5433 -Atc 'SELECT count(*) FROM orders'"
+        until(lambda: int(db.run(count)) == 12, what="the standby")
+        db.new_copy("standby")
+    finally:
+        db.run("pg_ctl stop -s -D standby -m immediate")
+    moment = now()
+    db.write("DELETE FROM orders")
+    db.open_past(moment)
+    assert db.count_orders() == 12
+
+
 def test_a_promotion_is_followed_but_the_time_that_the_standby_missed_is_refused(db):
     db.back_up("standby")
     db.order(5)
