@@ -76,6 +76,7 @@ nav:
           - reference/volume-rules.md
           - reference/replicated.md
           - reference/postgres-ha.md
+          - reference/wal.md
           - reference/site-backup.md
       - Monitoring and access:
           - reference/faults.md
