@@ -113,9 +113,35 @@ async def test_the_web_ui_handles_a_manager_that_stops_and_returns(swarm_lab: La
         assert not tab.complaints
 
 
+async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Browser) -> None:
+    swarm = Swarm(swarm_lab, "m1")
+    swarm.create(spec("web", Mode={"Replicated": {"Replicas": 10}}))
+    swarm.running("web", 10)
+    lost = node_of(swarm, "w1")
+    with serve_web_ui(swarm_lab.socket("m1")) as link:
+        tab = await browser.open(link)
+        await tab.until_text("10 tasks running")
+        tile = f"document.querySelector('a[data-id=\"{lost}\"]')"
+        await tab.until(f"{tile}?.ariaLabel?.includes('2 of 2 tasks run')")
+        swarm_lab.power_off("w1")
+
+        def moved() -> bool:
+            return lost not in [task["NodeID"] for task in swarm.running("web", 10)]
+
+        swarm.until(moved, "web", "the tasks of w1 to run elsewhere")
+        with promised(SEEN_S):
+            await tab.until_text("Node w1 is down")
+        assert "down" in await tab.run(f"{tile}?.ariaLabel")
+        with promised(SEEN_S):
+            await tab.until_text("10 tasks running")
+        assert not tab.complaints
+
+
 async def test_a_manager_that_is_cut_off_calls_no_stack_healthy(swarm_lab: Lab, browser: Browser) -> None:
     labels = f"--label={STACK_LABEL}=cut"
-    swarm_lab.docker("m1", "service", "create", "-q", "--name=cut_web", labels, "--init", "busybox", "sleep", "1d")
+    swarm_lab.docker(
+        "m1", "service", "create", "-q", "--name=cut_web", labels, "--stop-grace-period=1s", "busybox", "sleep", "1d"
+    )
     with serve_web_ui(swarm_lab.socket("m2")) as link:
         tab = await browser.open(link)
         await tab.click(".stacks a", "cut")
@@ -129,27 +155,3 @@ async def test_a_manager_that_is_cut_off_calls_no_stack_healthy(swarm_lab: Lab, 
             swarm_lab.heal()
         await tab.until_text("No problems", DEADLINE_S)
     swarm_lab.docker("m1", "service", "rm", "cut_web")
-
-
-async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Browser) -> None:
-    swarm = Swarm(swarm_lab, "m1")
-    swarm.create(spec("web", Mode={"Replicated": {"Replicas": 10}}))
-    swarm.running("web", 10)
-    lost = node_of(swarm, "w1")
-    with serve_web_ui(swarm_lab.socket("m1")) as link:
-        tab = await browser.open(link)
-        await tab.until_text("10 tasks running")
-        tile = f"document.querySelector('a[data-id=\"{lost}\"]')"
-        await tab.until(f"{tile}?.ariaLabel.includes('2 of 2 tasks run')")
-        swarm_lab.power_off("w1")
-
-        def moved() -> bool:
-            return lost not in [task["NodeID"] for task in swarm.running("web", 10)]
-
-        swarm.until(moved, "web", "the tasks of w1 to run elsewhere")
-        with promised(SEEN_S):
-            await tab.until_text("Node w1 is down")
-        assert "down" in await tab.run(f"{tile}?.ariaLabel")
-        with promised(SEEN_S):
-            await tab.until_text("10 tasks running")
-        assert not tab.complaints
