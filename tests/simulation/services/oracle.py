@@ -155,8 +155,9 @@ class Oracle:
         delay = 0 if "shoal.schedule" in spec.labels else 10 * NS
         time = (self.world.clock.now_ns() - delay) // MINUTE_NS
         if spec.labels.get("shoal.schedule.overlap") != "queue":  # a queued time starts its run late
-            # A schedule starts over if the clock returns by over two minutes to before its beginning.
-            if record.times and time < record.times[0] and time <= record.times[-1] - 2:
+            # A schedule starts over if the clock returns by over two minutes to a time that it has jumped over, or
+            # to before the schedule's beginning. Neither has had a run.
+            if record.times and time not in record.times and time <= record.times[-1] - 2:
                 record.times.clear()
             assert time > max(record.times, default=0), "schedule: two runs for one time"
             record.times.append(time)
