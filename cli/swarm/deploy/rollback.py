@@ -89,12 +89,14 @@ def main(words: Sequence[str]) -> str:
             planner.notes += notes
             specs, notes = safeguards.without_taken_hosts(specs, target.taken_hosts, history.present)
             planner.notes += notes
+            current = services_of(client, args.name)
             if args.revision is None:
-                planner.notes += updated_by_hand(args.name, history, target)
+                failed = [name for name, service in current.items() if service.was_rolled_back_by_swarm]
+                planner.notes += updated_by_hand(args.name, history, target, failed)
             keep_count = scaled_since(history, target)
             if args.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
-            changes = planner.plan_return(specs, services_of(client, args.name), keep_count, new_files=new_files)
+            changes = planner.plan_return(specs, current, keep_count, new_files=new_files)
             last = history.revisions[-1]
             undoes_nothing = not changes.lines and not returns_values
             if args.revision is None and last.result.is_good and last.origin.changed_values and undoes_nothing:

@@ -28,6 +28,11 @@ class Deployed(msgspec.Struct, frozen=True):
     """Its tasks run a manager's build, and not a registry's image."""
 
     @property
+    def was_rolled_back_by_swarm(self) -> bool:
+        """After a failed update or canary. Unlike a user's rollback, that leaves no previous spec."""
+        return self.update_state.startswith("rollback") and self.previous_spec is None
+
+    @property
     def specs_in_use(self) -> list[ServiceSpec]:
         """During an unfinished update, tasks of the previous spec may run, or return. A canary waits in `updating`."""
         is_unfinished = self.update_state in ("updating", "paused", "rollback_started", "rollback_paused")

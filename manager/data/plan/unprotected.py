@@ -41,6 +41,6 @@ def _describe(spec: ServiceSpec, place: Place) -> str:
     else:
         remedy = f"Set {BACKUP}=@daily"
     return (
-        f"{spec.name}: its new data at {place.target} has no backup. {remedy}. If you can lose that data, add its "
+        f"{spec.name}: its data at {place.target} has no backup. {remedy}. If you can lose that data, add its "
         f"path to the label {DISPOSABLE}"
     )

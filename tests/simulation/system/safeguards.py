@@ -137,6 +137,7 @@ async def a_failed_canary_keeps_a_new_host_name_and_takes_none_from_another_stac
     await _deploy_other_stack(world, SECOND)
     assert await fail_canary(user, WEB, 2)
     assert (builds_of(world, WEB), served_hosts(world, WEB)) == ([1, 1], {SITE})
+    assert "To undo only that update" not in await _roll_back(user, "--dry-run")
 
     assert await deploy_change(user, WEB.name, build=3)
     assert await deploy_change(user, WEB.name, host=f"{SITE},new.example.com", replicas=3)

@@ -40,11 +40,9 @@ def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted
     known = [planned_from.spec] if planned_from is not None else []
     if submitted is not None:
         known.append(submitted)
-    # The managers may have rolled an earlier update back. Unlike a user's rollback, that leaves no previous spec.
-    rolled_back_automatically = stored.update_state.startswith("rollback") and stored.previous_spec is None
-    if rolled_back_automatically and planned_from is not None and planned_from.previous_spec is not None:
+    if stored.was_rolled_back_by_swarm and planned_from is not None and planned_from.previous_spec is not None:
         known += _list_rollback_results(planned_from.previous_spec, planned_from.spec, stored.spec)
-    if rolled_back_automatically and planned_from is not None and submitted is not None:
+    if stored.was_rolled_back_by_swarm and planned_from is not None and submitted is not None:
         known += _list_rollback_results(planned_from.spec, submitted, stored.spec)
     # The other command has started from the spec that is closest to the stored one.
     return min((_describe_changes(spec, stored.spec) for spec in known), key=len, default=[])

@@ -185,8 +185,9 @@ def scaled_since(history: StackHistory, target: RevisionView) -> set[str]:
     return scaled | {spec.name for spec in history.present if (spec.name, spec.mode) not in known}
 
 
-def updated_by_hand(stack: str, history: StackHistory, target: RevisionView) -> list[str]:
-    """Notes for a rollback that goes back further than a manual update, which has no revision of its own yet."""
+def updated_by_hand(stack: str, history: StackHistory, target: RevisionView, failed: Collection[str] = ()) -> list[str]:
+    """Notes for a rollback that goes back further than a manual update, which has no revision of its own yet.
+    `failed`: the services that the swarm has rolled back. For them, the advice would restore the failed version."""
     last = history.revisions[-1]
     if not last.result.is_good or last.number == target.number:
         return []
@@ -195,7 +196,7 @@ def updated_by_hand(stack: str, history: StackHistory, target: RevisionView) -> 
         f"{spec.name}: was updated by another command after revision {last.number}, and the rollback undoes both. "
         f"To undo only that update, run shoal rollback {stack} {last.number}"
         for spec in history.present
-        if spec.name in recorded and recorded[spec.name] != _normalize_template(spec)
+        if spec.name in recorded.keys() - set(failed) and recorded[spec.name] != _normalize_template(spec)
     ]
 
 
