@@ -36,7 +36,7 @@ def portable_access(mode: int, *, is_directory: bool = False) -> int | None:
 def describe_archive(packed: bytes) -> DirectoryView | None:
     """None for data that is no such archive."""
     version, portable_version = hashlib.sha256(), hashlib.sha256()
-    files, long_name = [], b""
+    files, readable, long_name = [], [], b""
     try:
         for header, data in _split_members(_unpack(packed)):
             content = hashlib.sha256(header[_NAME] + header[_SIZE] + header[_REST] + data).digest()
@@ -47,14 +47,20 @@ def describe_archive(packed: bytes) -> DirectoryView | None:
                 long_name = data
             elif header[_TYPE] != _LONG_LINK:
                 name, long_name = (long_name or header[_NAME]).partition(b"\0")[0], b""
-                if header[_TYPE] != _DIRECTORY and len(name) <= _NAME_BYTES_MAX:
-                    files.append(name.decode(errors="surrogateescape").removeprefix(f"{DIRECTORY_TOP}/"))
+                if len(name) > _NAME_BYTES_MAX:
+                    continue
+                path = name.decode(errors="surrogateescape").removeprefix(f"{DIRECTORY_TOP}/")
+                if header[_TYPE] != _DIRECTORY:
+                    files.append(path)
+                if access is not None:
+                    readable.append(path.rstrip("/") or ".")
     except (ValueError, zlib.error):
         return None
     return DirectoryView(
         version=version.digest(),
         portable_version=portable_version.digest(),
         files=list(filter(str.isprintable, files))[:FILES_MAX],
+        readable=list(filter(str.isprintable, readable))[:FILES_MAX],
     )
 
 

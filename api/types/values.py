@@ -203,6 +203,8 @@ class DirectoryView(Api, kw_only=True):
     """The same, without the owners and modes that git does not keep."""
     files: list[str] = []
     """Their paths in it, up to a bound."""
+    readable: list[str] = []
+    """The files and directories that everyone may read, up to the same bound. `.` is the directory itself."""
 
 
 class ValuesView(Api, kw_only=True):

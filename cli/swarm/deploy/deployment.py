@@ -108,6 +108,8 @@ class Deployment:
         statements = []
         if files := sorted(set(self.planner.lost_files)):
             statements.append(f"This takes away {format_names(files)}, which this clone lacks.")
+        if files := sorted(set(self.planner.restricted_files)):
+            statements.append(f"This hides {format_names(files)} from programs that run as another user.")
         if self.planner.lost_safeguards:
             statements.append(f"This takes away {', '.join(self.planner.lost_safeguards)}.")
         if not statements or self._args.yes or not prompt.is_typed_by_person():

@@ -91,6 +91,7 @@ class FilePhases:
             self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
             self._planner.notes += self._reader.notes
             self._planner.lost_files = self._reader.lost_files
+            self._planner.restricted_files = self._reader.restricted_files
         return stack
 
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:

@@ -55,6 +55,8 @@ class Planner:
         """The plan's lines in their place, if git cannot list them."""
         self.lost_files: list[str] = []
         """The private files that the services lose from copied directories."""
+        self.restricted_files: list[str] = []
+        """The copied files that not every user can read any more."""
         self.lost_safeguards: list[str] = []
         """The protections and backup schedules that a user's rollback removes or loosens, as clauses."""
         self.locations: list[Location] = []

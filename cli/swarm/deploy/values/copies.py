@@ -7,13 +7,14 @@ and each deployment records which of its files git did not track.
 from __future__ import annotations
 
 import posixpath
+import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from api.rules.directories import describe_archive, portable_access
+from api.rules.directories import FILES_MAX, describe_archive, portable_access
 from api.rules.references import files_of
 from api.rules.specparts import with_container
 from api.types.secret import DependencySpec
@@ -108,6 +109,8 @@ class LiveCopies:
         self.notes: list[str] = []
         self.lost_files: list[str] = []
         """The paths in the container that have no successor."""
+        self.restricted_files: list[str] = []
+        """The paths in the container that everyone may read now, and only some users afterwards."""
 
     def find_replacements(self, copies: Mapping[str, tuple[Path, Copy]]) -> Iterator[Replacement]:
         """Yields the stored files that a copy no longer has, because it comes from another path."""
@@ -152,6 +155,28 @@ class LiveCopies:
         self.lost_files += [
             posixpath.join(wanted.target, file) for file in lost if Path(file).suffix not in added_kinds
         ]
+
+    def note_restricted_files(self, wanted: CopyUse, source: Path, copy: Copy) -> None:
+        """A strict umask hides files from a program that does not run as their owner. The new modes are still applied,
+        because a user may have chosen them to protect a file."""
+        if copy.mode == DIRECTORY:
+            readable = self._directory_at(wanted.target).readable
+            own = describe_archive(copy.data) or DirectoryView()
+            present = {".", *copy.files, *(str(parent) for file in copy.files for parent in Path(file).parents)}
+            is_complete = len(own.readable) < FILES_MAX
+            restricted = sorted(present.intersection(readable).difference(own.readable)) if is_complete else []
+        else:
+            configs = self._live.task_template.container_spec.configs
+            was_readable = any(config.file is not None and config.file.name == wanted.target for config in configs)
+            restricted = ["."] if was_readable and portable_access(copy.mode) is None else []
+        paths = [posixpath.normpath(posixpath.join(wanted.target, file)) for file in restricted]
+        if paths:
+            self._note(
+                wanted.target,
+                f"not every user can read {format_names(paths)} any more. If your umask is the cause, run "
+                f"chmod -R go+rX {shlex.quote(str(source))}",
+            )
+        self.restricted_files += paths
 
     def _note(self, target: str, text: str) -> None:
         self.notes.append(f"{self._live.name} ({target}): {text}")

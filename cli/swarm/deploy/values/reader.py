@@ -45,6 +45,8 @@ class Reader:
             )
         self.stored = stored
         self.notes: list[str] = []
+        self.restricted_files: list[str] = []
+        """The copied files that not every user can read any more."""
         self.lost_files: list[str] = []
         """The private files that the services lose from copied directories."""
         layout = stored.layout
@@ -186,9 +188,11 @@ class Reader:
             for record in uses[name].copies:
                 live.note_local_files(record)
                 live.note_lost_files(record, *copied[record.target])
+                live.note_restricted_files(record, *copied[record.target])
             self._note_uncopied(service)
             self.notes += live.notes
             self.lost_files += live.lost_files
+            self.restricted_files += live.restricted_files
         stack.files = copies.list_needed_files(stack, uses)
 
     def _note_uncopied(self, service: StackService) -> None:

@@ -215,3 +215,28 @@ def test_a_false_record_keeps_no_copy_hides_no_loss_and_leads_nowhere_else(tmp_p
     assert live.keep_equal(StackService(spec=mounting(wanted.name), after=[]), [wanted], copied) == [wanted]
     live.note_lost_files(wanted, *copied["/conf"])
     assert live.notes == ["shop_web (/conf): loses auth"]
+
+
+@pytest.mark.parametrize(
+    ("modes", "restricted"),
+    [
+        ({".": 0o700, "page": 0o600}, ["/conf", "/conf/page"]),
+        ({"page": 0o640}, ["/conf/page"]),
+        ({"page": 0o664, "new": 0o600}, []),
+    ],
+)
+def test_a_plan_names_the_copied_files_that_become_unreadable(tmp_path, modes, restricted):
+    commit(tmp_path, {"compose.yaml": "services: {}", "conf/page": "1", "conf/key": "2", "conf/gone": "3"})
+    source = tmp_path / "conf"
+    for name, mode in {".": 0o755, "page": 0o644, "gone": 0o644, "key": 0o600}.items():
+        (source / name).chmod(mode)
+    directories = {"shop_conf-1": describe_archive(copy_of(str(source)).data)}
+    stored = Stored(ValuesView(layout=Layout(files=["compose.yaml"], variable_files=[".env"]), directories=directories))
+    checkout = Checkout("shop", {}, stored, root=tmp_path, files=[str(tmp_path / "compose.yaml")], profiles=[])
+    secret = SecretReference(secret_name="shop_conf-1", file=FileTarget(name="/conf", mode=DIRECTORY))
+    (source / "gone").rename(source / "new")
+    for name, mode in modes.items():
+        (source / name).chmod(mode)
+    live = LiveCopies(checkout, web_with(secrets=[secret]))
+    live.note_restricted_files(CopyUse(target="/conf", name="shop_conf-2"), source, copy_of(str(source)))
+    assert (live.restricted_files, len(live.notes)) == (restricted, 1 if restricted else 0)
