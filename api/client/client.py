@@ -7,13 +7,15 @@ import http.client
 import json
 import select
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from http import HTTPStatus
 from typing import Final, Self, TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
 
 from api.client import uiuser
+from api.client.pipeline import Request, Response, exchange, read_response
 from api.client.responses import decode, error_of
 from api.client.target import Target
 from api.client.tls import CHUNK_BYTES
@@ -52,6 +54,9 @@ class Client:
         self.target, self.version, self.timeout_s = target, version, timeout_s
         self.transport: Transport = transport or transport_for(target)
         self._connection: http.client.HTTPConnection | None = None
+        self._ahead: list[tuple[Request, Response | Unreachable]] = []
+        self._is_listing = False
+        self._can_pipeline = True
 
     def __enter__(self) -> Self:
         return self
@@ -92,18 +97,91 @@ class Client:
         self, method: str, path: str, body: object = None, headers: Headers | None = None, /, **query: object
     ) -> bytes:
         """The body of the response. `body` is sent as JSON."""
+        request = Request(method, self._build_url(path, query), *_encode_body(body, headers))
+        if self._is_listing:
+            raise _Listed([request])
+        if (response := self._take_ahead(request)) is None:
+            with self._use_connection() as connection:
+                connection.request(*request)
+                response = read_response(connection.getresponse())
+        if response.status >= 300:
+            raise error_of(*response)
+        return response.content
+
+    @contextlib.contextmanager
+    def read_ahead(self, reads: Iterable[Callable[[], object]]) -> Iterator[None]:
+        """Sends the first request of each function at once, in this order. Within the block, an equal request gets that
+        response, or that error, without a round trip.
+
+        A response is used once. Any other request discards them all, so none is older than a change, a repetition or a
+        wait's next poll. The block need not use them all, so the requests must be harmless to make and to repeat.
+
+        A function is called, and stopped at its first request. It must have no effect before that. If it begins with a
+        `read_ahead` of its own, all those requests count.
+        """
+        requests = self._list_requests(reads)
+        if self._is_listing and requests:
+            raise _Listed(requests)
+        waiting = [request for request, _ in self._ahead]
+        if len(requests) < 2 or not self._can_pipeline or all(request in waiting for request in requests):
+            yield
+            return
+        self._ahead = []
+        try:
+            self._send_ahead(requests)
+            yield
+        finally:
+            self._ahead = []
+
+    def _list_requests(self, reads: Iterable[Callable[[], object]]) -> list[Request]:
+        requests = []
+        was_listing, self._is_listing = self._is_listing, True
+        try:
+            for read in reads:
+                try:
+                    read()
+                except _Listed as listed:
+                    requests += listed.requests
+        finally:
+            self._is_listing = was_listing
+        return requests
+
+    def _send_ahead(self, requests: list[Request]) -> None:
+        """Those that get no response here are sent again when they are made."""
+        try:
+            while unsent := requests[len(self._ahead) :]:
+                with self._use_connection() as connection:
+                    for request, response in zip(unsent, exchange(connection, unsent), strict=False):
+                        self._ahead.append((request, response))
+                        if response.status == HTTPStatus.SERVICE_UNAVAILABLE:  # each of the others would wait as long
+                            self.disconnect()
+                            return
+                    if connection.sock is None:
+                        return
+        except Unreachable as error:
+            if self._ahead:  # the cause may be a proxy that takes only one request at a time
+                self._can_pipeline = False
+            else:
+                self._ahead.append((requests[0], error))
+
+    def _take_ahead(self, request: Request) -> Response | None:
+        for position, (sent, response) in enumerate(self._ahead):
+            if sent == request:
+                del self._ahead[position]
+                if isinstance(response, Unreachable):
+                    raise response
+                return response
+        self._ahead = []
+        return None
+
+    @contextlib.contextmanager
+    def _use_connection(self) -> Iterator[http.client.HTTPConnection]:
         try:
             with self._translate_connection_errors():
-                connection = self._idle_connection()
-                connection.request(method, self._build_url(path, query), *_encode_body(body, headers))
-                response = connection.getresponse()
-                content = response.read()
+                yield self._idle_connection()
         except BaseException:
             self.disconnect()  # the response may still arrive
             raise
-        if response.status >= 300:
-            raise error_of(response.status, response.getheader(KIND_HEADER), content)
-        return content
 
     def stream(self, path: str, /, **query: object) -> Iterator[bytes]:
         """The body of a GET as it arrives, without a time limit."""
@@ -196,6 +274,13 @@ class Unreachable(Unavailable):
     def __init__(self, target: Target, reason: str) -> None:
         super().__init__(f"cannot reach the daemon at {target.name}: {reason}")
         self.reason = reason
+
+
+class _Listed(BaseException):
+    """Stops a function for `read_ahead`. It is no Exception, so that the function does not handle it."""
+
+    def __init__(self, requests: list[Request]) -> None:
+        self.requests = requests
 
 
 def _encode_body(body: object, headers: Headers | None) -> tuple[bytes | None, dict[str, str]]:

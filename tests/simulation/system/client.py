@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import io
+import re
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,6 +21,7 @@ from worker.engine.images.model import minimal_config
 from worker.engine.images.platforms import HOST
 
 _COMMAND = contextvars.ContextVar("command")
+_REQUEST_LINE = re.compile(rb"((?:GET|HEAD|POST|PUT|DELETE) /\S*) HTTP/1\.1\r\n")
 
 
 @dataclass
@@ -35,6 +37,8 @@ class Command:
     """None if it was killed."""
     refused: bool = False
     """The response to its last request said that the request was wrong, so that request has changed nothing."""
+    round_trips: int = 0
+    """How often it has waited for a connection or for responses."""
     printed: list = field(default_factory=list)
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -115,6 +119,7 @@ class Transport:
         self._network = world.network
 
     def connect(self):
+        _COMMAND.get().round_trips += 1
         return _Socket(self._network.connect(_COMMAND.get().host.address, API_PORT))
 
     def failure(self):
@@ -144,20 +149,28 @@ class _Socket:
     def settimeout(self, seconds):
         self._timeout_s = seconds
 
+    def gettimeout(self):
+        return self._timeout_s
+
     def sendall(self, data):
         self._unsent += bytes(data)
 
     def makefile(self, mode):
-        """The request is complete now."""
-        request, self._unsent = self._unsent, b""
+        self._flush()
+        return io.BufferedReader(_Reader(self))
+
+    def _flush(self):
+        """The client begins to read, so its requests are complete. An accident of one meets all that it has sent."""
+        requests, self._unsent = self._unsent, b""
         command = self._command = _COMMAND.get()
         command.refused = False
-        accident = command.accident and command.accident(command, request.partition(b" HTTP/")[0].decode())
-        if accident == "lose request":
+        command.round_trips += 1
+        lines = _REQUEST_LINE.findall(requests) if command.accident else []
+        accidents = [command.accident(command, line.decode()) for line in lines]
+        if "lose request" in accidents:
             self._end.close()
-        self._loses_response = accident == "lose response"
-        self._end.send(request)
-        return io.BufferedReader(_Reader(self))
+        self._loses_response = "lose response" in accidents
+        self._end.send(requests)
 
     def _receive(self, message):
         if self._loses_response:
@@ -168,6 +181,8 @@ class _Socket:
         self._wake()
 
     def recv(self, size):
+        if self._unsent:
+            self._flush()
         while not self._received and not self.closed:
             if not _wait(self._end.network.loop, lambda wake: setattr(self, "_wake", wake), self._timeout_s):
                 raise TimeoutError
