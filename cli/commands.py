@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -23,7 +24,13 @@ class Command(NamedTuple):
 
     def run(self, words: Sequence[str]) -> str:
         module, _, function = self.entry_point.partition(":")
-        run: Callable[[Sequence[str]], str] = getattr(import_module(f"cli.{module}"), function)
+        was_enabled = gc.isenabled()
+        gc.disable()  # imports leave little garbage, and looking for it takes a noticeable part of their time
+        try:
+            run: Callable[[Sequence[str]], str] = getattr(import_module(f"cli.{module}"), function)
+        finally:
+            if was_enabled:
+                gc.enable()
         return run(words)
 
     def parser(self) -> Parser:

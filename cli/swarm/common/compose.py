@@ -36,6 +36,9 @@ _OBSOLETE_VERSION: Final = re.compile(r"`version` is obsolete")
 _UTF_16_LINE: Final = re.compile(r"unexpected character .*\\x00.*")
 """Compose quotes the first line of such an env file, which may have a password."""
 READ_BYTES_MAX: Final = 1000 * 1024
+_WITHOUT_DAEMON: Final = "--host=unix:///dev/null"
+"""Reading a file needs no daemon, but Compose would ask it whether it is Docker Desktop, in three round trips. A flag
+leaves DOCKER_HOST as it is for the file's variables."""
 
 
 class BuildInputs(NamedTuple):
@@ -125,6 +128,25 @@ class Project:
 
     @cached_property
     def _found_files(self) -> list[str]:
+        if self._may_set_compose_file() and (named := self._read_compose_file_variable()):
+            return named
+        paths = []
+        for names in (FILE_NAMES, OVERRIDE_NAMES):
+            existing = [str(self.directory / name) for name in names if (self.directory / name).exists()]
+            paths += existing[:1]
+        return paths
+
+    def _may_set_compose_file(self) -> bool:
+        """Asking Compose takes as much CPU time as reading the project. A pipe is left to Compose."""
+        try:
+            return "COMPOSE_FILE" in self._environment or any(
+                path.exists() and (not path.is_file() or b"COMPOSE_" in path.read_bytes())
+                for path in (*self.env_files(), self.directory / ".env", Path(".env"))
+            )
+        except OSError:
+            return True
+
+    def _read_compose_file_variable(self) -> list[str]:
         # The variables may be in a .env file, which Compose before 2.29 reveals only by interpolation.
         labels = {"files": "${COMPOSE_FILE:-}", "separator": "${COMPOSE_PATH_SEPARATOR:-}"}
         text = json.dumps({"name": "paths", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
@@ -134,11 +156,7 @@ class Project:
         values = json.loads(done.stdout.replace("$$", "$"))["services"].get(_EXTRA_SERVICE, {}).get("labels", {})
         if values.get("files"):
             return [os.path.abspath(path) for path in values["files"].split(values.get("separator") or os.pathsep)]
-        paths = []
-        for names in (FILE_NAMES, OVERRIDE_NAMES):
-            existing = [str(self.directory / name) for name in names if (self.directory / name).exists()]
-            paths += existing[:1]
-        return paths
+        return []
 
     def _with_profiles_of(self, wanted: Sequence[str]) -> dict[str, Any]:
         config = self._run_compose_config()
@@ -335,7 +353,7 @@ class Project:
         descriptors: Sequence[int] = (),
     ) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            command,
+            [command[0], _WITHOUT_DAEMON, *command[1:]],
             pass_fds=descriptors,
             env={**self._environment, **(variables or {})},
             cwd=directory,

@@ -65,6 +65,10 @@ class StoredProject(Project):
     def env_files(self) -> list[Path]:
         return [self._root / file for file in self._stored.layout.variable_files]
 
+    def _may_set_compose_file(self) -> bool:
+        """The local env files say nothing about the stored ones."""
+        return True
+
     def read_names(self, path: Path) -> set[str]:
         names = self.inputs.names.get(Path(os.path.normpath(path)))
         return super().read_names(path) if names is None else names
