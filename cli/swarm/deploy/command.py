@@ -99,7 +99,7 @@ def _deploy(client: Client, args: argparse.Namespace) -> str:
     name, config = _load_local(client, project, args)
     if name == args.images_from:
         raise InvalidArgument(f"{promotion.FLAG} names the stack itself: name the one whose images {name} should get")
-    if args.name and config is not None and not services_of(client, name):
+    if args.name and config is not None:
         _refuse_second_copy(client, args, config)
     with hold_lock(client, name, timeout_s=args.timeout, dry_run=args.dry_run) as lock:
         # Only now, because the command that had the lock may have changed the values.
@@ -155,7 +155,7 @@ def _mention_stacks_of_commit(client: Client, project: Project, name: str, own: 
 def _refuse_second_copy(client: Client, args: argparse.Namespace, config: Json) -> None:
     """For a new stack with the name of a service, as when the command is typed like `docker compose up web`."""
     keys = [key for key in config["services"] if args.name == key or args.name.endswith(service_name("", key))]
-    if not keys:
+    if not keys or services_of(client, args.name):
         return
     own = Project(None, client.environment, files=args.file, env_files=args.env_file, profiles=args.profile).name()
     if own == args.name:

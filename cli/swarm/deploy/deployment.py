@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import os
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from api.client.client import Client, Unreachable
@@ -23,6 +24,7 @@ from cli.swarm.deploy.apply.sitecheck import SiteBroken, SiteCheck
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.plan.changes import Changes, remove_old_versions
 from cli.swarm.deploy.plan.planner import Planner
+from cli.swarm.deploy.swarm import list_versions
 from cli.swarm.deploy.values.copies import format_names
 from cli.swarm.deploy.values.restore import restore_interrupted
 
@@ -223,7 +225,9 @@ class Deployment:
 
     def _clean_up(self) -> None:
         """Only with the lock: another deployment creates its secrets before its services. The next one tries again."""
-        with contextlib.suppress(ShoalError):
+        read_history = partial(history_of, self._client, self._name)
+        reads = (self._lock.confirm, read_history, partial(list_versions, self._client, self._name))
+        with contextlib.suppress(ShoalError), self._client.read_ahead(reads):
             self._lock.confirm()
-            kept = [spec for revision in history_of(self._client, self._name).revisions for spec in revision.services]
+            kept = [spec for revision in read_history().revisions for spec in revision.services]
             remove_old_versions(self._client, self._name, kept)

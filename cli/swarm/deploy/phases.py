@@ -40,7 +40,7 @@ from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.plan.planner import Planner
 from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
-from cli.swarm.deploy.translate import earlierdefaults, images, references
+from cli.swarm.deploy.translate import anonymous, earlierdefaults, images, references
 from cli.swarm.deploy.translate.builds import build_images
 from cli.swarm.deploy.translate.copies import copy_of
 from cli.swarm.deploy.translate.lookups import ImageLookups
@@ -80,12 +80,16 @@ class FilePhases:
         self._reader = reader
         self._promotion = None if args.images_from is None else Promotion(client, args.images_from)
         self._variables: list[SetVariable] = []
+        self._before_build: dict[str, Deployed] = {}
         self.revision = RevisionBody()
         """What the phases have learned for the history."""
 
     def read(self, name: str, history: StackHistory) -> Stack:
         """Translates the selected services of the file into specs."""
-        workstation = describe_workstation(self._client, self._project, self._info, name, history, self._args)
+        client, info = self._client, self._info
+        with client.read_ahead([partial(services_of, client, name), partial(versioning_of, client, info, name)]):
+            self._before_build = current = services_of(client, name)
+            workstation = describe_workstation(client, self._project, info, name, current, history, self._args)
         stack = _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._args)
         if self._reader is not None:
             self.revision.uses = self._reader.find_uses(stack, workstation, history_of(self._client, name))
@@ -96,7 +100,7 @@ class FilePhases:
     def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
         """Refuses missing variables, missing grants and used ports before a build takes time. Returns the variables
         to store with the deployment."""
-        current = services_of(self._client, stack.name)
+        current = self._before_build
         allowed = [*self._args.allow_unset, *(self._reader.unset_names if self._reader is not None else ())]
         variables, notes = check_variables(
             self._project, self._config, stack, current, history.variables, allowed, is_stored=history.has_values
@@ -104,7 +108,7 @@ class FilePhases:
         self._variables = variables
         self._planner.notes += notes
         grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._args.build_arg)
-        self._planner.notes += usedports.check(self._client, stack, is_allowed=self._args.allow_used_ports)
+        self._planner.notes += usedports.check(self._client, stack, current, is_allowed=self._args.allow_used_ports)
         return variables
 
     def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
@@ -231,6 +235,7 @@ class FilePhases:
         }
         unpinned = replace(stack, services=[service for service in stack.services if service.spec.name not in taken])
         lookups = images.prefetch_digests(self._client, unpinned, current, builds, pull=self._args.pull)
+        anonymous.prefetch_volumes_in_use(lookups, stack, current)
         last_specs = cache(partial(_last_specs, self._client, stack.name))
         for service in stack.services:
             before = current.get(service.spec.name)
@@ -274,10 +279,13 @@ def _build_of(spec: ServiceSpec) -> str:
 def _fit_to_nodes(lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> list[str]:
     """Changes the specs, and returns warnings. Raises InvalidArgument for a subnet that would cut tasks off."""
     client = lookups.client
-    refusals, notes = hostnetworks.check_subnets(stack, client.get("/networks", list[Network]))
+    read_networks = partial(client.get, "/networks", list[Network])
+    read_nodes = partial(client.get, "/nodes", list[NodeView])
+    with client.read_ahead([read_networks, read_nodes]):
+        networks, nodes = read_networks(), read_nodes()
+    refusals, notes = hostnetworks.check_subnets(stack, networks)
     if refusals:
         raise refusal("", refusals)
-    nodes = client.get("/nodes", list[NodeView])
     stack.nodes = nodes
     stack.this_node = this_node
     availability = {node.id: node.spec["Availability"] for node in nodes}
@@ -333,11 +341,17 @@ def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
 
 
 def describe_workstation(
-    client: Client, project: Project, info: SystemInfo, stack: str, history: StackHistory, args: argparse.Namespace
+    client: Client,
+    project: Project,
+    info: SystemInfo,
+    stack: str,
+    current: Mapping[str, Deployed],
+    history: StackHistory,
+    args: argparse.Namespace,
 ) -> Workstation:
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not args.no_project_mounts
-    specs = {name: service.spec for name, service in services_of(client, stack).items()}
+    specs = {name: service.spec for name, service in current.items()}
     mounts = (mount for spec in specs.values() for mount in spec.task_template.container_spec.mounts)
     return Workstation(
         read=project.read,

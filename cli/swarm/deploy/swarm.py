@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
-from typing import Any
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, TypeVar
 
 import msgspec
 
 from api.client.client import Client
+from api.errors import NotFound
 from api.types import lenient
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import ServiceView
-from cli.swarm.deploy.model import ONE_OFF, STACK
+from api.types.swarm_views import ServiceView, SpecView
+from cli.swarm.deploy.model import ONE_OFF, SOURCE, STACK
 
 Json = dict[str, Any]
+T = TypeVar("T")
 
 
 class Deployed(msgspec.Struct, frozen=True):
@@ -57,6 +62,24 @@ def specs_outside(client: Client, stack: str) -> list[ServiceSpec]:
     """Of all other services that the client may see."""
     specs = (_decode_spec(view.spec) for view in client.get("/services", list[ServiceView]))
     return [spec for spec in specs if spec.labels.get(STACK) != stack]
+
+
+def list_versions(client: Client, stack: str) -> dict[str, list[SpecView]]:
+    """By kind, the secrets and configs that deployments have made."""
+    filters = {"label": [f"{STACK}={stack}", SOURCE]}
+    reads = {kind: partial(client.get, f"/{kind}s", list[SpecView], filters=filters) for kind in ("secret", "config")}
+    with client.read_ahead(reads.values()):
+        return {kind: read() for kind, read in reads.items()}
+
+
+def read_existing(client: Client, reads: Mapping[str, Callable[[], T]]) -> dict[str, T]:
+    """The result of each function that does not raise NotFound. They must suit `Client.read_ahead`."""
+    results = {}
+    with client.read_ahead(reads.values()):
+        for name, read in reads.items():
+            with contextlib.suppress(NotFound):
+                results[name] = read()
+    return results
 
 
 def replicas_of(spec: ServiceSpec, current: Deployed | None) -> int:

@@ -120,8 +120,10 @@ class _Change:
         """Returns the last line for the user."""
         for value in self._values:
             check_value(value)
-        history = history_of(self._client, self._stack)
-        versions = fetch_versions(self._client, info, self._stack)
+        read_history = partial(history_of, self._client, self._stack)
+        read_versions = partial(fetch_versions, self._client, info, self._stack)
+        with self._client.read_ahead([read_history, read_versions]):
+            history, versions = read_history(), read_versions()
         patch = Patch(history.present, self._keys, self._before.with_values(self._values), versions, history.present)
         revision = self._describe_revision(history)
         origin.print_heading(self._client.target.name, self._stack, origin.describe(revision.origin, revision.commit))

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import cache, partial
 from http import HTTPStatus
 from typing import Final
 
 from api.client.client import Client
-from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.rules import httplabels, publishing
 from api.rules.httppolicy import REDIRECT
 from api.types.httpproxy import CertificateReport, RouteReport
@@ -43,39 +43,48 @@ _REASONS: Final = {
 """By the type of ACME's error (RFC 8555 section 6.7), with which a report's error begins."""
 
 
+Row = tuple[str, str]
+
+
+class _Refusal(Exception):
+    """No task of a service accepts connections."""
+
+
 def report(client: Client, stack: Stack, changed: Collection[str], *, allows_refusals: bool) -> list[tuple[str, str]]:
     """Returns subjects, each with its state. Raises InvalidArgument if no task of a changed service accepts
     connections. That is known only now if the tasks have stayed, as when maintenance ends. Any other error only
     shortens the report."""
-    urls: list[tuple[str, str]] = []
-    ports: list[tuple[str, str]] = []
-    data: list[tuple[str, str]] = []
-    killed: list[tuple[str, str]] = []
     poll = Poll(WAIT_S)
+    read_nodes = cache(partial(client.get, "/nodes", list[NodeView]))
+    data: list[Callable[[], list[Row]]] = []
+    urls: list[Callable[[], list[Row]]] = []
+    ports: list[Callable[[], list[Row]]] = []
+    killed: list[Callable[[], list[Row]]] = []
     for service in stack.services:
-        spec = service.spec
-        refusal = ""
-        with contextlib.suppress(ShoalError):
-            if has_writable_data(mounts_of(spec)) and not spec.mode.is_job:
-                data += _data_nodes(client, spec.name)
-            if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
-                ports += _describe_ports(client.get(service_path(spec.name), ServiceView))
-                if spec.name in changed and replicas_of(spec, None) and not spec.mode.is_job:
-                    ports += _closed_ports(client, spec.name)
-            if httplabels.routes(spec.labels):
-                responses, route = _fetch_responses(client, spec.name, poll)
-                urls += [
-                    (response.url, describe_response(response, route)) for response in responses if route is not None
-                ]
-                if route is not None and route.refuses and _has_no_working_route(responses, route):
-                    refusal = route.unavailable
-            if spec.name in changed and stops.takes_requests(spec):
-                killed += _killed_tasks(client, spec)
-        # One broken site must not fail, and so undo, the changes of other services.
-        is_concerned = spec.name in changed or not changed
-        if refusal and is_concerned and not allows_refusals and spec.labels.get(PORT_CHECK) != "false":
-            raise InvalidArgument(f"the deployment of {stack.name} failed\n{spec.name}: {refusal}")
-    return [*data, *urls, *ports, *killed]
+        spec, is_changed = service.spec, service.spec.name in changed
+        if has_writable_data(mounts_of(spec)) and not spec.mode.is_job:
+            data.append(partial(_data_nodes, client, spec.name, read_nodes))
+        if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
+            ports.append(partial(_published_ports, client, spec.name))
+            if is_changed and replicas_of(spec, None) and not spec.mode.is_job:
+                ports.append(partial(_closed_ports, client, spec.name))
+        if httplabels.routes(spec.labels):
+            # One broken site must not fail, and so undo, the changes of other services.
+            must_accept = (is_changed or not changed) and not allows_refusals and spec.labels.get(PORT_CHECK) != "false"
+            urls.append(partial(_urls, client, spec.name, poll, must_accept=must_accept))
+        if is_changed and stops.takes_requests(spec):
+            killed.append(partial(_killed_tasks, client, spec))
+    parts = [*data, *urls, *ports, *killed]
+    rows = []
+    with client.read_ahead([*parts, read_nodes] if data else parts):
+        for part in parts:
+            try:
+                rows += part()
+            except _Refusal as refusal:
+                raise InvalidArgument(f"the deployment of {stack.name} failed\n{refusal}") from None
+            except ShoalError:
+                continue
+    return rows
 
 
 def by_subject(rows: Sequence[tuple[str, str]]) -> dict[str, str]:
@@ -101,27 +110,36 @@ def _has_no_working_route(responses: Sequence[UrlResponse], route: RouteReport) 
     return all(response.status in _FAILED or not response.status for response in proxied)
 
 
-def _data_nodes(client: Client, service: str) -> Iterator[tuple[str, str]]:
+def _data_nodes(client: Client, service: str, read_nodes: Callable[[], list[NodeView]]) -> list[Row]:
     """The data stays where the first task has run, and the service's connections come from that node's address."""
-    tasks = tasks_of(client, client.get(service_path(service), ServiceView).id)
-    node_ids = {task.node_id for task in tasks if task.node_id and task.status.state == "running"}
+    node_ids = {task.node_id for task in tasks_of(client, service) if task.node_id and task.status.state == "running"}
     if len(node_ids) > NODES_MAX:
-        yield service, f"has its data on {len(node_ids)} nodes"
-    elif node_ids:
-        names = sorted(client.get(f"/nodes/{node_id}", NodeView).shown_name for node_id in node_ids)
-        yield service, f"has its data on {', '.join(names)}"
+        return [(service, f"has its data on {len(node_ids)} nodes")]
+    names = sorted(node.shown_name for node in read_nodes() if node.id in node_ids)
+    return [(service, f"has its data on {', '.join(names)}")] if names else []
 
 
-def _killed_tasks(client: Client, spec: ServiceSpec) -> Iterator[tuple[str, str]]:
-    if text := stops.describe_killed(spec, tasks_of(client, client.get(service_path(spec.name), ServiceView).id)):
-        yield spec.name, text
+def _killed_tasks(client: Client, spec: ServiceSpec) -> list[Row]:
+    text = stops.describe_killed(spec, tasks_of(client, spec.name))
+    return [(spec.name, text)] if text else []
+
+
+def _urls(client: Client, service: str, poll: Poll, *, must_accept: bool) -> list[Row]:
+    responses, route = _fetch_responses(client, service, poll)
+    if route is None:
+        return []
+    if must_accept and route.refuses and route.unavailable and _has_no_working_route(responses, route):
+        raise _Refusal(f"{service}: {route.unavailable}")
+    return [(response.url, describe_response(response, route)) for response in responses]
 
 
 def _fetch_responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
     """Waits for a certificate that is being ordered, and for the managers to learn why a request has failed."""
+    read_reports = partial(client.get, "/swarm/status", list[ServiceReport], service=service)
+    read_responses = partial(client.post, f"{service_path(service)}/responses", list[UrlResponse], None)
     while True:
-        route = client.get("/swarm/status", list[ServiceReport], service=service)[0].http
-        responses = client.post(f"{service_path(service)}/responses", list[UrlResponse], None)
+        with client.read_ahead([read_reports, read_responses]):
+            route, responses = read_reports()[0].http, read_responses()
         if route is None or poll.expired:
             return responses, route
         is_ordered = any(certificate.state == "missing" and not certificate.error for certificate in route.certificates)
@@ -153,6 +171,10 @@ def _describe_certificate(certificate: CertificateReport) -> str:
     return f"{what}: {reason}. See {output.program} http"
 
 
+def _published_ports(client: Client, service: str) -> list[Row]:
+    return list(_describe_ports(client.get(service_path(service), ServiceView)))
+
+
 def _describe_ports(view: ServiceView) -> Iterator[tuple[str, str]]:
     """From the service's endpoint, which has the numbers that the swarm has chosen."""
     addresses = publishing.values_by_port(view.spec.get("Labels") or {})
@@ -167,8 +189,8 @@ def _describe_ports(view: ServiceView) -> Iterator[tuple[str, str]]:
         yield view.spec["Name"], f"port {', '.join(ports[:PORTS_MAX])}{more} on {scope}"
 
 
-def _closed_ports(client: Client, service: str) -> Iterator[tuple[str, str]]:
+def _closed_ports(client: Client, service: str) -> list[Row]:
     """Unless it was open before, that is no failure: many files publish ports that only some settings open."""
-    with contextlib.suppress(NotFound, NotSupported):  # a manager of release 0.4.0
-        for port in client.post(f"{service_path(service)}/closed-ports", list[int], None):
-            yield service, f"port {port}/tcp refuses connections: the program is starting, or listens elsewhere"
+    text = "refuses connections: the program is starting, or listens elsewhere"
+    closed = client.post(f"{service_path(service)}/closed-ports", list[int], None)
+    return [(service, f"port {port}/tcp {text}") for port in closed]

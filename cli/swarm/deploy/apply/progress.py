@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from msgspec.structs import replace
 
 from api.client.client import Client
@@ -50,8 +52,10 @@ def is_changing_data(client: Client, service: str) -> bool:
 
 
 def read_state(client: Client, service_id: str) -> tuple[ServiceReport, list[TaskView]]:
-    (report,) = client.get("/swarm/status", list[ServiceReport], service=service_id)
-    tasks = tasks_of(client, service_id)
+    read_reports = partial(client.get, "/swarm/status", list[ServiceReport], service=service_id)
+    read_tasks = partial(tasks_of, client, service_id)
+    with client.read_ahead([read_reports, read_tasks]):
+        (report,), tasks = read_reports(), read_tasks()
     return (with_earlier_waits(report, tasks) if report.waits is None else report), tasks
 
 

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.client.client import Client, Unreachable
-from api.errors import InvalidArgument, OutOfSequence, ShoalError, Unavailable
+from api.errors import InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.rules import accesscontrol
 from api.rules.httplabels import is_on_ingress
 from api.rules.rollout.templates import is_same_template
@@ -28,7 +29,7 @@ from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.apply.explain import explain_task
 from cli.swarm.deploy.apply.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
 from cli.swarm.deploy.apply.progress import ProgressReader, is_changing_data
-from cli.swarm.deploy.apply.submit import Submitter
+from cli.swarm.deploy.apply.submit import State, Submitter
 from cli.swarm.deploy.apply.watch import Watch, is_rolled_back, job_iteration_of
 from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.plan.changes import Changes
@@ -199,12 +200,15 @@ class Rollout:
     def _is_deployed(self) -> bool:
         """Reads everything back: a service that was ready early may have failed, or been changed, since. Raises
         InvalidArgument if a stored spec is not the planned one."""
-        for name, watch in self._watches.items():
-            call_with_retries(partial(self._observe, name, watch))
-        if not all(watch.finished and watch.progress.phase is Phase.DONE for watch in self._watches.values()):
-            return False
-        for watch in self._watches.values():
-            view = call_with_retries(partial(self._fetch_service, watch.id))
+        watches = self._watches.values()
+        observe = partial(self._observe_all, list(self._watches))
+        view_reads = [partial(self._fetch_service, watch.id) for watch in watches]
+        with self._client.read_ahead([observe, *view_reads]):
+            observe()
+            if not all(watch.finished and watch.progress.phase is Phase.DONE for watch in watches):
+                return False
+            views = [call_with_retries(read) for read in view_reads]
+        for watch, view in zip(watches, views, strict=True):
             # The restart of a service that was already broken may fail, and the managers then undo it.
             is_failed_restart = not watch.is_awaited and watch.sent and is_rolled_back(view)
             if not is_failed_restart:
@@ -215,18 +219,50 @@ class Rollout:
         return [name for name, watch in self._watches.items() if watch.progress.phase in phases]
 
     def _advance(self) -> None:
-        for name, watch in self._watches.items():
-            if not watch.finished:
-                call_with_retries(partial(self._observe, name, watch))
+        self._observe_all([name for name, watch in self._watches.items() if not watch.finished])
+        states: dict[str, State] = {}
+        # Nothing waits for a service that stays as it is, so several of them share their round trips.
+        unobserved: list[str] = []
         for service in list(self._waiting):
+            name = service.spec.name
             if self._services_in_phase(Phase.FAILED, Phase.ROLLING_BACK):
-                return
-            unchanged = [name for name, watch in self._watches.items() if not watch.is_awaited]
+                break
+            unchanged = [other for other, watch in self._watches.items() if not watch.is_awaited]
             ready = {*self._services_in_phase(Phase.READY, Phase.DONE), *unchanged}
-            if set(service.after) <= ready and not self._awaits_writer(service):
-                self._watches[service.spec.name] = watch = self._submitter.submit(service)
-                self._waiting.remove(service)
-                call_with_retries(partial(self._observe, service.spec.name, watch))
+            if not set(service.after) <= ready or self._awaits_writer(service):
+                continue
+            if self._submitter.is_planned(name):
+                self._observe_all(unobserved)
+                states, unobserved = {}, []
+            elif name not in states:
+                following = (other.spec.name for other in self._waiting[self._waiting.index(service) :])
+                states = self._submitter.read_states(list(takewhile(self._is_unplanned, following)))
+            try:
+                self._watches[name] = watch = self._submitter.submit(service, states.pop(name, None))
+            except (InvalidArgument, NotFound):
+                with contextlib.suppress(ShoalError):  # the restoration has to know which services are ready
+                    self._observe_all(unobserved)
+                raise
+            self._waiting.remove(service)
+            unobserved.append(name)
+            if watch.sent or watch.is_awaited:
+                self._observe_all(unobserved)
+                unobserved = []
+            if watch.sent:
+                states = {}
+        self._observe_all(unobserved)
+
+    def _is_unplanned(self, name: str) -> bool:
+        return not self._submitter.is_planned(name)
+
+    def _observe_all(self, names: Sequence[str]) -> None:
+        """In one round trip."""
+        watches = [self._watches[name] for name in names]
+        reads: list[Callable[[], object]] = [partial(self._read_progress, watch) for watch in watches]
+        reads += [partial(self._is_superseded, watch) for watch in watches if watch.is_under_way]
+        with self._client.read_ahead(reads):
+            for name, watch in zip(names, watches, strict=True):
+                call_with_retries(partial(self._observe, name, watch))
 
     def _awaits_writer(self, service: StackService) -> bool:
         writer = self._earlier_writer(service)

@@ -249,13 +249,18 @@ class SiteCheck:
         self, services: Collection[Deployed], http_targets: Mapping[str, Sequence[int]] | None = None
     ) -> dict[str, Address]:
         """A port gets a request if its target is in `http_targets`, or if it has responded to one before."""
-        addresses = {}
-        for service in services:
-            targets = http_targets[service.spec.name] if http_targets is not None else ()
-            with contextlib.suppress(NotFound, NotSupported):  # another command has removed it, or an old manager
-                for address in call_with_retries(partial(self._try_service, service, targets)):
-                    addresses[address.name] = address
-        return addresses
+        tries = {
+            service.id: partial(self._try_service, service, http_targets[service.spec.name] if http_targets else ())
+            for service in services
+        }
+        # The requests for ports depend on each other, so only the services without ports share a round trip.
+        together = [service.id for service in services if not service.spec.on_mesh]
+        found: dict[str, list[Address]] = {}
+        with self._client.read_ahead(tries[key] for key in together):
+            for key in dict.fromkeys([*together, *tries]):
+                with contextlib.suppress(NotFound, NotSupported):  # another command has removed it, or an old manager
+                    found[key] = call_with_retries(tries[key])
+        return {address.name: address for key in tries for address in found.get(key, ())}
 
     def _try_service(self, service: Deployed, http_targets: Sequence[int]) -> list[Address]:
         spec = service.spec
@@ -291,9 +296,11 @@ class SiteCheck:
         if not service.spec.on_mesh:
             return
         # The endpoint has the numbers that the swarm has chosen.
-        view = self._client.get(service_path(service.id), ServiceView)
+        read_view = partial(self._client.get, service_path(service.id), ServiceView)
+        read_closed = partial(self._client.post, f"{service_path(service.id)}/closed-ports", list[int], None)
+        with self._client.read_ahead([read_view, read_closed]):
+            view, closed = read_view(), read_closed()
         ports = decoding.convert(view.endpoint.ports or [], list[PortConfig])
-        closed = self._client.post(f"{service_path(service.id)}/closed-ports", list[int], None)
         tried = publishing.choose_ports_to_try(service.spec.labels, ports)
         declared = {
             port.published_port for port in ports if port.protocol == "tcp" and port.target_port in http_targets

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -18,9 +18,9 @@ from api.rules.rollout.excuses import has_unplaced_replica, needs_restart, take_
 from api.rules.rollout.templates import is_same_template
 from api.types.labels import CANARY, SCHEDULE
 from api.types.progress import Baseline, ProgressRequest
-from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
+from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import ServiceCreated, ServiceView
+from api.types.swarm_views import ServiceCreated, ServiceView, TaskView
 from cli.output import make_printable
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.retry import apply_once, call_with_retries
@@ -29,9 +29,11 @@ from cli.swarm.deploy.apply.readback import changes_by_others, describe_deviatio
 from cli.swarm.deploy.apply.watch import Watch, is_rolled_back, job_iteration_of
 from cli.swarm.deploy.model import IMAGE_ID, StackService
 from cli.swarm.deploy.plan.changes import Changes
-from cli.swarm.deploy.swarm import services_of, to_deployed
+from cli.swarm.deploy.swarm import read_existing, services_of, to_deployed
 
 TRIES: Final = 5
+
+State = tuple[ServiceReport, list[TaskView], ServiceView]
 
 
 class _Update(msgspec.Struct):
@@ -69,12 +71,27 @@ class Submitter:
         self._ignore_majority = ignore_majority
         self._progress = ProgressReader(client)
 
-    def submit(self, service: StackService) -> Watch:
-        """Creates or updates the service if it needs that. Raises InvalidArgument if the managers refuse it."""
+    def is_planned(self, name: str) -> bool:
+        """Whether the plan sends the service. Any other one is sent only if it turns out to need a restart."""
+        return name in self._changes.changed or name not in self._changes.current or self._send_logins
+
+    def read_states(self, names: Sequence[str]) -> dict[str, State]:
+        """Of existing services, at once. They are outdated once anything is sent or awaited."""
+        reads = {name: partial(self._read_state, self._changes.current[name].id) for name in names}
+        return call_with_retries(partial(read_existing, self._client, reads))
+
+    def _read_state(self, identifier: str) -> State:
+        read_tasks, read_view = partial(read_state, self._client, identifier), partial(self._fetch_service, identifier)
+        with self._client.read_ahead([read_tasks, read_view]):
+            return *read_tasks(), read_view()
+
+    def submit(self, service: StackService, state: State | None = None) -> Watch:
+        """Creates or updates the service if it needs that. Raises InvalidArgument if the managers refuse it. `state`:
+        from `read_states`."""
         spec = self._changes.spec(service)
         headers = auth_header(spec.task_template.container_spec.image) if self._send_logins else {}
         if spec.name in self._changes.current:
-            return self._submit_existing(service, spec, headers)
+            return self._submit_existing(service, spec, headers, state)
         identifier = apply_once(
             partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name)
         )
@@ -94,10 +111,11 @@ class Submitter:
             restarts_by_default=service.restarts_by_default,
         )
 
-    def _submit_existing(self, service: StackService, spec: ServiceSpec, headers: dict[str, str]) -> Watch:
+    def _submit_existing(
+        self, service: StackService, spec: ServiceSpec, headers: dict[str, str], state: State | None
+    ) -> Watch:
         current, changed = self._changes.current[spec.name], self._changes.changed
-        report, tasks = call_with_retries(partial(read_state, self._client, current.id))
-        before = call_with_retries(partial(self._fetch_service, current.id))
+        report, tasks, before = state or call_with_retries(partial(self._read_state, current.id))
         baseline = take_baseline(
             report,
             replaces_tasks=spec.name in self._changes.replaced,
@@ -143,7 +161,7 @@ class Submitter:
     ) -> ServiceView:
         """Raises InvalidArgument if the managers have stored something else. Also promotes a version that needs no
         canary."""
-        view = call_with_retries(partial(self._fetch_service, identifier))
+        view = call_with_retries(partial(self._fetch_service, identifier)) if sent or before is None else before
         if service.build and sent:
             _check_build(view)
         # A rollback that changes only labels or the count must not promote a canary that was waiting before it.

@@ -39,6 +39,10 @@ class Watch(msgspec.Struct, kw_only=True):
         return ((config.monitor if config is not None else 0) or MONITOR_NS) / NS
 
     @property
+    def is_under_way(self) -> bool:
+        return self.is_awaited and self.progress.phase in (Phase.WORKING, Phase.UNSCHEDULABLE)
+
+    @property
     def is_new_server(self) -> bool:
         return self.is_new and not is_periodic_or_job(self.planned)
 

@@ -14,15 +14,15 @@ from cli.swarm.common.retry import call_with_retries
 from cli.swarm.deploy.checks.differences import uses_host_network
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.refusals import refusal
-from cli.swarm.deploy.swarm import Deployed, services_of
+from cli.swarm.deploy.swarm import Deployed
 
 NODES_MAX = 3
 ALLOW = "--allow-used-ports"
 
 
-def check(client: Client, stack: Stack, *, is_allowed: bool) -> list[str]:
+def check(client: Client, stack: Stack, current: Mapping[str, Deployed], *, is_allowed: bool) -> list[str]:
     """Raises InvalidArgument for such a port, unless it `is_allowed`. Returns the warnings in that case."""
-    used = find_refusals(client, stack, services_of(client, stack.name))
+    used = find_refusals(client, stack, current)
     if used and not is_allowed:
         advice = (
             "A published port opens on every node. Publish another port, or one with mode: host. To take the "

@@ -25,9 +25,9 @@ from api.types.swarm_views import NodeView, ServiceView, SpecView
 from cli.swarm.common.retry import apply_once, call_with_retries
 from cli.swarm.deploy.apply.progress import ProgressReader, is_stuck
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
-from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
+from cli.swarm.deploy.model import File, Stack, StackService
 from cli.swarm.deploy.plan import plantext
-from cli.swarm.deploy.swarm import Deployed, replicas_of
+from cli.swarm.deploy.swarm import Deployed, list_versions, read_existing, replicas_of
 
 UPDATE_TRIES: Final = 5
 ALLOW_UNKNOWN_LABELS: Final = "--allow-unknown-labels"
@@ -47,9 +47,10 @@ class Changes:
         """`removed`: the services to remove before the rollout; `removed_last`: after it."""
         self._client, self.stack, self.current = client, stack, current
         self.notes: list[str] = []
-        self.networks = self._missing_networks()
         self._ids: dict[tuple[str, str], str] = {}
-        self.files = self._missing_files()
+        with client.read_ahead([self._missing_networks, *(partial(self._file_id, file) for file in stack.files)]):
+            self.networks = self._missing_networks()
+            self.files = self._missing_files()
         self._removed, self.removed_last = removed, removed_last
         self.removed_names = [*removed, *removed_last]
         self.priorities: dict[str, dict[str, str]] = {}
@@ -199,12 +200,14 @@ class Changes:
     def _find_failed_jobs(self) -> set[str]:
         """Returns the unchanged jobs that the rollout runs again."""
         jobs = {service.spec.name for service in self.stack.services if service.spec.mode.is_job}
-        reader, failed = ProgressReader(self._client), set()
-        for name in sorted((jobs & self.current.keys()) - self.changed):
-            with contextlib.suppress(NotFound):  # the rollout reports a job that has been removed
-                if is_stuck(reader, self._client.get(f"/services/{self.current[name].id}", ServiceView)):
-                    failed.add(name)
-        return failed
+        reads = {
+            name: partial(self._client.get, f"/services/{self.current[name].id}", ServiceView)
+            for name in sorted((jobs & self.current.keys()) - self.changed)
+        }
+        # The rollout reports a job that has been removed.
+        views, reader = read_existing(self._client, reads), ProgressReader(self._client)
+        stuck = read_existing(self._client, {name: partial(is_stuck, reader, view) for name, view in views.items()})
+        return {name for name in stuck if stuck[name]}
 
     def _format_details(self, result: PlannedResult, *, show_values: bool) -> list[str]:
         """The lines about a created or updated service, apart from its differences."""
@@ -339,8 +342,8 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
     needed = {file for spec in kept for file in files_of(spec)}
     old = [
         (kind, stored.id, stored.spec["Name"])
-        for kind in ("secret", "config")
-        for stored in client.get(f"/{kind}s", list[SpecView], filters={"label": [f"{STACK}={stack}", SOURCE]})
+        for kind, views in list_versions(client, stack).items()
+        for stored in views
         if (kind, stored.spec["Name"]) not in needed
     ]
     services = client.request("GET", "/services") if old else b""

@@ -7,13 +7,12 @@ import hashlib
 import json
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from api.client.client import Client
 from api.errors import NotFound, ShoalError
 from api.rules.specparts import image_and_build, with_container
 from api.types.base import Api
@@ -21,8 +20,9 @@ from api.types.container import ContainerBrief, MountPoint
 from api.types.labels import ANONYMOUS_LABEL, VOLUMES
 from api.types.mountsharing import holds_data, is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
+from api.types.swarm_views import TaskView
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.model import STACK, StackService, mounts_of, service_name
+from cli.swarm.deploy.model import STACK, Stack, StackService, mounts_of, service_name
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.deploy.translate import images
 from cli.swarm.deploy.translate.lookups import ImageLookups
@@ -44,7 +44,6 @@ def name_volumes(
 ) -> Iterator[str]:
     """Changes the service's spec, whose image must be pinned. Yields notes for the user. `last`: its newest spec in
     the stack's history."""
-    client = lookups.client
     spec = service.spec
     if spec.mode.is_job:
         return
@@ -55,7 +54,7 @@ def name_volumes(
         if before
         else {}
     )
-    in_use = _find_volumes_in_use(client, current) if current is not None else {}
+    in_use = _find_volumes_in_use(lookups, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     if current is None or _may_differ(current.spec, spec):
@@ -111,31 +110,51 @@ def _warn_about_compose_volumes(lookups: ImageLookups, spec: ServiceSpec, paths:
                     )
 
 
-def _find_volumes_in_use(client: Client, current: Deployed) -> dict[str, str] | None:
-    """The anonymous volumes of the newest task that has run, by path. None if its node does not respond."""
+def prefetch_volumes_in_use(lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed]) -> None:
+    """What `name_volumes` needs, in two round trips for all services."""
+    client = lookups.client
+    specs = (service.spec for service in stack.services)
+    services = [current[spec.name] for spec in specs if spec.name in current and not spec.mode.is_job]
+    for reads in (
+        [partial(_find_newest_task, lookups, service) for service in services],
+        [partial(_find_volumes_in_use, lookups, service) for service in services],
+    ):
+        with client.read_ahead(reads):
+            for read in reads:
+                read()
+
+
+def _find_newest_task(lookups: ImageLookups, current: Deployed) -> TaskView | None:
+    """Of those that have run."""
     tasks = [
         task
-        for task in tasks_of(client, current.id)
+        for task in lookups.ask_once("tasks", current.id, partial(tasks_of, lookups.client, current.id))
         if task.status.container_status and task.status.container_status.container_id
     ]
     running = [task for task in tasks if task.status.state == "running"]
     ended = [task for task in tasks if task.status.state in ("shutdown", "failed", "complete")]
-    for task in (running or ended)[-1:]:
-        try:
-            mounts = client.get(f"/containers/task/{task.id}/json", ContainerBrief).mounts
-        except NotFound:
-            return {}
-        except ShoalError:
-            return None
-        named = {
-            _normalize_path(entry["Target"])
-            for entry in task.spec["ContainerSpec"].get("Mounts", ())
-            if entry.get("Source")
-        }
-        volumes = {_normalize_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
-        # A placeholder in a target hides that the spec names its volume.
-        return {path: name for path, name in volumes.items() if path not in named and _GENERATED_NAME.fullmatch(name)}
-    return {}
+    return next(reversed(running or ended), None)
+
+
+def _find_volumes_in_use(lookups: ImageLookups, current: Deployed) -> dict[str, str] | None:
+    """The anonymous volumes of the newest task that has run, by path. None if its node does not respond."""
+    if (task := _find_newest_task(lookups, current)) is None:
+        return {}
+    inspect = partial(lookups.client.get, f"/containers/task/{task.id}/json", ContainerBrief)
+    try:
+        mounts = lookups.ask_once("container", task.id, inspect).mounts
+    except NotFound:
+        return {}
+    except ShoalError:
+        return None
+    named = {
+        _normalize_path(entry["Target"])
+        for entry in task.spec["ContainerSpec"].get("Mounts", ())
+        if entry.get("Source")
+    }
+    volumes = {_normalize_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
+    # A placeholder in a target hides that the spec names its volume.
+    return {path: name for path, name in volumes.items() if path not in named and _GENERATED_NAME.fullmatch(name)}
 
 
 def _normalize_path(target: str) -> str:

@@ -33,6 +33,8 @@ def prefetch_digests(
 ) -> ImageLookups:
     """Ask the registries about all images at once. The answers are those that pinning the services will need."""
     lookups = ImageLookups(client)
+    names = (service.spec.labels[IMAGE] for service in stack.services)
+    lookups.prefetch_local_images(builds.get(with_default_tag(name), name) for name in names)
     by_image: dict[str, StackService] = {}
     for service in stack.services:
         name = service.spec.labels[IMAGE]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TypeVar, cast
 from urllib.parse import quote
 
@@ -42,6 +43,13 @@ class ImageLookups:
     def find_local_image(self, name: str) -> ImageBrief | None:
         """The manager's image."""
         return self.ask_once("local", name, lambda: local_image(self.client, name))
+
+    def prefetch_local_images(self, names: Iterable[str]) -> None:
+        """In one round trip."""
+        reads = [partial(self.find_local_image, name) for name in dict.fromkeys(names)]
+        with self.client.read_ahead(reads), suppress(ShoalError):  # whoever needs that image gets the error
+            for read in reads:
+                read()
 
     def resolve_digest(self, name: str) -> str:
         """What a name stands for in its registry. Raises ShoalError."""

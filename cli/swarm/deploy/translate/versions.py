@@ -15,11 +15,14 @@ from cli.swarm.deploy.model import SOURCE, Versioning
 
 def versioning_of(client: Client, info: SystemInfo, stack: str) -> Versioning:
     assert info.swarm.cluster is not None
-    response = call_with_retries(partial(client.post, "/swarm/version-key", VersionKey, stack=stack))
-    unkeyed = set()
-    for kind in ("secret", "config"):
-        stored = call_with_retries(partial(client.get, f"/{kind}s", list[SpecView], filters={"label": [SOURCE]}))
-        unkeyed |= {(kind, name) for name in unkeyed_names(stored)}
+    read_key = partial(client.post, "/swarm/version-key", VersionKey, stack=stack)
+    lists = {
+        kind: partial(client.get, f"/{kind}s", list[SpecView], filters={"label": [SOURCE]})
+        for kind in ("secret", "config")
+    }
+    with client.read_ahead([read_key, *lists.values()]):
+        response = call_with_retries(read_key)
+        unkeyed = {(kind, name) for kind, read in lists.items() for name in unkeyed_names(call_with_retries(read))}
     return Versioning(
         key=response.key, names=response.names, unkeyed=frozenset(unkeyed), salt=info.swarm.cluster.id.encode()
     )

@@ -11,12 +11,12 @@ from api.types import lenient
 from api.types.secret import DependencySpec
 from api.types.stacks import RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import SpecView
 from api.types.system import SystemInfo
 from api.types.values import Value
 from cli.swarm.common.retry import call_with_retries
-from cli.swarm.deploy.model import SOURCE, STACK, File
+from cli.swarm.deploy.model import File
 from cli.swarm.deploy.plan.revert import is_migration
+from cli.swarm.deploy.swarm import list_versions
 from cli.swarm.deploy.translate.versions import versioning_of
 from cli.swarm.deploy.values import requests, returns
 from cli.swarm.deploy.values.patch import Patch, Versions, find_password_files
@@ -25,12 +25,14 @@ from cli.swarm.deploy.values.stored import Stored, describe_key
 
 def fetch_versions(client: Client, info: SystemInfo, stack: str) -> Versions:
     specs, ids = {}, {}
-    for kind in ("secret", "config"):
-        filters = {"label": [f"{STACK}={stack}", SOURCE]}
-        for view in call_with_retries(partial(client.get, f"/{kind}s", list[SpecView], filters=filters)):
-            spec = lenient.decode(json.dumps(view.spec).encode(), DependencySpec)
-            specs[kind, spec.name], ids[kind, spec.name] = spec, view.id
-    return Versions(stack=stack, versioning=versioning_of(client, info, stack), specs=specs, ids=ids)
+    read_versions = partial(list_versions, client, stack)
+    read_versioning = partial(versioning_of, client, info, stack)
+    with client.read_ahead([read_versions, read_versioning]):
+        for kind, views in call_with_retries(read_versions).items():
+            for view in views:
+                spec = lenient.decode(json.dumps(view.spec).encode(), DependencySpec)
+                specs[kind, spec.name], ids[kind, spec.name] = spec, view.id
+        return Versions(stack=stack, versioning=read_versioning(), specs=specs, ids=ids)
 
 
 class ValuesOfRollback:

@@ -73,8 +73,6 @@ class Manager:
         self._listeners = [Listener(protocol=protocol, address=address, port=22) for protocol, address in listeners]
 
     def get(self, path, kind, **query):
-        if path == "/services":
-            return []
         return [NodeListeners(node="m1"), NodeListeners(node="w1", listeners=self._listeners)]
 
 
@@ -100,10 +98,10 @@ def test_a_flag_allows_a_used_port():
     manager = Manager(("tcp", "0.0.0.0"))
     stack, _ = stack_of({"a": {"ports": [{"target": 22, "published": "22"}]}})
     with pytest.raises(InvalidArgument, match="pass --allow-used-ports"):
-        usedports.check(manager, stack, is_allowed=False)
-    (warning,) = usedports.check(manager, stack, is_allowed=True)
+        usedports.check(manager, stack, {}, is_allowed=False)
+    (warning,) = usedports.check(manager, stack, {}, is_allowed=True)
     assert warning.startswith("s_a: a program listens on port 22/tcp on w1")
-    assert usedports.check(Manager(), stack, is_allowed=False) == []
+    assert usedports.check(Manager(), stack, {}, is_allowed=False) == []
 
 
 def test_a_port_that_is_published_already_or_taken_on_purpose_passes():
