@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_network
 from typing import NamedTuple
@@ -69,19 +69,32 @@ def _is_within(allowed: tuple[str, ...], limit: tuple[str, ...]) -> bool:
 
 
 def with_protection(
-    earlier: ServiceSpec, present: ServiceSpec, keeps: Callable[[Loss], bool] = lambda loss: True
+    earlier: ServiceSpec,
+    present: ServiceSpec,
+    keeps: Callable[[Loss], bool] = lambda loss: True,
+    served: Collection[str] = (),
 ) -> ServiceSpec:
     """`earlier` with the present protection of each path that it serves, as far as labels can express that.
-    `describe_rollback_losses` reports the rest. `keeps`: which losses to prevent."""
+    `describe_rollback_losses` reports the rest. `keeps`: which losses to prevent. `served`: the host names that other
+    services have now."""
     labels = _repair_losses(earlier.labels, present.labels, keeps)
     # A host name that returns leads to the same pages, so it must not be a way around their protection.
-    main = httplabels.parse_main_route(earlier.labels)
-    if main is not None and (returning := sorted(set(main.hosts) - httplabels.hosts_of(present))):
+    if returning := sorted(_find_other_names(earlier, present) - set(served)):
         labels = _repair_losses(labels, on_other_hosts(present.labels, returning), keeps)
     if labels != earlier.labels and _serve_alike(labels, present.labels):
         # Other labels for the same routes would make a change out of nothing.
         labels = httplabels.with_routes_of(labels, present.labels)
     return replace(earlier, labels=labels)
+
+
+def _find_other_names(earlier: ServiceSpec, present: ServiceSpec) -> set[str]:
+    """The host names that `earlier` has for the site of the present main route, and that `present` lacks."""
+    then, now = httplabels.parse_main_route(earlier.labels), httplabels.parse_main_route(present.labels)
+    if then is None or now is None:
+        return set()
+    if now.hosts[0] in httplabels.hosts_of(earlier) - set(then.hosts):  # it was another site of the same service
+        return set()
+    return set(then.hosts) - httplabels.hosts_of(present)
 
 
 def on_other_hosts(labels: Mapping[str, str], hosts: Sequence[str]) -> dict[str, str]:
@@ -132,16 +145,17 @@ def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Lo
     is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
     # A further route would strip its own path, so a route that strips is protected as a whole.
     if is_part and not route.policy.strip_prefix:
-        name = loss.present.name or "protected"
-        while any(label.startswith(httplabels.prefix_of(name)) for label in labels):
-            name += "-2"
-        if route.name:
-            own = {label.removeprefix(prefix): value for label, value in labels.items() if label.startswith(prefix)}
-            repaired |= {httplabels.prefix_of(name) + option: value for option, value in own.items()}
-        prefix = httplabels.prefix_of(name)
+        prefix = _copy_route(repaired, route, loss.present.name)
         repaired[f"{prefix}path"] = loss.path.rstrip("/")
         if tuple(hosts) != route.hosts:
             repaired[f"{prefix}host"] = ",".join(hosts)
+    elif others := [host for host in route.hosts if host not in hosts]:
+        # The route's other host names may be public, so the protected ones get a route of their own.
+        for further in httplabels.routes(labels):  # these would inherit the shorter list
+            repaired.setdefault(f"{httplabels.prefix_of(further.name)}host", ",".join(further.hosts))
+        repaired[f"{prefix}host"] = ",".join(others)
+        prefix = _copy_route(repaired, route, loss.present.name)
+        repaired[f"{prefix}host"] = ",".join(hosts)
     options = [loss.option]
     if loss.option == FORWARD_AUTH:
         options.append(f"{FORWARD_AUTH}-headers")
@@ -151,6 +165,18 @@ def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Lo
         if value:
             repaired[prefix + option] = value
     return repaired
+
+
+def _copy_route(labels: dict[str, str], route: HttpLabels, preferred_name: str) -> str:
+    """Adds a further route with the same options, and returns the prefix of its labels."""
+    name = preferred_name or "protected"
+    while any(label.startswith(httplabels.prefix_of(name)) for label in labels):
+        name += "-2"
+    if route.name:
+        prefix = httplabels.prefix_of(route.name)
+        own = {label.removeprefix(prefix): value for label, value in labels.items() if label.startswith(prefix)}
+        labels |= {httplabels.prefix_of(name) + option: value for option, value in own.items()}
+    return httplabels.prefix_of(name)
 
 
 def with_versions(spec: ServiceSpec, names: Sequence[str], sources: Mapping[str, str]) -> ServiceSpec:

@@ -352,10 +352,15 @@ class Project:
         text: str,
         descriptors: Sequence[int] = (),
     ) -> subprocess.CompletedProcess[str]:
+        environment = {**self._environment, **(variables or {})}
+        # With a context, docker passes over these. With a host, it would look for their certificates.
+        if environment.get("DOCKER_CONTEXT"):
+            environment.pop("DOCKER_TLS_VERIFY", None)
+            environment.pop("DOCKER_TLS", None)
         return subprocess.run(
             [command[0], _WITHOUT_DAEMON, *command[1:]],
             pass_fds=descriptors,
-            env={**self._environment, **(variables or {})},
+            env=environment,
             cwd=directory,
             input=text,
             capture_output=True,

@@ -19,11 +19,14 @@ _Shares = Callable[[ServiceSpec, ServiceSpec], bool]
 def with_present_safeguards(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[ServiceSpec]:
     """The earlier specs of all services, with the protections and backup schedules that were added since."""
     earlier = {spec.name: spec for spec in specs}
+    served = {host for spec in present.values() for host in httplabels.hosts_of(spec)}
     kept = []
     for spec in specs:
         changed = spec
         for holder in _find_holders(spec, earlier, present, shares_route):
-            changed = accesscontrol.with_protection(changed, holder, lambda loss: _can_stay(loss, earlier, present))
+            changed = accesscontrol.with_protection(
+                changed, holder, lambda loss: _can_stay(loss, earlier, present), served
+            )
         for holder in _find_holders(spec, earlier, present, shares_data):
             changed = backuplabels.with_schedule(changed, holder)
         kept.append(changed)
@@ -73,8 +76,7 @@ def list_lost_protections(specs: Sequence[ServiceSpec], present: Mapping[str, Se
 def list_kept(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[str]:
     """A clause for each safeguard that these earlier specs would remove or replace, and that a rollback keeps."""
     kept_specs = with_present_safeguards(specs, present)
-    lost_anyway = list_lost_protections(kept_specs, present)
-    clauses = [clause for clause in list_lost_protections(specs, present) if clause not in lost_anyway]
+    clauses = list_lost_protections(specs, {spec.name: spec for spec in kept_specs})
     for spec, kept in zip(specs, kept_specs, strict=True):
         if _select_backup_labels(spec) != _select_backup_labels(kept):
             what = "the present backup settings" if BACKUP in spec.labels else "the backup schedule"
@@ -94,6 +96,9 @@ def without_taken_hosts(
     changed, notes = [], []
     for spec in specs:
         changed.append(rollbacks.without_hosts(spec, taken, by_name.get(spec.name)))
-        for host in sorted(httplabels.hosts_of(spec) & set(taken)):
-            notes.append(f"{spec.name}: does not get {host} back, because a service outside this stack has it now")
+        if lost := sorted(httplabels.hosts_of(spec) - httplabels.hosts_of(changed[-1])):
+            cause = ", ".join(sorted(httplabels.hosts_of(spec) & set(taken)))
+            notes.append(
+                f"{spec.name}: does not get {', '.join(lost)} back, because a service outside this stack has {cause}"
+            )
     return changed, notes

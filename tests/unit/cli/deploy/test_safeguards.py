@@ -118,6 +118,38 @@ def test_a_host_name_that_returns_is_no_way_around_a_protection(hosts):
     assert [httplabels.match(routes, *address).policy.users_secret for address in addresses] == ["", "users", ""]
 
 
+OFFICE = {"allow": "10.0.0.0/8"}
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        web(**{"route.admin.host": "admin.test", "route.api.path": "/api", "route.api.port": "81"}),
+        web(host="a.test,admin.test", **{"route.api.path": "/api", "route.api.port": "81"}),
+    ],
+)
+@pytest.mark.parametrize(
+    "present",
+    [
+        [web(), web("admin", host="admin.test", **OFFICE)],
+        [web("front"), web(host="admin.test", **OFFICE)],
+        [web(**{"route.admin.host": "admin.test", "route.admin.allow": "10.0.0.0/8"})],
+    ],
+)
+def test_a_public_host_name_gets_no_protection_from_another(earlier, present):
+    routes = httplabels.routes(roll_back([earlier], present)[0].labels)
+    for path in ("/", "/api/"):
+        found = [httplabels.match(routes, host, path) for host in ("a.test", "admin.test")]
+        assert [route.policy.allow for route in found] == [(), ("10.0.0.0/8",)]
+        before = [httplabels.match(httplabels.routes(earlier.labels), host, path) for host in ("a.test", "admin.test")]
+        assert [route.backend for route in found] == [route.backend for route in before]
+
+
+def test_a_protection_that_follows_a_renamed_site_is_named():
+    kept = safeguards.list_kept([web()], {"web": web(host="staging.test", **OFFICE)})
+    assert kept == ["the allow protection of a.test"]
+
+
 def test_a_login_returns_to_its_earlier_path_only_with_its_service():
     old, new = (
         ServiceSpec(name="login", task_template=TaskSpec(container_spec=ContainerSpec(image=image))) for image in "ab"
