@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from api.rules.volumenames import old_copy_name
-from api.types.objects import Node
+from api.types.objects import Node, NodeState
 from api.types.volumesets import TransferKind, VolumeSet
 from manager.data.membership import services_of
 from manager.data.volumesets import arguments_for
@@ -13,7 +13,6 @@ from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import volume_names
 from manager.replication import membersets
 from manager.store.view import View
-from manager.volumes.targets import is_ready
 
 
 def describe_adoption(view: View, volume_set: VolumeSet, node_id: str, copies: Mapping[str, str]) -> str:
@@ -68,5 +67,5 @@ def _describe_return_to_source(view: View, volume_set: VolumeSet) -> str:
             f"To return to the replaced data, run shoal volume adopt for a service that mounts it. Node {node} keeps "
             f"it as {', '.join(copies.values())}"
         )
-    condition = "" if is_ready(source) else f" once {node} is back"
+    condition = "" if source.status.state is NodeState.READY else f" once {node} is back"
     return f"To return to the replaced data{condition}, without the writes since: {commands}"

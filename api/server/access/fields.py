@@ -186,7 +186,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "overview.PortSummary": Fields("published target protocol mode"),
     "overview.ServiceSummary": Fields(
         "ID Name Image Stack Mode Replicas UpdateState UpdateDone UpdateOf NanoCPUs MemoryBytes Ports Urls CanaryTasks "
-        "Scheduled RunState RunCompleted",
+        "Scheduled RunState RunCompleted Priorities",
         UpdateMessage=own_text,
     ),
     "overview.TaskSummary": Fields("id service_id node_id slot state desired since", reason=mask_error),
