@@ -277,10 +277,11 @@ class Planner:
         revert = Revert(self._name, guarded, present, new_files)
         self.notes += revert.notes
         changes = self._plan_revert(revert, current, is_restore=is_restore)
+        kept = safeguards.list_kept(specs, present.specs)
         if is_restore:
+            output.warn(f"the rollback keeps {', '.join(kept)}" if kept else "")
             return changes
         lost = safeguards.list_lost_protections(guarded, present.specs)
-        kept = safeguards.list_kept(specs, present.specs)
         if kept and changes.lines:
             again = f"{output.program} rollback {self._name} {self.rollback_to}"
             output.warn(f"the rollback keeps {', '.join(kept)}. To undo that too, run {again} afterwards")

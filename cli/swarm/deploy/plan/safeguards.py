@@ -49,15 +49,16 @@ def _find_holders(
 
 
 def _can_stay(loss: Loss, earlier: Mapping[str, ServiceSpec], present: Mapping[str, ServiceSpec]) -> bool:
-    """A `forward-auth` depends on its login service. Without that service, it would refuse every visitor. If that
-    service returns to an earlier version, the path and the headers that the route had then are the ones that fit."""
+    """A `forward-auth` depends on its login service. Without that service and its route, it would refuse every
+    visitor. If that service returns to an earlier version, the path and the headers that the route had then are the
+    ones that fit."""
     login = loss.present.policy.forward_auth
     if loss.option != FORWARD_AUTH or login is None:
         return True
     name = next((name for name in present if name.lower() == login.service), None)
     if name is None:  # it belongs to another stack
         return True
-    if name not in earlier:
+    if name not in earlier or not httplabels.routes(earlier[name].labels):
         return False
     return loss.other.policy.forward_auth is None or has_same_tasks(earlier[name], present[name])
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from api.rules import httplabels, rollbacks
 from api.types.swarm import ContainerSpec, Mount, ServiceSpec, TaskSpec
@@ -28,10 +29,12 @@ def roll_back(earlier, present):
 
 
 def test_a_login_stays_unless_its_own_service_goes():
-    login, other = ServiceSpec(name="login"), ServiceSpec(name="other")
+    login, other = web("login", host="login.test"), ServiceSpec(name="other")
     assert roll_back([web(), login], [web(**LOGIN), login, other]) == [web(**LOGIN), login]
     present = [web(**LOGIN), login]
     assert roll_back([web()], present) == [web()]
+    without_route = [web(), ServiceSpec(name="login")]
+    assert roll_back(without_route, present) == without_route
     lost = safeguards.list_lost_protections([web()], {spec.name: spec for spec in present})
     assert lost == ["the forward-auth protection of a.test"]
 
@@ -151,9 +154,8 @@ def test_a_protection_that_follows_a_renamed_site_is_named():
 
 
 def test_a_login_returns_to_its_earlier_path_only_with_its_service():
-    old, new = (
-        ServiceSpec(name="login", task_template=TaskSpec(container_spec=ContainerSpec(image=image))) for image in "ab"
-    )
+    login = web("login", host="login.test")
+    old, new = (replace(login, task_template=TaskSpec(container_spec=ContainerSpec(image=image))) for image in "ab")
     present = web(**{"forward-auth": "service:login/v2"})
     assert roll_back([web(**LOGIN), old], [present, new]) == [web(**LOGIN), old]
     assert roll_back([web(**LOGIN), new], [present, new]) == [present, new]
