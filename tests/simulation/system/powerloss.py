@@ -100,6 +100,8 @@ async def restore(user):
     database = replace(DATABASE, moves=False, backed_up=True)
     host, rows = await _deploy(user, database)
     await user.back_up(database)
+    while not user.world.repository.snapshots:  # the command is refused while a scheduled backup is under way
+        await asyncio.sleep(1)
     earlier = set(host.volume_names())
     command = await user.world.shoal("volume", "restore", database.full_name)
     assert command.status == 0, command.output
