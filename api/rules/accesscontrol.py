@@ -143,14 +143,16 @@ def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Lo
     prefix = httplabels.prefix_of(route.name)
     hosts = [host for host in route.hosts if host in loss.present.hosts] or [loss.host]
     is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
+    others = [host for host in route.hosts if host not in hosts]
     # A further route would strip its own path, so a route that strips is protected as a whole.
     if is_part and not route.policy.strip_prefix:
         prefix = _copy_route(repaired, route, loss.present.name)
         repaired[f"{prefix}path"] = loss.path.rstrip("/")
         if tuple(hosts) != route.hosts:
             repaired[f"{prefix}host"] = ",".join(hosts)
-    elif others := [host for host in route.hosts if host not in hosts]:
-        # The route's other host names may be public, so the protected ones get a route of their own.
+    elif others and len(httplabels.routes(labels)) < httplabels.ROUTES_MAX:
+        # The route's other host names may be public, so the protected ones get a route of their own. Without room for
+        # one, the whole route is protected: an outage is noticed, and an open page is not.
         for further in httplabels.routes(labels):  # these would inherit the shorter list
             repaired.setdefault(f"{httplabels.prefix_of(further.name)}host", ",".join(further.hosts))
         repaired[f"{prefix}host"] = ",".join(others)

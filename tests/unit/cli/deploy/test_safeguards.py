@@ -148,6 +148,13 @@ def test_a_public_host_name_gets_no_protection_from_another(earlier, present):
         assert [route.backend for route in found] == [route.backend for route in before]
 
 
+def test_a_route_that_cannot_be_split_is_protected_as_a_whole():
+    further = {f"route.r{number}.host": f"r{number}.test" for number in range(1, httplabels.ROUTES_MAX)}
+    present = web(**{"route.admin.host": "admin.test", "route.admin.allow": "10.0.0.0/8"})
+    (spec,) = roll_back([web(host="a.test,admin.test", **further)], [present])
+    assert httplabels.match(httplabels.routes(spec.labels), "admin.test", "/").policy.allow == ("10.0.0.0/8",)
+
+
 def test_a_protection_that_follows_a_renamed_site_is_named():
     kept = safeguards.list_kept([web()], {"web": web(host="staging.test", **OFFICE)})
     assert kept == ["the allow protection of a.test"]
