@@ -145,7 +145,7 @@ def _describe_replacement(volumes: str) -> str:
 def describe_passed_over(newer: Sequence[SnapshotView]) -> str:
     """Another warning names the snapshots of failed backups."""
     names = [f"{snapshot.id} of {format_time(snapshot.time)}" for snapshot in newer if not snapshot.failed]
-    return f"passed over newer snapshots, which --snapshot restores: {', '.join(names)}" if names else ""
+    return f"skipped newer snapshots, which --snapshot restores: {', '.join(names)}" if names else ""
 
 
 def any_data_is_kept() -> str:
