@@ -81,7 +81,8 @@ class Monitor:
         for name, last_s in succeeded.items():
             # The first scheduled time comes up to a period after the deployment.
             if world.now_s - max(last_s or 0, self._expected_since[name] + PERIOD_S) > 2 * PERIOD_S + RUN_S:
-                down[name] = re.escape(name.rpartition(" ")[2])
+                # The whole name: a message about the volume shop_dbdata is not one about the service shop_db.
+                down[name] = rf"\b{re.escape(name.rpartition(' ')[2])}\b"
         return down
 
     def _failing_routes(self):
