@@ -139,34 +139,65 @@ def _settings_by_address(labels: Mapping[str, str]) -> dict[tuple[str, str], Htt
 
 
 def _repair_loss(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
-    route, repaired = loss.other, dict(labels)
-    prefix = httplabels.prefix_of(route.name)
-    hosts = [host for host in route.hosts if host in loss.present.hosts] or [loss.host]
-    is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
-    others = [host for host in route.hosts if host not in hosts]
-    # A further route would strip its own path, so a route that strips is protected as a whole.
-    if is_part and not route.policy.strip_prefix:
-        prefix = _copy_route(repaired, route, loss.present.name)
-        repaired[f"{prefix}path"] = loss.path.rstrip("/")
-        if tuple(hosts) != route.hosts:
-            repaired[f"{prefix}host"] = ",".join(hosts)
-    elif others and len(httplabels.routes(labels)) < httplabels.ROUTES_MAX:
-        # The route's other host names may be public, so the protected ones get a route of their own. Without room for
-        # one, the whole route is protected: an outage is noticed, and an open page is not.
-        for further in httplabels.routes(labels):  # these would inherit the shorter list
-            repaired.setdefault(f"{httplabels.prefix_of(further.name)}host", ",".join(further.hosts))
-        repaired[f"{prefix}host"] = ",".join(others)
-        prefix = _copy_route(repaired, route, loss.present.name)
-        repaired[f"{prefix}host"] = ",".join(hosts)
+    repaired = dict(labels)
+    prefix = _separate_address(repaired, present, loss)
+    if not httplabels.routes(repaired):
+        # As at the limit of routes. The whole route is then protected: an outage is noticed, and an open page is not.
+        repaired, prefix = dict(labels), httplabels.prefix_of(loss.other.name)
+    if prefix == httplabels.PREFIX:
+        _stop_inheritance(repaired, present, loss)
     options = [loss.option]
     if loss.option == FORWARD_AUTH:
         options.append(f"{FORWARD_AUTH}-headers")
     for option in options:
-        inherited = present.get(httplabels.PREFIX + option)
-        value = present.get(httplabels.prefix_of(loss.present.name) + option, inherited)
-        if value:
+        if value := _read_option(present, loss.present, option):
             repaired[prefix + option] = value
     return repaired
+
+
+def _separate_address(labels: dict[str, str], present: Mapping[str, str], loss: Loss) -> str:
+    """Gives the address a route of its own, if its route also serves others, which may be public. Returns the prefix of
+    the labels that are to protect it."""
+    route, routes, present_routes = loss.other, httplabels.routes(labels), httplabels.routes(present)
+    prefix = httplabels.prefix_of(route.name)
+    hosts = [
+        host
+        for host in route.hosts
+        if httplabels.match(routes, host, loss.path) == route
+        and httplabels.match(present_routes, host, loss.path) == loss.present
+    ]
+    if loss.host not in hosts:  # a wildcard serves it
+        hosts = [loss.host]
+    is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
+    # A further route would strip its own path, so a route that strips is protected as a whole.
+    if is_part and not route.policy.strip_prefix:
+        prefix = _copy_route(labels, route, loss.present.name)
+        labels[f"{prefix}path"] = loss.path.rstrip("/")
+        if tuple(hosts) != route.hosts:
+            labels[f"{prefix}host"] = ",".join(hosts)
+    elif others := [host for host in route.hosts if host not in hosts]:
+        for further in routes:  # these would inherit the shorter list
+            labels.setdefault(f"{httplabels.prefix_of(further.name)}host", ",".join(further.hosts))
+        labels[f"{prefix}host"] = ",".join(others)
+        prefix = _copy_route(labels, route, loss.present.name)
+        labels[f"{prefix}host"] = ",".join(hosts)
+    return prefix
+
+
+def _stop_inheritance(labels: dict[str, str], present: Mapping[str, str], loss: Loss) -> None:
+    """Further routes inherit what the main route gets. One that is served without this protection now keeps its own
+    value. One that returns inherits it, because it may lead to the same pages."""
+    present_routes, value = httplabels.routes(present), _read_option(present, loss.present, loss.option)
+    for route in httplabels.routes(labels)[1:]:
+        serving = [httplabels.match(present_routes, host, path) for host in route.hosts for path in route.paths]
+        if any(_read_option(present, other, loss.option) != value for other in serving if other is not None):
+            own = _read_option(labels, route, loss.option) or httplabels.OFF
+            labels[httplabels.prefix_of(route.name) + loss.option] = own
+
+
+def _read_option(labels: Mapping[str, str], route: HttpLabels, option: str) -> str:
+    inherited = labels.get(httplabels.PREFIX + option, "")
+    return labels.get(httplabels.prefix_of(route.name) + option, inherited)
 
 
 def _copy_route(labels: dict[str, str], route: HttpLabels, preferred_name: str) -> str:

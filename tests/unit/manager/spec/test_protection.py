@@ -324,9 +324,10 @@ async def test_routes_that_fit_into_no_message_are_not_sent(monkeypatch) -> None
         entries_of(store.view(), "site")
 
 
-def test_a_rollback_does_not_start_over_for_a_protection_that_no_label_can_keep(monkeypatch) -> None:
+def test_at_the_limit_of_routes_a_rollback_protects_the_whole_route_in_one_step(monkeypatch) -> None:
     earlier = release("1", {f"route.r{number}.path": f"/r{number}" for number in range(httplabels.ROUTES_MAX - 1)})
     present = release("2", {"path": "/a,/b,/c", "allow": "10.0.0.0/24"})
     monkeypatch.setattr(accesscontrol, "find_losses", Mock(wraps=accesscontrol.find_losses))
-    assert accesscontrol.with_protection(earlier, present) == earlier
-    assert accesscontrol.find_losses.call_count == 1
+    kept = accesscontrol.with_protection(earlier, present)
+    assert kept.labels == earlier.labels | {"shoal.http.allow": "10.0.0.0/24"}
+    assert accesscontrol.find_losses.call_count == 2
