@@ -24,6 +24,7 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
+from manager.controlapi.featurelevel import check_level
 from manager.data import homes, locationrecords, membership, records
 from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
@@ -180,6 +181,10 @@ class VolumeController:
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
+            service = batch.view.service_named(operation.request.service)
+            if service is not None:
+                # A manager of release 0.7.0 forwards such a request without this check, and without a warning.
+                check_level(batch.view, replicated.level_needed_for(batch.view, service, operation.request), "")
             if (fallback := replicated.plan_fallback(batch.view, operation.request, batch.now)) is not None:
                 if not operation.dry_run:
                     _give_up_members(batch, fallback)
@@ -190,7 +195,6 @@ class VolumeController:
                     batch.put_state(replicated.after_adoption(batch.view, lost, batch.now))
                     batch.delete(lost)
                 return after  # it is not stored, because a transfer would stop the member that has the data
-            service = batch.view.service_named(operation.request.service)
             if service is None:
                 after, replaced = replicated.plan_restore_of_removed(batch.view, operation.request, after, batch.now)
                 if not operation.dry_run:
