@@ -94,6 +94,7 @@ def test_it_chooses_no_local_file_for_any_other_client(read, web, top):
         ({"deploy": {"labels": {"shoal.run.pid": "${X}"}}}, b"host"),
         ({"environment": {"LD_PRELOAD": "${X}"}, "cap_add": ["SYS_ADMIN"]}, b"/tmp/x"),
         ({"deploy": {"labels": {"traefik.http.routers.a.rule": "Host(`${X}`)"}}}, b"shop.test"),
+        ({"labels": {"com.docker.compose.image": "${X}"}}, b"sha256:other"),
         ({"env_file": ".env", "volumes": ["/srv:/srv"]}, b"1"),
     ],
     ids=str,

@@ -154,8 +154,10 @@ def _is_harmless(reference: Reference, value: Value) -> bool:
 
 def _is_harmless_label(name: str) -> bool:
     """Shoal's other labels need no grant only on a service without privileges: `shoal.backup.command` runs in it. The
-    check of the uses cannot stand in, because a value that only chooses a text, as in `${X:+text}`, has no use."""
-    return labelgrants.is_free(name) and (name == MAINTENANCE or not name.startswith(labelgrants.NAMESPACE))
+    check of the uses cannot stand in, because a value that only chooses a text, as in `${X:+text}`, has no use.
+    Docker's labels are not harmless either, because one of them selects a built image."""
+    is_interpreted = name.startswith((labelgrants.NAMESPACE, "com.docker."))
+    return labelgrants.is_free(name) and (name == MAINTENANCE or not is_interpreted)
 
 
 def _is_live(reference: Reference, stack: Stack, present: Mapping[str, ServiceSpec]) -> bool:
