@@ -66,6 +66,12 @@ def unpack(release: Release, tree: Path) -> list[str]:
     return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", START]
 
 
+def client_prefix(tree: Path) -> list[str]:
+    """Returns the `Project.prefix` that runs an unpacked release. Its first argument is this checkout's program."""
+    start = f"import sys; del sys.argv[1]; {START}"
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", start]
+
+
 def install(lab: Lab, host: str, program: list[str]) -> None:
     """The lab has started this checkout. The old release gets an empty data root and a rebooted host."""
     lab.stop(host)

@@ -25,6 +25,7 @@ from tests.site.deployment import (
     image_names,
 )
 from tests.site.faults import FAULTS, HTTPS_FAULTS, Fault, rolling_update
+from tests.site.upgrade import Team
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
 LAB = f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-site"
@@ -58,20 +59,30 @@ def test_an_upgrade_from_the_last_release_restarts_no_task(tmp_path, capsys: pyt
         found = [(node, container) for node in NODES for container in site.docker("ps", "-q", node=node).split()]
         return {site.docker(*state, container, node=node) for node, container in found}
 
-    program = releases.unpack(releases.RELEASES[0], tmp_path)
+    (tree := tmp_path / "release").mkdir()
+    program = releases.unpack(releases.RELEASES[0], tree)
     images.build_missing(image_names(BUILTIN))
     with running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S) as lab:
         for node in NODES:
             releases.install(lab, node, program)
         with deployed_site(lab, BUILTIN) as site:
             assert versions(site) == {releases.RELEASES[0].version}
+            team = Team(site, tmp_path, tree)
+            team.store_values_and_add_members()
+            site.wait_recovered()
+
             before, start, leader = processes(site), time.monotonic(), site.leader()
             for node in sorted(NODES, key=lambda node: node == leader):
+                if node == leader:  # it is the last node with the old release
+                    team.deploy_with_each_client()
                 lab.stop(node)
                 lab.start(node)
                 site.wait_recovered()
             site.wait(lambda: versions(site) == {VERSION}, "all nodes to report this release")
+            team.deploy_with_each_client()
             assert processes(site) == before
+            team.check_values()
+
             rolling_update(site)
             site.wait_recovered()
             site.client.stop()

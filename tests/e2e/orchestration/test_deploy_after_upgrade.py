@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import sys
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,7 @@ from lab.lab import running
 from tests.e2e.cluster.test_release_upgrade import MixedSwarm
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import Api
-from tests.releases import START, V0_2_0, V0_3_0, V0_3_1, V0_4_0, V0_5_0, V0_6_0, V0_7_0, Release, unpack
+from tests.releases import V0_2_0, V0_3_0, V0_3_1, V0_4_0, V0_5_0, V0_6_0, V0_7_0, Release, client_prefix, unpack
 from tests.support.composefiles import SEED, draw_service, write
 from tests.support.deploy import Project
 from tests.support.waiting import until
@@ -71,15 +70,7 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         write(project, corpus(release))
         project.write({"Dockerfile": "FROM busybox\nVOLUME /cache\n"})
         project.docker("build", "-qt", "with-cache", str(project.directory))
-        # The first argument is the path of this checkout's program.
-        project.prefix = [
-            "env",
-            f"PYTHONPATH={tree}",
-            sys.executable,
-            "-P",
-            "-c",
-            f"import sys; del sys.argv[1]; {START}",
-        ]
+        project.prefix = client_prefix(tree)
         project.deploy("s", "--timeout=120")
         old_client, project.prefix = project.prefix, []
         before = state(api)

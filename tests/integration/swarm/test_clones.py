@@ -12,14 +12,13 @@ import os
 import random
 import re
 import shlex
-import sys
 from unittest import mock
 
 import pytest
 
 from cli.main import main
 from tests.integration.shoald import running
-from tests.releases import START, V0_7_0, unpack
+from tests.releases import V0_7_0, client_prefix, unpack
 from tests.support.deploy import SHOALD
 from tests.support.layouts import EDITS, Tree
 from tests.support.team import Clone
@@ -243,7 +242,7 @@ def test_a_writable_path_needs_the_flag_once_and_an_empty_directory_is_a_volume_
 def old_client(tmp_path_factory):
     """The prefix with which a clone runs release 0.7.0."""
     unpack(V0_7_0, release := tmp_path_factory.mktemp("release"))
-    return ["env", f"PYTHONPATH={release}", sys.executable, "-P", "-c", f"import sys; del sys.argv[1]; {START}"]
+    return client_prefix(release)
 
 
 def test_the_copies_of_release_0_7_0_are_compared_and_its_client_ignores_no_stored_file(ann, old_client):
@@ -267,6 +266,18 @@ def test_the_copies_of_release_0_7_0_are_compared_and_its_client_ignores_no_stor
     ann.env("set", "conf/b=rotated")
     assert "gets conf/b from this machine" in follow(ann, ".", "deploy")
     assert "does not get the stored a" in follow(ann, ".", "rollback", "shop", "1", "--dry-run")
+
+
+def test_a_new_value_for_a_secret_in_a_mounted_directory_keeps_the_client_of_release_0_7_0(ann, old_client):
+    ann.commit(compose("secrets: [key], volumes: ['./conf:/conf:ro']", "secrets: {key: {file: conf/key}}"))
+    ann.write({"conf/key": "first"})
+    ann.env("import")
+    ann.deploy()
+    ann.write({"conf/key": "second"})
+    ann.env("import", "conf/key")
+    ann.prefix = old_client
+    ann.deploy()
+    assert ann.docker("exec", ann.containers()["web"], "cat", "/run/secrets/key") == "second"
 
 
 @pytest.mark.parametrize("is_imported", [False, True])

@@ -5,12 +5,11 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import sys
 
 import pytest
 
 from tests.integration.shoald import running
-from tests.releases import START, V0_6_0, unpack
+from tests.releases import V0_6_0, client_prefix, unpack
 from tests.support.deploy import SHOALD
 from tests.support.team import Clone
 from tests.support.users import SHA512
@@ -320,7 +319,7 @@ def test_the_last_release_cannot_replace_stored_values(shop, tmp_path):
     unpack(V0_6_0, tree)
     shop.env("set", "API_KEY=two")
     before = shop.containers()
-    shop.prefix = ["env", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", f"import sys; del sys.argv[1]; {START}"]
+    shop.prefix = client_prefix(tree)
     for command in ("deploy", "rollback"):
         assert "Use shoal 0.7.0 or later" in shop.command(command, status=1)
     assert shop.containers() == before

@@ -1,0 +1,17 @@
+# A replicated service that reads a variable and a secret from private files.
+services:
+  members:
+    image: ${REGISTRY}/site/app
+    command: [sleep, infinity]
+    init: true
+    environment: {TOKEN: "${TOKEN}"}
+    secrets: [key]
+    volumes: ["members:/data"]
+    networks: [back]
+    deploy:
+      replicas: 3
+      labels: {shoal.volumes: replicated}
+volumes:
+  members: {}
+secrets:
+  key: {file: key.txt}
