@@ -187,6 +187,8 @@ class _Import:
             is_wanted = self._is_wanted(checkout, path)
             if is_wanted and (path.exists() or self._before.data_of((file, "")) is None):
                 is_for_directory = path in self._named and checkout.is_mounted(path.parent, config)
+                # A new value for a stored secret only replaces it. Anything more would shut out clients of 0.7.0.
+                is_for_directory = is_for_directory and not self._has_new_value(path, file)
                 self._add_file(path, file, overrides=is_for_directory or not checkout.find_private([path]))
         stored = self._stored().project_variables()
         secrets = {} if self._args.paths else config.get("secrets", {})
@@ -199,6 +201,11 @@ class _Import:
                     self._add(replace(value, data=data))
                 elif stored[name].encode() != data:
                     self._kept.append(value.key)
+
+    def _has_new_value(self, path: Path, file: str) -> bool:
+        _require_file(path)
+        with path.open("rb") as content:
+            return self._before.data_of((file, "")) not in (None, content.read(FILE_BYTES_MAX + 1))
 
     def _add_mounted_file(self, checkout: Checkout, config: Mapping[str, Any], path: Path) -> None:
         if not checkout.is_mounted(path, config):
