@@ -185,12 +185,13 @@ def _separate_address(labels: dict[str, str], present: Mapping[str, str], loss: 
 
 
 def _stop_inheritance(labels: dict[str, str], present: Mapping[str, str], loss: Loss) -> None:
-    """Further routes inherit what the main route gets. One that is served without this protection now keeps its own
+    """Further routes inherit what the main route gets. One that is served without this option now keeps its own
     value. One that returns inherits it, because it may lead to the same pages."""
-    present_routes, value = httplabels.routes(present), _read_option(present, loss.present, loss.option)
+    present_routes = httplabels.routes(present)
     for route in httplabels.routes(labels)[1:]:
         serving = [httplabels.match(present_routes, host, path) for host in route.hosts for path in route.paths]
-        if any(_read_option(present, other, loss.option) != value for other in serving if other is not None):
+        values = {_read_option(present, other, loss.option) for other in serving if other is not None}
+        if values & {"", httplabels.OFF}:
             own = _read_option(labels, route, loss.option) or httplabels.OFF
             labels[httplabels.prefix_of(route.name) + loss.option] = own
 

@@ -104,6 +104,15 @@ def test_a_further_route_that_returns_inherits_the_protection():
     assert find_protections(accesscontrol.with_protection(earlier, present), "b.shop.test", "/") == {"basic-auth"}
 
 
+def test_a_name_that_returns_to_a_route_with_another_password_file_is_protected():
+    earlier = make_spec({"host": "a.shop.test", "route.x.host": "b.shop.test,c.shop.test"})
+    further = {"route.x.host": "b.shop.test", "route.x.basic-auth": "secret:two"}
+    result = accesscontrol.with_protection(
+        earlier, make_spec({"host": "a.shop.test", "basic-auth": "secret:one"} | further)
+    )
+    assert [find_protections(result, f"{name}.shop.test", "/") for name in "abc"] == [{"basic-auth"}] * 3
+
+
 def test_a_name_that_a_wildcard_serves_again_stays_protected():
     earlier = make_spec({"host": "*.shop.test,a.shop.test"})
     protected = {"route.x.host": "b.shop.test,a.shop.test", "route.x.basic-auth": "secret:one"}
