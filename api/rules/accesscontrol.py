@@ -185,13 +185,15 @@ def _separate_address(labels: dict[str, str], present: Mapping[str, str], loss: 
 
 
 def _stop_inheritance(labels: dict[str, str], present: Mapping[str, str], loss: Loss) -> None:
-    """Further routes inherit what the main route gets. One that is served without this option now keeps its own
-    value. One that returns inherits it, because it may lead to the same pages."""
-    present_routes = httplabels.routes(present)
+    """Further routes inherit what the main route gets. One that is served with another value now, or with none, keeps
+    its own. An address that returns inherits the protection, because it may lead to the same pages."""
+    present_routes, value = httplabels.routes(present), _read_option(present, loss.present, loss.option)
     for route in httplabels.routes(labels)[1:]:
         serving = [httplabels.match(present_routes, host, path) for host in route.hosts for path in route.paths]
         values = {_read_option(present, other, loss.option) for other in serving if other is not None}
-        if values & {"", httplabels.OFF}:
+        is_public = bool(values & {"", httplabels.OFF})
+        has_returning_address = None in serving
+        if is_public or (values != {value} and not has_returning_address):
             own = _read_option(labels, route, loss.option) or httplabels.OFF
             labels[httplabels.prefix_of(route.name) + loss.option] = own
 

@@ -10,8 +10,9 @@ import pytest
 from api.rules import accesscontrol, httplabels
 from api.types.swarm import ServiceSpec
 
+WIDE_SUBNET, NARROW_SUBNET = "10.0.0.0/8", "10.1.0.0/16"
 PROTECTIONS = {
-    "allow": ["10.0.0.0/8", "10.1.0.0/16"],
+    "allow": [WIDE_SUBNET, NARROW_SUBNET],
     "basic-auth": ["secret:one", "secret:two"],
     "forward-auth": ["service:login/verify"],
 }
@@ -27,6 +28,12 @@ def make_spec(options):
 
 def find_protections(spec, host, path):
     """Returns the names of the options that a request must pass, or None if it has no route."""
+    values = find_values(spec, host, path)
+    return None if values is None else set(values)
+
+
+def find_values(spec, host, path):
+    """Returns the options that a request must pass with their values, or None if it has no route."""
     own = defaultdict(dict)
     for label, value in spec.labels.items():
         route, _, option = label.removeprefix(httplabels.PREFIX).rpartition(".")
@@ -41,7 +48,7 @@ def find_protections(spec, host, path):
         ]
         if matches:
             _, route = max(matches, key=lambda match: len(match[0]))
-            return {option for option in PROTECTIONS if route.get(option, "off") != "off"}
+            return {option: route[option] for option in PROTECTIONS if route.get(option, "off") != "off"}
     return None
 
 
@@ -88,14 +95,26 @@ def test_no_protected_address_becomes_open(is_at_limit, pairs):
 
 
 def test_with_the_same_routes_an_address_gets_the_protections_of_both_versions_and_no_others():
-    for seed in range(300):
+    for seed in range(1500):
         draw = random.Random(seed)
         routes = draw_routes(draw)
         earlier, present = draw_spec(draw, routes), draw_spec(draw, routes)
         result = accesscontrol.with_protection(earlier, present)
         for request in REQUESTS:
-            before, now, after = (find_protections(spec, *request) for spec in (earlier, present, result))
-            assert after == (None if before is None else before | now), (seed, request)
+            before, now, after = (find_values(spec, *request) for spec in (earlier, present, result))
+            expected = None if before is None else before | now
+            if before and before.get("allow") == NARROW_SUBNET:  # an earlier restriction returns
+                expected["allow"] = NARROW_SUBNET
+            assert after == expected, (seed, request)
+
+
+def test_a_further_route_keeps_its_wider_list_of_clients():
+    routes = {"host": "a.shop.test", "route.api.path": "/api"}
+    earlier = make_spec(routes | {"allow": WIDE_SUBNET})
+    present = make_spec(routes | {"allow": NARROW_SUBNET, "route.api.allow": WIDE_SUBNET})
+    result = accesscontrol.with_protection(earlier, present)
+    assert find_values(result, "a.shop.test", "/page") == {"allow": NARROW_SUBNET}
+    assert find_values(result, "a.shop.test", "/api/page") == {"allow": WIDE_SUBNET}
 
 
 def test_a_further_route_that_returns_inherits_the_protection():
