@@ -296,6 +296,34 @@ def test_a_stack_of_release_0_7_0_deploys_without_a_change(ann, old_client, is_i
     assert "nothing would change" in ann.deploy(REMOTE, "--dry-run")
 
 
+@pytest.mark.parametrize("choice", ["unchanged", "local", "stored"])
+def test_local_values_that_release_0_7_0_has_deployed_are_not_replaced_by_older_ones(ann, old_client, choice):
+    files = compose("env_file: ../web.env, secrets: [token]", "secrets: {token: {file: ../token}}")
+    ann.commit({"deploy/compose.yaml": files["compose.yaml"]})
+    ann.write({"web.env": "KEY=first\nSAME=1\n", "token": "first"})
+    deploy = "deploy", "shop", "-f", "deploy/compose.yaml"
+    ann.prefix = old_client
+    ann.env("import", "--stack=shop", "-f", "deploy/compose.yaml")
+    if choice != "unchanged":
+        ann.write({"web.env": "KEY=rotated\nSAME=1\nADDED=1\n", "token": "rotated"})
+    ann.command(*deploy)
+    ann.prefix, before = [], ann.containers()
+    if choice != "unchanged":
+        status, output = run(ann, ".", *deploy)
+        assert status
+        assert "ADDED, KEY, token" in output
+        assert run(ann.clone("bob"), ".", *deploy)[0]
+    if choice == "stored":
+        (ann.directory / "web.env").unlink()
+        (ann.directory / "token").unlink()
+        follow(ann, ".", "env", "export", "--stack=shop", ".")
+        assert not run(ann, ".", *deploy)[0]
+        assert (ann.variables("web")["KEY"], ann.read("web", "/run/secrets/token")) == ("first", b"first")
+    else:
+        follow(ann, ".", *deploy)
+        assert ann.containers() == before
+
+
 def test_an_export_adds_no_file_without_an_author_to_a_project(ann, tmp_path):
     ann.commit(compose("env_file: [web.env, Dockerfile.dockerignore]"))
     ann.write({"web.env": "", "Dockerfile.dockerignore": ""})

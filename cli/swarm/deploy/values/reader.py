@@ -18,7 +18,7 @@ from cli.swarm.common.compose import OVERRIDE_NAMES, Project
 from cli.swarm.deploy.model import Stack, StackService, Workstation, service_name
 from cli.swarm.deploy.origin import find_live
 from cli.swarm.deploy.refusals import refusal
-from cli.swarm.deploy.values import copies, renames, returns, templates, trust
+from cli.swarm.deploy.values import copies, legacy, renames, returns, templates, trust
 from cli.swarm.deploy.values.checkout import Checkout, list_secret_files
 from cli.swarm.deploy.values.fields import with_fields
 from cli.swarm.deploy.values.root import find_root, list_recorded_files
@@ -169,6 +169,7 @@ class Reader:
                 f"Store the right one with shoal env set {hand_set[0][1]}, and deploy again. shoal env get prints the "
                 "stored value, and docker service inspect the live one",
             )
+        legacy.refuse_older_values(self.checkout, stack, uses, history)
         self._note_pending(history, uses)
         self.notes += renames.describe_older_files(self.stored, uses)
         self.notes += renames.describe_unused_files(self.checkout, stack, uses)

@@ -1,0 +1,86 @@
+"""Refuses to replace the local values that a client of release 0.7.0 has deployed with older stored ones.
+
+With a Compose file in a subdirectory, that client read the private files above it from the checkout, although they were
+stored. So a user could rotate a key only there, and the stored one may be revoked.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from api.types.stacks import StackHistory
+from api.types.swarm import ServiceSpec
+from api.types.values import Field, ServiceUses
+from cli.swarm.common import envfiles
+from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.origin import find_live
+from cli.swarm.deploy.refusals import refusal
+from cli.swarm.deploy.values.checkout import Checkout
+from cli.swarm.deploy.values.fields import has_same_content, read_fields
+from cli.swarm.deploy.values.requests import format_command
+from cli.swarm.deploy.values.stored import Key, describe_key
+
+
+def refuse_older_values(
+    checkout: Checkout, stack: Stack, uses: Mapping[str, ServiceUses], history: StackHistory
+) -> None:
+    """Raises InvalidArgument."""
+    revision = find_live(history)
+    if revision is None:
+        return
+    entries = []
+    paths = set()
+    for live in history.present:
+        if live.name not in uses:
+            continue
+        changed = _find_changed_values(checkout, stack, uses[live.name], live)
+        keys = {key for key in changed if not _is_chosen(checkout, key, revision.time)}
+        if keys:
+            entries.append(f"{live.name}: would lose its value of {', '.join(sorted(map(describe_key, keys)))}")
+            paths |= {os.path.relpath(checkout.root / file) for file, _ in keys}
+    if entries:
+        raise refusal(
+            ", because shoal 0.7.0 has deployed local values that the swarm does not store",
+            entries,
+            f"To store them, run this in the clone that has deployed them: {checkout.format_import(sorted(paths))}",
+            "To use the stored values instead, remove these local files, and write them again: "
+            + format_command("export", checkout.stack, os.path.relpath(checkout.root)),
+        )
+
+
+def _is_chosen(checkout: Checkout, key: Key, deployed_at: str) -> bool:
+    """Whether the user has stored the value since the deployment, or release 0.7.0 would deploy it from here too."""
+    stored, (file, name) = checkout.stored, key
+    if key in stored.latest and stored.was_stored_since(key, deployed_at):
+        return True
+    path, data = checkout.root / file, stored.data_of(key)
+    if data is None or not os.access(path, os.R_OK) or not path.is_file():
+        return False
+    if not name:
+        return path.read_bytes() == data
+    return (checkout.read_env_file(path) or {}).get(name) == data.decode()
+
+
+def _find_changed_values(checkout: Checkout, stack: Stack, planned: ServiceUses, live: ServiceSpec) -> Iterator[Key]:
+    files = _list_locally_read_files(checkout, planned, checkout.stored.uses.get(live.name))
+    if not files:
+        return
+    spec = next(service.spec for service in stack.services if service.spec.name == live.name)
+    live_fields = read_fields(live)
+    for use in planned.fields:
+        is_added = use.field is Field.ENV and (use.field, use.key) not in live_fields
+        if not is_added and not has_same_content(use, stack, spec, live):
+            yield from ((part.file, part.name) for part in use.parts if part.file in files)
+    lost = {name for field, name in live_fields.keys() - read_fields(spec).keys() if field is Field.ENV}
+    for file in filter(checkout.stored.is_env_file, files):
+        yield from ((file, name) for name in lost & envfiles.read_names(checkout.root / file))
+
+
+def _list_locally_read_files(checkout: Checkout, planned: ServiceUses, recorded: ServiceUses | None) -> set[str]:
+    if recorded is None or recorded.unstored is not None:  # a later client has deployed the service
+        return set()
+    directory = Path(checkout.files[0]).parent
+    added = planned.read_files - recorded.read_files
+    return {file for file in added if not (checkout.root / file).is_relative_to(directory)}
