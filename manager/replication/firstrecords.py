@@ -9,15 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from api.types.objects import Node, Service
+from api.types.objects import Service
 from api.types.volumeidentity import Member, Membership
 from api.types.volumesets import VolumeSet
 from manager.store.view import View
 
 NEVER_SERVED: Final = 1
 """As `Membership.left_at`: earlier than that of any member that has had the data."""
-_UNKNOWN_TIME: Final = 10**9
-"""As `Membership.left_at`: earlier than any recorded time, with room to order all members below it."""
 
 
 def derive_membership(view: View, owner: Member, volume_set: VolumeSet, group: Sequence[VolumeSet]) -> Membership:
@@ -28,27 +26,15 @@ def derive_membership(view: View, owner: Member, volume_set: VolumeSet, group: S
     left_at = _find_left_at(service, owner.slot, volume_set, others) if service is not None and others else 0
     if _joins_existing_data(view, service, owner.slot, volume_set, others):
         left_at = NEVER_SERVED
-    is_outdated = bool(left_at)
-    if not is_outdated and (service is None or owner.slot not in service.slots):
-        left_at = _order_by_number(view, owner, others)
+    # Nothing shows which members a removed service had last, so none of them is outdated.
+    is_removed = service is None or owner.slot not in service.slots
     return Membership(
-        group=min(known or [other.id for other in group]), owner=owner, left_at=left_at, is_outdated=is_outdated
+        group=min(known or [other.id for other in group]),
+        owner=owner,
+        left_at=left_at,
+        is_outdated=bool(left_at),
+        is_age_unknown=is_removed and not known,
     )
-
-
-def _order_by_number(view: View, owner: Member, others: Sequence[VolumeSet]) -> int:
-    """Returns `Membership.left_at` for a member of a service that release 0.7.0 has removed.
-
-    Nothing shows which members it had last, so none is outdated. But scaling down removes the highest numbers, so the
-    lower ones return first, as in that release, even if their node is down. Those whose data is lost do not count.
-    """
-    lower = [
-        other
-        for other in others
-        if other.membership is None and not other.missing and view.get(Node, other.node_id) is not None
-        if any(member.service == owner.service and member.slot < owner.slot for member in other.members)
-    ]
-    return _UNKNOWN_TIME - len(lower) if lower else 0
 
 
 def _find_left_at(service: Service, number: int, volume_set: VolumeSet, others: Sequence[VolumeSet]) -> int:

@@ -129,7 +129,15 @@ def writes_to(service: Service, number: int, volume_set: VolumeSet) -> bool:
 
 def newest_first(sets: MemberSets) -> list[int]:
     """Returns the slot numbers. Among equals, one that can start now comes first."""
-    return sorted(sets, key=lambda n: (sets[n].age, sets[n].is_lost, not sets[n].is_reachable, n))
+
+    def rank(number: int) -> tuple[tuple[int, ...], bool, bool, bool, int]:
+        member = sets[number]
+        # Members of unknown age are not equals. Scaling down removes the highest numbers, so the lowest one probably
+        # has the newest data, and comes first even if its node is down.
+        is_age_unknown = member.membership.is_age_unknown
+        return member.age, member.is_lost, is_age_unknown, not is_age_unknown and not member.is_reachable, number
+
+    return sorted(sets, key=rank)
 
 
 def find_fallback(sets: MemberSets) -> int | None:

@@ -99,7 +99,9 @@ def _update_group(
         owner = Member(service=service.spec.name, slot=number)
         membership = replace(own[number].membership, owner=owner, given_up_at=given_up_at)
         if number in serving:
-            membership = replace(membership, left_at=0, is_outdated=False, was_in_last_majority=False)
+            membership = replace(
+                membership, left_at=0, is_outdated=False, was_in_last_majority=False, is_age_unknown=False
+            )
         elif serving and number not in running:
             is_certain = bool(membership.left_at) and now - membership.left_at >= CERTAIN_NS
             is_outdated = is_certain or number not in present

@@ -149,7 +149,7 @@ def test_the_sets_of_release_0_7_0_get_one_group_and_change_in_nothing_else(repl
 @pytest.mark.parametrize("is_recorded", [False, True])
 @pytest.mark.parametrize(
     ("down", "removed", "expected"),
-    [({"n1"}, set(), [1, 2, 3]), ({"n1", "n2"}, set(), [1, 2, 3]), (set(), {"n1"}, [2, 1, 3])],
+    [({"n1"}, set(), [1, 2, 3]), ({"n1", "n2"}, set(), [1, 2, 3]), (set(), {"n1"}, [2, 3, 1])],
     ids=["first host down", "two hosts down", "first node removed"],
 )
 def test_the_members_of_a_service_that_0_7_0_has_removed_return_by_number(down, removed, expected, is_recorded):
@@ -158,12 +158,14 @@ def test_the_members_of_a_service_that_0_7_0_has_removed_return_by_number(down, 
     nodes = [node for node in nodes if node.id not in removed]
     service, sets = make_service(1, ()), [replace(one, membership=None, is_replicated=True) for one in make_sets()]
     if is_recorded:
-        sets = memberships.record(make_view(service, sets, nodes=nodes), [service], sets, NOW)
+        sets = record(service, sets)
     view = make_view(service, sets, nodes=nodes)
     assert scaling.return_order(service, membersets.find(view, service), ()) == expected
     # With all replicas, the others must still form a majority without the first.
     service = make_service()
     assert not explain_wait(make_view(service, sets, nodes=nodes), service, make.task(service, 3))
+    assert not outdated(record(service, sets, [1]))
+    assert not any(one.membership.is_age_unknown for one in record(service, sets, [1, 2, 3]))
 
 
 def test_records_are_corrected_after_a_leader_of_release_0_7_0_has_kept_another_member():
